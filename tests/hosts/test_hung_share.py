@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.hosts.clusters import TICK, expect_each_tick_once
+from tests.hosts.clusters import PERIOD, TICK, expect_each_tick_once, watch_ticks
 from tests.hosts.lab import PATIENCE, RECORDS, make_job
 from tests.hosts.nfs import SHARE
 from tests.integration.daemon import wait_until
@@ -56,3 +56,19 @@ def test_a_hung_share_stops_only_the_jobs_that_use_it(lab):
     lab.heal()
     assert node.daemon.wait(PATIENCE) == 0
     assert [name for name in jobs if lab.list_starts(name)] == ["patient"]
+
+
+@pytest.mark.nfs
+@pytest.mark.parametrize("section", ["logs", "state"])
+def test_a_share_that_stops_within_a_write_of_the_daemon_stops_no_job(lab, section):
+    (node,) = lab.add("node-a")
+    lab.mount(node)
+    # A working directory makes the daemon wait for the end of each exec.
+    job = make_job("tick", TICK["schedule"], "seq 200", captureStdout=True, workingDirectory="/")
+    node.start({section: {"path": SHARE}, "jobs": [job]})
+    watch_ticks(lab, 2 * PERIOD)
+    assert "200" in node.type_in("logs tick")[1].split()
+    assert "WARNING" not in node.read_log()
+    lab.drop(node, lab.server, "ip length gt 520")  # Only a write is that large.
+    watch_ticks(lab, 6 * PERIOD)
+    expect_each_tick_once(lab)

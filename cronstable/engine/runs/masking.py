@@ -20,6 +20,7 @@ from cronstable.model.redaction import Mask, find_secret_sources, is_secret_vari
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.notifier import Message, Report
 from cronstable.plugin.contract.system import Threads
+from cronstable.plugin.mounts import FILE_LANE
 from cronstable.plugin.text_files import read_leniently
 from cronstable.system.background_tasks import Work
 from cronstable.system.bounded_dict import BoundedDict
@@ -106,8 +107,9 @@ class Secrets:
         return self._reads[file]
 
     async def _read(self, file: _File) -> list[str] | None:
+        lane = f"secrets{FILE_LANE}{file[0]}"
         with suppress(OSError, EnvFileError):
-            return await self._threads.run(partial(_read_file, *file), timeout=READ_TIMEOUT, lane="secrets")
+            return await self._threads.run(partial(_read_file, *file), timeout=READ_TIMEOUT, lane=lane)
         return None
 
 

@@ -4,6 +4,7 @@ import errno
 import os
 import stat
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 from cronstable_fs.lease import FilesystemLeaseStore
@@ -11,6 +12,7 @@ from cronstable_fs.probe import examine
 from cronstable_fs.settings import Topology
 from cronstable_fs.state import FilesystemStateStore
 from cronstable_fs.state_settings import StateSettings
+from cronstable_fs.store_files import StoreFiles
 
 from cronstable.api import Fenced, Held, StoreUnavailable, Taken, Vacant, Won
 from cronstable.system.files import SystemFiles
@@ -196,3 +198,12 @@ def test_an_error_on_the_bare_mount_point_names_the_missing_mount(share, run, fa
         with pytest.raises(StoreUnavailable, match=os.strerror(code)) as failure:
             run(operation())
         assert ("/ is a local ext4 file system: is the share mounted?" in str(failure.value)) == is_named
+
+
+@pytest.mark.parametrize(("flags", "stays_direct"), [(os.O_WRONLY | os.O_CREAT, True), (os.O_RDONLY, False)])
+def test_a_write_leaves_no_cached_data_that_a_spawn_would_wait_for(monkeypatch, flags, stays_direct):
+    monkeypatch.setattr("fcntl.fcntl", set_flags := Mock())
+    files = StoreFiles(Mock(mounts=lambda: "nas:/ / nfs4 rw 0 0\n"), Mock(), "/store", "linux")
+    files.check_mount()
+    files.open("/store/file", flags)
+    assert set_flags.called is not stays_direct

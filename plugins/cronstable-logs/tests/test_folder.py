@@ -289,7 +289,7 @@ def test_a_reader_on_nfs_sees_a_new_log_and_its_new_lines(tmp_path, monkeypatch)
     """The stand-in keeps a missing name until its parent is opened, and a size until the file is opened."""
     missing, statuses, real_open, real_stat, real_listdir = set(), {}, os.open, os.stat, os.listdir
 
-    def open_and_revalidate(path, flags):
+    def open_and_revalidate(path, flags, mode=0):
         statuses.pop(path, None)
         missing.difference_update([name for name in missing if os.path.dirname(name) == path])
         return real_open(path, flags)
@@ -313,3 +313,23 @@ def test_a_reader_on_nfs_sees_a_new_log_and_its_new_lines(tmp_path, monkeypatch)
     for text in "one\n", "one\ntwo\n":
         (tmp_path / FILE).write_text(text)
         assert list_sizes() == [len(text)]
+
+
+@pytest.mark.skipif(not hasattr(os, "O_DIRECT"), reason="only Linux has this NFS client")
+@pytest.mark.parametrize("kind", ["nfs", "nfs4", "ext4"])
+async def test_only_a_log_on_nfs_is_written_directly(open_node, tmp_path, monkeypatch, kind):
+    device, real_open, are_direct = tmp_path.stat().st_dev, os.open, set()
+    own = f"2 1 {os.major(device)}:{os.minor(device)} / /logs rw shared:1 - {kind} nas:/ rw\n"
+    (table := tmp_path / "mountinfo").write_text(f"1 0 999:1 / /other rw - nfs4 nas:/ rw\n{own}")
+    monkeypatch.setattr("cronstable_logs.nfs.MOUNT_TABLE", table)
+
+    def note_open(path, flags, *mode, **keys):
+        if str(path).endswith(FILE):
+            are_direct.add(bool(flags & os.O_DIRECT))
+        return real_open(path, flags & ~os.O_DIRECT, *mode, **keys)
+
+    monkeypatch.setattr(os, "open", note_open)
+    async with open_node(path=tmp_path) as node:
+        await pass_time(0.5)
+        node.start(texts=["one"]).close()
+    assert are_direct == {kind != "ext4"}

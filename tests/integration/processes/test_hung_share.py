@@ -100,3 +100,14 @@ async def test_measuring_a_run_does_not_read_the_stat_of_another(spawner, monkey
             process.open_tree(None).send(signal.SIGKILL)
             await process.wait()
             process.release()
+
+
+async def test_secret_files_that_hang_do_not_keep_another_run_from_being_masked(share, tools, job_of, run, tmp_path):
+    jobs = [job_of("true", env_file=share.write(f"env{n}", "A=1")) for n in range(3)]
+    (tmp_path / "env").write_text("A=shown")
+    async with anyio.create_task_group() as tasks:
+        with share.hanging():
+            for job in jobs:
+                tasks.start_soon(tools.secrets.open(RunRequest(RunKey("run", "job", 60), job)).refresh)
+            await until(lambda: share.count_awaited() == len(jobs), within=30)
+            assert (await run("echo $A", env_file=str(tmp_path / "env"), capture_stdout=True)).stdout == "shown\n"

@@ -48,6 +48,16 @@ class StoreFiles:
             self._revalidate_name(path)
         return self._open_without_delegation(path, flags, mode)
 
+    def write(self, fd: int, data: bytes) -> int:
+        try:
+            return self._fs.write(fd, data)
+        except OSError as error:
+            if error.errno != errno.EINVAL or not self._is_on_nfs:
+                raise
+        # The file is on another file system after all. Unlike NFS, that one refuses an unaligned direct write.
+        _set_flags(fd, os.O_WRONLY)
+        return self._fs.write(fd, data)
+
     def listdir(self, path: str) -> list[str]:
         try:
             # Listing a directory opens it, which revalidates its entries.
@@ -83,9 +93,7 @@ class StoreFiles:
                 self._revalidate_name(directory)
 
     def _open_without_delegation(self, path: str, flags: int, mode: int) -> int:
-        """Open a file with O_DIRECT, for which the Linux client declines a delegation. Then turn direct I/O off."""
-        import fcntl
-
+        """Open a file with O_DIRECT, for which the Linux client declines a delegation. Only a writer keeps the flag."""
         try:
             fd = self._fs.open(path, flags | os.O_DIRECT, mode)
         except OSError as error:
@@ -93,16 +101,16 @@ class StoreFiles:
                 raise
             # Only a regular file accepts the flag.
             return self._fs.open(path, flags, mode)
-        fcntl.fcntl(fd, fcntl.F_SETFL, flags)
+        # Each new command closes its copy of the descriptor, and a close waits until cached data reaches the server.
+        # A server that stops during a cached write would thus hang the next spawn, and the daemon with it.
+        if not flags & os.O_WRONLY:
+            _set_flags(fd, flags)
         return fd
 
     # -- unchanged
 
     def read(self, fd: int, n: int) -> bytes:
         return self._fs.read(fd, n)
-
-    def write(self, fd: int, data: bytes) -> int:
-        return self._fs.write(fd, data)
 
     def fsync(self, fd: int) -> None:
         self._fs.fsync(fd)
@@ -133,3 +141,9 @@ class StoreFiles:
 
     def mounts(self) -> str | None:
         return self._fs.mounts()
+
+
+def _set_flags(fd: int, flags: int) -> None:
+    import fcntl  # Windows lacks it.
+
+    fcntl.fcntl(fd, fcntl.F_SETFL, flags)

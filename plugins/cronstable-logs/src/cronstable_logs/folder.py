@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
-from cronstable_logs import rows
+from cronstable_logs import nfs, rows
 from cronstable_logs.failures import StoreFailure
 from cronstable_logs.location import Entry, Part
 from cronstable_logs.names import EARLIER, LOG, PARTS, LogName, is_job_folder, split_file_name
@@ -21,7 +21,6 @@ MAX_RESERVE: Final = 256 << 20
 """Logs leave this much of a disk free, or a twentieth of a small one. The jobs and the state store may need it."""
 MIN_FILE_SIZE: Final = 4096
 """The space that a small file takes on most disks."""
-_READ: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 _PLACE: Final = ".place"
 _PART: Final = re.compile(r"(\d{12,})\.log")
 
@@ -35,6 +34,7 @@ class Folder:
     def __init__(self, open_root: Callable[[], str], new_place: str | None = None) -> None:
         self._open_root = open_root
         self._new_place = new_place
+        self._flags = 0
         self.place: str | None = None
 
     def get_path(self, name: LogName, suffix: str = LOG) -> str:
@@ -50,8 +50,12 @@ class Folder:
             if disk.f_bavail * disk.f_frsize < min(MAX_RESERVE, disk.f_blocks * disk.f_frsize // 20):
                 raise StoreFailure(errno.ENOSPC, "the disk is full, or nearly so")
 
+    def open(self, path: str, flags: int) -> int:
+        """Open a file of this folder. Follow no link, and wait for no pipe."""
+        return os.open(path, flags | self._flags | os.O_NOFOLLOW | os.O_NONBLOCK, FILE_MODE)
+
     def read(self, path: str, start: int, end: int) -> bytes:
-        descriptor = os.open(path, _READ)
+        descriptor = self.open(path, os.O_RDONLY)
         try:
             return os.pread(descriptor, end - start, start)
         finally:
@@ -59,10 +63,27 @@ class Folder:
 
     def list_parts(self, name: LogName) -> list[Part]:
         # The end of a run moves the parts into the file. In this order, a line is in at least one of them.
-        parts = _list_part_files(self.get_path(name, PARTS))
+        parts = self._list_part_files(self.get_path(name, PARTS))
         with suppress(FileNotFoundError):
-            parts.insert(0, Part(0, path := self.get_path(name), _read_size(path)))
+            parts.insert(0, Part(0, path := self.get_path(name), self._read_size(path)))
         return parts
+
+    def _list_part_files(self, folder: str) -> list[Part]:
+        parts = []
+        with suppress(FileNotFoundError, NotADirectoryError):
+            for name in sorted(nfs.list_folder(folder)):
+                if found := _PART.fullmatch(name):
+                    with suppress(FileNotFoundError):
+                        parts.append(Part(int(found[1]), path := os.path.join(folder, name), self._read_size(path)))
+        return parts
+
+    def _read_size(self, path: str) -> int:
+        """Return the size of a file that another node may be writing. NFS caches the size until the file is opened."""
+        descriptor = self.open(path, os.O_RDONLY)
+        try:
+            return os.fstat(descriptor).st_size
+        finally:
+            os.close(descriptor)
 
     def is_complete(self, name: LogName) -> bool:
         return bool(self._check_complete(name))
@@ -91,7 +112,7 @@ class Folder:
     def _check_complete(self, name: LogName) -> bool | None:
         """Return whether a log is complete, or None if it is gone, as after its upload."""
         try:
-            size = _read_size(path := self.get_path(name))
+            size = self._read_size(path := self.get_path(name))
             return rows.has_end(self.read(path, max(0, size - 100), size))
         except FileNotFoundError:
             return None
@@ -105,7 +126,7 @@ class Folder:
             stem, suffix = split_file_name(each.name)
             with suppress(FileNotFoundError):
                 if suffix == PARTS and each.is_dir(follow_symlinks=False):
-                    parts = _list_part_files(each.path)
+                    parts = self._list_part_files(each.path)
                     paths, size = [*(part.path for part in parts), each.path], sum(part.size for part in parts)
                 elif suffix in (LOG, EARLIER) and each.is_file(follow_symlinks=False):
                     paths, size = [each.path], each.stat().st_size
@@ -123,7 +144,7 @@ class Folder:
 
     def remove_parts(self, name: LogName) -> None:
         folder = self.get_path(name, PARTS)
-        _remove_paths([*(part.path for part in _list_part_files(folder)), folder])
+        _remove_paths([*(part.path for part in self._list_part_files(folder)), folder])
 
     def remove_log(self, name: LogName) -> None:
         self.remove_parts(name)
@@ -131,6 +152,7 @@ class Folder:
 
     def probe(self) -> tuple[float, float]:
         make_folder(root := self._open_root())
+        self._flags = nfs.choose_flags(root)
         previous = os.stat(root).st_ctime
         if self._new_place is not None:
             with suppress(OSError):  # The write below tells whether the folder works.
@@ -138,7 +160,8 @@ class Folder:
         self.check_space()
         descriptor, path = tempfile.mkstemp(prefix=".probe-", dir=root)
         try:
-            with open(descriptor, "wb") as file:
+            os.close(descriptor)
+            with open(path, "wb", opener=self.open) as file:
                 file.write(b"\n")
             return previous, os.stat(path).st_mtime
         finally:
@@ -152,7 +175,7 @@ class Folder:
 
     def _list_names(self, folder: str) -> list[str]:
         try:
-            return _list_folder(os.path.join(self._open_root(), folder))
+            return nfs.list_folder(os.path.join(self._open_root(), folder))
         except FileNotFoundError:
             return []
 
@@ -163,31 +186,6 @@ class Folder:
 
 def make_folder(path: str) -> None:
     os.makedirs(path, FOLDER_MODE, exist_ok=True)
-
-
-def _list_folder(path: str) -> list[str]:
-    """List a folder that another node may just have made. NFS caches a missing name until its parent is opened."""
-    os.close(os.open(os.path.dirname(path), os.O_RDONLY | os.O_DIRECTORY))
-    return os.listdir(path)
-
-
-def _read_size(path: str) -> int:
-    """Return the size of a file that another node may be writing. NFS caches the size until the file is opened."""
-    descriptor = os.open(path, _READ)
-    try:
-        return os.fstat(descriptor).st_size
-    finally:
-        os.close(descriptor)
-
-
-def _list_part_files(folder: str) -> list[Part]:
-    parts = []
-    with suppress(FileNotFoundError, NotADirectoryError):
-        for name in sorted(_list_folder(folder)):
-            if found := _PART.fullmatch(name):
-                with suppress(FileNotFoundError):
-                    parts.append(Part(int(found[1]), path := os.path.join(folder, name), _read_size(path)))
-    return parts
 
 
 def _remove_paths(paths: Sequence[str]) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable_logs import rows
-from cronstable_logs.folder import FILE_MODE, Folder, make_folder
+from cronstable_logs.folder import Folder, make_folder
 from cronstable_logs.location import Part, iter_blocks
 from cronstable_logs.names import EARLIER, PARTS, LogName
 
@@ -92,11 +92,11 @@ class LogFile:
     def _create(self) -> None:
         path = self._head.path = self._folder.get_path(self._name)
         try:
-            descriptor = _open(path, os.O_EXCL)
+            descriptor = self._open(path, os.O_EXCL)
         except FileExistsError:
             os.replace(path, self._folder.get_path(self._name, EARLIER))
             self._folder.remove_parts(self._name)
-            descriptor = _open(path, os.O_EXCL)
+            descriptor = self._open(path, os.O_EXCL)
         try:
             self._inode = os.fstat(descriptor).st_ino
         finally:
@@ -149,7 +149,7 @@ class LogFile:
 
     @contextmanager
     def _open_at_end(self, part: Part) -> Iterator[int]:
-        descriptor = _open(part.path, 0)
+        descriptor = self._open(part.path, 0)
         try:
             status = os.fstat(descriptor)
             if part is self._head:
@@ -164,12 +164,11 @@ class LogFile:
         finally:
             os.close(descriptor)
 
-
-def _open(path: str, flags: int) -> int:
-    flags |= os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
-    for _ in range(2):  # Another thread may remove the new folder, because it is empty.
-        try:
-            return os.open(path, flags, FILE_MODE)
-        except FileNotFoundError:
-            make_folder(os.path.dirname(path))
-    return os.open(path, flags, FILE_MODE)
+    def _open(self, path: str, flags: int) -> int:
+        flags |= os.O_WRONLY | os.O_CREAT
+        for _ in range(2):  # Another thread may remove the new folder, because it is empty.
+            try:
+                return self._folder.open(path, flags)
+            except FileNotFoundError:
+                make_folder(os.path.dirname(path))
+        return self._folder.open(path, flags)
