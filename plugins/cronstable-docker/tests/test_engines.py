@@ -187,6 +187,7 @@ async def test_a_cancel_reaches_the_program_and_no_later_step_starts(engine, nod
     assert sorted(path.name for path in engine.shared.iterdir()) == ["cleaned", "ready"]
 
 
+@pytest.mark.parametrize("engine", ["Docker"], indirect=True)
 @pytest.mark.parametrize("code", [0, 3])
 async def test_a_container_that_someone_stops_is_no_success_even_after_its_removal(engine, node, code):
     command = f"trap 'exit {code}' TERM; sh -c 'touch /shared/ready; exec sleep 700' & wait"

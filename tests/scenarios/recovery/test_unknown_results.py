@@ -3,6 +3,7 @@
 import pytest
 
 from cronstable.api import CancelRun, Outcome, RunEnd
+from cronstable.plugin.report_text import format_message
 from tests.daemons import REPORT, virtual
 from tests.scenarios.runners import Runner, list_reports, make_job
 
@@ -91,3 +92,18 @@ async def test_a_timeout_or_a_cancel_reaches_the_engine_after_a_long_outage(flee
         engine.delay = 0.01
         await fleet.wait_until(103)
         assert ([row.outcome for row in a.get_rows()], engine.list_runs()[0].exit_code) == ([outcome], 143)
+
+
+@pytest.mark.parametrize("setup", ["single"])
+@virtual
+async def test_missing_output_is_marked_for_searches_and_is_not_the_error_of_an_alert(fleet, engine, ends):
+    ends.append(RunEnd(1, missing_output="it was rotated"))
+    async with fleet.running(**make_job("job", lasts=2)) as (a,):
+        await fleet.wait_until(1)
+        (live,) = a.snapshot().live["job"]
+        cuts = [line.cut_reason async for line in a.host.output(live.key.run_id)]
+        assert cuts == ["output may be missing: it was rotated"]
+        await fleet.wait_until(5)
+        (report,) = fleet.messages
+        text = format_message(report, "exit 1", None, report.record.stderr)
+        assert (text.count("it was rotated"), "error:" in text) == (1, False)

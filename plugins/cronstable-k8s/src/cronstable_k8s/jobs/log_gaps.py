@@ -43,10 +43,10 @@ def check_start(first_line: bytes, container: Container, *, is_marked: bool, wat
     started_at = None if state is None else parse_time(state.started_at)
     if state is None or not started_at:
         return None
-    lines = "its lines" if first_at is None else f"the lines before {format_time(first_at)}"
+    lines = "its lines" if first_at is None else f"the lines up to {format_time(first_at)}"
     if is_marked:
         is_whole = first_line.partition(b" ")[2] == FIRST_LINE
         return None if is_whole else f"the kubelet has rotated the log before {lines} were read"
     if min(filter(None, (watched_since, first_at, parse_time(state.finished_at)))) <= started_at + MAX_UNWATCHED:
         return None
-    return f"the log was read late, and the kubelet has rotated {lines} away if they were many"
+    return f"the log was read late, so the kubelet may have rotated it before {lines} were read"
