@@ -7,15 +7,16 @@ process IDs, and a network without a route out. It has no DNS and no kube-proxy.
 
 import json
 import os
+import runpy
 import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-import images
 import trustme
 
+IMAGES = runpy.run_path(str(Path(__file__).with_name("images.py")))
 ADDRESS = "10.96.0.1"
 """The address of the node. The Service ``kubernetes`` has it too, so pods reach the apiserver without a kube-proxy."""
 CONTAINERD = """version = 2
@@ -66,7 +67,7 @@ def write_files(directory, runtime):
     certificate = authority.issue_cert(ADDRESS)
     spec = json.loads(subprocess.check_output([runtime / "usr/bin/ctr", "oci", "spec"]))
     del spec["process"]["rlimits"], spec["linux"]["cgroupsPath"]
-    spec["mounts"] += images.list_mounts()
+    spec["mounts"] += IMAGES["list_mounts"]()
     files = {
         "ca.pem": authority.cert_pem.bytes().decode(),
         "tls.pem": certificate.cert_chain_pems[0].bytes().decode(),
@@ -82,7 +83,7 @@ def write_files(directory, runtime):
     for name, text in files.items():
         (directory / name).touch(0o600)
         (directory / name).write_text(text)
-    images.write_images(directory, runtime / "bin/busybox")
+    IMAGES["write_images"](directory, runtime / "bin/busybox")
 
 
 @contextmanager
