@@ -49,6 +49,8 @@ def parse_runner(
         return ParsedRunner(name, name if backend.describe is None else backend.describe(settings), settings), problems
     except InvalidSettings as error:
         problems += prefix_paths((name,), error.problems)
+        # The job is loaded even so if only a share hangs. Its runs then fail with this error.
+        return ParsedRunner(name, name, InvalidSettings(error.problems)), problems
     except Exception as error:  # noqa: BLE001 - a plugin can raise anything, and the text may quote a secret
         problems.append(describe_plugin_failure((name,), provided.plugin, error))
     return ParsedRunner(name, name, None), problems

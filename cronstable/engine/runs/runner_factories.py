@@ -15,7 +15,7 @@ from cronstable.model.job import Job
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Runner
 from cronstable.plugin.descriptors import RunnerBackend
-from cronstable.plugin.errors import PluginError
+from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.plugin.manager import Provided, load_factory
 
 OPEN_TIMEOUT: Final[Seconds] = 60.0
@@ -58,6 +58,8 @@ class RunnerFactories:
     async def create(self, name: str, settings: object) -> Runner:
         """Return a runner for one run, or raise ``PluginError``."""
         provided = self._backends[name]
+        if isinstance(settings, InvalidSettings):
+            raise PluginError(f"{name}: {settings}")
         try:
             if name not in self._factories:
                 with anyio.fail_after(OPEN_TIMEOUT):

@@ -9,6 +9,8 @@ import pytest
 from cronstable.cli.loading import create_loader
 from cronstable.config.shares import load_at_start
 from cronstable.daemon.reload import Reloader
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.plugin.errors import PluginError
 from cronstable.plugin.manager import load_plugins
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import InlineThreads
@@ -124,3 +126,13 @@ def test_a_crontab_does_not_wait_for_its_home_and_its_path(share, load, write, t
         result = load()
     assert {f"{share.path}/home", f"{share.path}/bin/tool"} <= set(result.unanswered)
     assert result.config.jobs[0].options.working_directory == f"{share.path}/home"
+
+
+def test_the_run_of_a_runner_whose_file_has_never_answered_names_that_file(share, load, write):
+    path = share.write("job.yaml", "")
+    write(jobs=[{"name": "pod", "schedule": "@daily", "kubernetesJob": {"fromFile": path}}])
+    with share.hanging():
+        (job,) = load().config.jobs
+    factories = RunnerFactories(tasks=None, backends=load_plugins({}).runners, host=None)
+    with pytest.raises(PluginError, match=f"{path}.*its mount does not answer"):
+        run_virtual(lambda: factories.create(job.runner, job.runner_settings))

@@ -126,9 +126,10 @@ class JobRunner:
     async def _read_template(self) -> str:
         if (section := self._settings.file_section) is None:
             return self._settings.template
+        lane = f"cronstable-k8s-manifest-{section['fromFile']}"  # A file that hangs must take no other's thread.
         try:
             read = partial(parse, section)
-            return (await self._host.threads.run(read, timeout=TIMEOUT, lane="cronstable-k8s-manifests")).template
+            return (await self._host.threads.run(read, timeout=TIMEOUT, lane=lane)).template
         except InvalidSettings as error:
             raise StartRefused(describe_problem(error)) from None
         except TimeoutError:
