@@ -245,11 +245,13 @@ from cronstable.plugin.descriptors import RunnerBackend as RunnerBackend
 from cronstable.plugin.descriptors import Section as Section
 from cronstable.plugin.descriptors import ServiceProvider as ServiceProvider
 from cronstable.plugin.descriptors import StateStoreBackend as StateStoreBackend
+from cronstable.plugin.entrypoint import make_entrypoint as make_entrypoint
 from cronstable.plugin.errors import InvalidSettings as InvalidSettings
 from cronstable.plugin.errors import NotDelivered as NotDelivered
 from cronstable.plugin.errors import PluginError as PluginError
 from cronstable.plugin.expanded_text import ExpandedText as ExpandedText
 from cronstable.plugin.hookspecs import hookimpl as hookimpl
+from cronstable.plugin.keepalive import list_keepalive_options as list_keepalive_options
 from cronstable.plugin.reloading import Reloading as Reloading
 from cronstable.plugin.retry_after import parse_retry_after as parse_retry_after
 from cronstable.plugin.rule_context import RuleContext as RuleContext

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import HttpByteStream, HttpResponse, HttpStream
-from cronstable.system.keepalive import PROBES, list_keepalive_options
+from cronstable.plugin.keepalive import PROBES, list_keepalive_options
 
 if TYPE_CHECKING:
     import httpx

@@ -19,8 +19,8 @@ from msgspec import Struct
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
+from cronstable.plugin.keepalive import list_keepalive_options
 from cronstable.plugin.text_files import read_leniently
-from cronstable.system.keepalive import list_keepalive_options
 
 NODE_TIMEOUT: Final[Seconds] = 10.0
 """Socket timeout of a query, in seconds."""

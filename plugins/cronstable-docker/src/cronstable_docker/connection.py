@@ -15,12 +15,12 @@ import aiohttp
 import anyio
 from yarl import URL
 
-from cronstable.api import RunnerUnavailable, Seconds
+from cronstable.api import RunnerUnavailable, Seconds, list_keepalive_options
 from cronstable_docker.address import Address
 
 CONNECT_TIMEOUT: Final[Seconds] = 4.0
-KEEPALIVE: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 120}
-"""Some firewalls forget a connection after two idle minutes. An exec's only stream must outlast a long outage."""
+KEEPALIVE_PROBES: Final = 120
+"""An exec's only stream must outlast a long outage."""
 
 
 class NotSent(RunnerUnavailable):
@@ -84,10 +84,8 @@ def _create_connector(address: Address, context: ssl.SSLContext | None) -> aioht
 
 def _create_socket(target: aiohttp.AddrInfoType) -> socket.socket:
     created = socket.socket(*target[:3])
-    created.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in KEEPALIVE.items():
-        if hasattr(socket, name):
-            created.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    for option in list_keepalive_options(KEEPALIVE_PROBES):
+        created.setsockopt(*option)
     return created
 
 

@@ -11,32 +11,12 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from cronstable.api import Occurrence, is_secret_variable
+from cronstable.api import Occurrence, is_secret_variable, make_entrypoint
 from cronstable_docker.compose import Project
 from cronstable_docker.settings import SHELL, Settings
 
 _LOGS: Final = {"Type": "json-file", "Config": {"max-size": "1g"}}
 """A follower reads the log from its beginning, so the engine's own driver and rotation must not apply."""
-_INIT: Final = """stop() {
-  trap '' TERM INT QUIT
-  [ "$!" ] || exit 143
-  if [ $$ = 1 ]; then kill -TERM -1; else kill -TERM 0; fi
-  wait $!
-  set -- $?
-  while [ $$ = 1 ] && kill -0 -1; do sleep 0.1 || sleep 1; done
-  exit "$1"
-}
-trap stop TERM INT QUIT
-set -- "$0" -c "trap 'exit \\$?' TERM; $1"
-env --default-signal true 2>/dev/null && set -- env --default-signal=INT,QUIT "$@"
-"$@" &
-exec 2>/dev/null
-wait $!"""
-"""Sends SIGTERM to all processes of the container, and waits for them. Some images stop with SIGINT or SIGQUIT.
-
-The command's shell waits for its present program, starts no other, and exits with that program's code.
-A background command would ignore SIGINT and SIGQUIT. Only GNU's ``env`` can undo that.
-"""
 
 
 class Spec(Struct, frozen=True):
@@ -90,7 +70,7 @@ async def build_spec(
     )
     if settings.is_script:
         # The shell is the init process. Below another, it would signal only its own group.
-        body |= {"Entrypoint": [*SHELL, _INIT, SHELL[0]], "HostConfig": host_config | {"Init": False}}
+        body |= {"Entrypoint": make_entrypoint(SHELL[0]), "HostConfig": host_config | {"Init": False}}
     return Spec(body, more_networks)
 
 

@@ -18,7 +18,7 @@ from aiohttp.client_proto import ResponseHandler
 from aiohttp.connector import Connection
 from msgspec import Struct
 
-from cronstable.api import Seconds
+from cronstable.api import Seconds, list_keepalive_options
 from cronstable_gossip.payload import MAX_BODY_BYTES, BadReport
 from cronstable_gossip.settings import Address
 from cronstable_gossip.wire import Untrusted
@@ -26,7 +26,6 @@ from cronstable_gossip.wire import Untrusted
 MAX_REQUESTS: Final = 32
 """Maximum number of requests in progress to all peers together."""
 MAX_REQUESTS_PER_PEER: Final = 2
-_TIMERS: Final = {"TCP_KEEPIDLE": 45, "TCP_KEEPALIVE": 45, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}
 
 
 class Response(Struct, frozen=True):
@@ -110,10 +109,8 @@ def _translate(error: Exception) -> OSError:
 def _create_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     """Return a socket with keepalive. With a long ``interval``, a firewall would forget it between two polls."""
     sock = socket.socket(*address[:3])
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in _TIMERS.items():
-        if hasattr(socket, name):
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    for option in list_keepalive_options():
+        sock.setsockopt(*option)
     return sock
 
 

@@ -7,18 +7,15 @@ from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Final, Protocol
 
-from cronstable.api import Host, HttpResponse, HttpStream, HttpStreams, Seconds
+from cronstable.api import Host, HttpResponse, HttpStream, HttpStreams, Seconds, list_keepalive_options
 from cronstable_k8s.access import Access
 
 UNAUTHORIZED: Final = 401
-KEEPALIVE: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}
-"""Some firewalls forget a connection after two idle minutes."""
 
 
 def list_socket_options() -> list[tuple[int, int, int]]:
     """Return the arguments of each ``setsockopt`` call, for connections outside the host's HTTP client."""
-    timers = [(socket.IPPROTO_TCP, getattr(socket, name), n) for name, n in KEEPALIVE.items() if hasattr(socket, name)]
-    return [(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1), (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1), *timers]
+    return [(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1), *list_keepalive_options()]
 
 
 async def split_lines(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

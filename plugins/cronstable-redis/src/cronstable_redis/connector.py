@@ -22,7 +22,7 @@ from redis.backoff import NoBackoff
 from redis.credentials import CredentialProvider
 from redis.exceptions import RedisError
 
-from cronstable.api import InvalidSettings, Seconds
+from cronstable.api import InvalidSettings, Seconds, list_keepalive_options
 from cronstable_redis.settings import Login, Settings
 from cronstable_redis.tls import Tls
 from cronstable_redis.url import Address
@@ -35,8 +35,7 @@ T = TypeVar("T")
 CLOSE_TIMEOUT: Seconds = 0.2
 """Seconds to wait for an orderly close. A silent server never confirms it."""
 
-_TIMERS = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}
-_KEEPALIVE = {getattr(socket, name): value for name, value in _TIMERS.items() if hasattr(socket, name)}
+_KEEPALIVE = {option: value for level, option, value in list_keepalive_options() if level == socket.IPPROTO_TCP}
 """Some firewalls forget a connection after two idle minutes. Older versions of redis-py send no probes by default."""
 
 

@@ -9,14 +9,13 @@ from __future__ import annotations
 import os
 import socket
 from contextlib import suppress
-from typing import Final
 
-_TIMERS: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}
+from cronstable.api import list_keepalive_options
 
 
 def keep_connections_alive() -> None:
     """Send probes on each TCP socket of this process. A timer that the app or a driver has set stays as it is."""
-    timers = {getattr(socket, name): value for name, value in _TIMERS.items() if hasattr(socket, name)}
+    timers = {option: value for level, option, value in list_keepalive_options() if level == socket.IPPROTO_TCP}
     with suppress(OSError):
         with socket.socket() as fresh:
             defaults = {option: fresh.getsockopt(socket.IPPROTO_TCP, option) for option in timers}

@@ -9,11 +9,11 @@ import re
 from datetime import UTC, datetime
 from typing import Final
 
-from cronstable.api import JobOptions, Occurrence, StartRequest
+from cronstable.api import JobOptions, Occurrence, StartRequest, make_entrypoint
+from cronstable_k8s.jobs.log_gaps import FIRST_LINE
 from cronstable_k8s.jobs.manifests import Object, list_containers
 from cronstable_k8s.jobs.objects import DIGEST, JOB, MARKED, RUN, TIMEOUT
 from cronstable_k8s.jobs.settings import escape_references
-from cronstable_k8s.jobs.shell import wrap_command
 
 MIN_SECRET_LENGTH: Final = 6
 MAX_QUOTE_LENGTH: Final = 1000
@@ -78,7 +78,9 @@ def _add_failure_policy(spec: Object) -> None:
 def _wrap_script(pod: Object, options: JobOptions) -> None:
     # A daemon of 2.5 would take the mark for output.
     container, is_marked = pod["spec"]["containers"][0], not options.fails_when.produces_stdout
-    container["command"] = wrap_command(container["command"], is_marked=is_marked)
+    shell, _, script = container["command"]
+    entrypoint = make_entrypoint(shell, f"echo '{FIRST_LINE.decode()}'" if is_marked else "")
+    container["command"] = [*map(escape_references, entrypoint), script]
     if is_marked:
         pod["metadata"].setdefault("annotations", {})[MARKED] = container["name"]
 

@@ -13,7 +13,10 @@ PROBES: Final = 4
 
 
 def list_keepalive_options(probes: int = PROBES) -> list[tuple[int, int, int]]:
-    """Return the arguments of each ``setsockopt`` call."""
+    """Return the arguments of the ``setsockopt`` calls that keep a firewall from forgetting an idle connection.
+
+    A probe is sent after 30 s of silence, and then every 15 s. The connection ends after ``probes`` without an answer.
+    """
     # TCP_KEEPALIVE is macOS's name for TCP_KEEPIDLE.
     timers = {"TCP_KEEPIDLE": IDLE, "TCP_KEEPALIVE": IDLE, "TCP_KEEPINTVL": INTERVAL, "TCP_KEEPCNT": probes}
     return [

@@ -1,11 +1,8 @@
-"""Runs a ``command`` string so that a stop reaches its programs. As process 1, a plain shell would ignore SIGTERM."""
+"""Runs a shell command in a container so that a stop reaches its programs."""
 
 from __future__ import annotations
 
 from typing import Final
-
-from cronstable_k8s.jobs.log_gaps import FIRST_LINE
-from cronstable_k8s.jobs.settings import escape_references
 
 _INIT: Final = """stop() {
   trap '' TERM INT QUIT
@@ -30,8 +27,9 @@ A pod may share its process IDs with other containers or with the node. Only the
 """
 
 
-def wrap_command(command: list[str], *, is_marked: bool) -> list[str]:
-    """Return the arguments that replace ``[SHELL, "-c", SCRIPT]``. A marked log begins with ``FIRST_LINE``."""
-    shell, option, script = command
-    mark = f"echo '{FIRST_LINE.decode()}'\n" if is_marked else ""
-    return [shell, option, escape_references(mark + _INIT), shell, script]
+def make_entrypoint(shell: str, prelude: str = "") -> list[str]:
+    """Return the arguments that replace ``[shell, "-c"]`` in a container. ``prelude`` is shell code that runs first.
+
+    As process 1, a plain shell ignores SIGTERM. This one passes it to all programs, and starts no later step.
+    """
+    return [shell, "-c", f"{prelude}\n{_INIT}", shell]
