@@ -28,7 +28,7 @@ TESTED = {
     "packages.md": {*SOURCES, "Building packages", "Checking the installation"},
     "one-machine.md": {"Install", "Configure"},  # the second in test_image.py
     "once.md": set(),
-    "kubernetes.md": {"Install", "Changing jobs", "Token"},  # test_chart.py
+    "kubernetes.md": {"Install", "See a run", "Changing jobs", "Token"},  # test_chart.py, test_on_kubernetes.py
     "production.md": set(read_blocks("docs/install/production.md")),  # test_production.py checks that it runs them all
     "gossip.md": set(read_blocks("docs/install/gossip.md")),  # so does test_gossip_cluster.py
 }

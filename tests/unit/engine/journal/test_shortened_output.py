@@ -6,7 +6,7 @@ from functools import partial
 import anyio
 import pytest
 from cronstable_celery.client.results import _load_record
-from cronstable_k8s.jobs.client import split_log
+from cronstable_k8s.jobs.log_position import LogPosition
 from cronstable_notify_apprise.services import open_service
 from cronstable_notify_apprise.text import compose
 from cronstable_notify_webhook.body import render_default
@@ -81,7 +81,9 @@ async def read_answer(text):
 
 
 async def read_pod_log(text):
-    return b"\n".join([line async for line in split_log(split(text))]).decode(errors="replace")
+    position = LogPosition()
+    lines = [line async for piece in split(text) for line in position.take(piece)]
+    return b"\n".join([*lines, position.rest]).decode(errors="replace")
 
 
 def read_task(out, err):
