@@ -42,7 +42,7 @@ class StoreFiles:
             self.check_mount()
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
-        if not self._is_on_nfs or flags & os.O_DIRECTORY:
+        if not self._needs_nfs_steps or flags & os.O_DIRECTORY:
             return self._fs.open(path, flags, mode)
         if not flags & os.O_CREAT:
             self._revalidate_name(path)
@@ -52,7 +52,7 @@ class StoreFiles:
         try:
             return self._fs.write(fd, data)
         except OSError as error:
-            if error.errno != errno.EINVAL or not self._is_on_nfs:
+            if error.errno != errno.EINVAL or not self._needs_nfs_steps:
                 raise
         # The file is on another file system after all. Unlike NFS, that one refuses an unaligned direct write.
         _set_flags(fd, os.O_WRONLY)
@@ -63,19 +63,19 @@ class StoreFiles:
             # Listing a directory opens it, which revalidates its entries.
             return self._fs.listdir(path)
         except FileNotFoundError:
-            if not self._is_on_nfs:
+            if not self._needs_nfs_steps:
                 raise
         self._revalidate_name(path)
         return self._fs.listdir(path)
 
     def mtime(self, path: str) -> float:
-        if self._is_on_nfs:
+        if self._needs_nfs_steps:
             self._revalidate_name(path)
         return self._fs.mtime(path)
 
     @property
-    def _is_on_nfs(self) -> bool:
-        """False with ``nocto`` too. Such a mount does not revalidate, so only delegations keep its reads current."""
+    def _needs_nfs_steps(self) -> bool:
+        """True on NFS, except with ``nocto``. Only delegations keep the reads of such a mount current."""
         mount = self.mount
         return mount is not None and mount.is_nfs and "nocto" not in mount.options
 
