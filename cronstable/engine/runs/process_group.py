@@ -63,7 +63,7 @@ class GroupRunner:
         return None
 
     def _until_cancelled(self) -> anyio.CancelScope:
-        """Return a scope that ``cancel`` ends, also if it was called before."""
+        """Return a scope that ``cancel`` ends. After an earlier ``cancel``, the scope is already cancelled."""
         self._waiting = anyio.CancelScope()
         if self._kill_at is not None:
             self._waiting.cancel()
