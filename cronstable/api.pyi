@@ -111,6 +111,7 @@ from cronstable.model.runs import Outcome as Outcome
 from cronstable.model.runs import PendingRetry as PendingRetry
 from cronstable.model.runs import Resources as Resources
 from cronstable.model.runs import ResourceSample as ResourceSample
+from cronstable.model.runs import RowKind as RowKind
 from cronstable.model.runs import RunKey as RunKey
 from cronstable.model.runs import RunRecord as RunRecord
 from cronstable.model.runs import Trigger as Trigger

@@ -13,10 +13,10 @@ from typing import Final, Literal
 
 from cronstable.cron.counting import count_occurrences
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decision import OVERLAP_SKIPS, REASON_KINDS, Reason, ReasonKind, because
+from cronstable.model.decision import Reason, because
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.results import find_interrupted, find_result, is_done
-from cronstable.model.runs import INTERRUPTED, Outcome, Params, RunRecord
+from cronstable.model.runs import INTERRUPTED, Outcome, Params, RowKind, RunRecord
 
 DISMISSED: Final = Reason.DISMISSED.value
 """The reason in the row with which an operator gives occurrences up."""
@@ -29,7 +29,6 @@ _TEXTS: Final = {
     DUE: "it may still start",
     Outcome.SUCCESS: "succeeded",
 }
-_DROPS: Final = OVERLAP_SKIPS | {Reason.LAST_NOT_SUCCEEDED, Reason.DISABLED}
 _DOUBTFUL: Final = frozenset({INTERRUPTED, NO_RECORD, NO_HISTORY, Reason.FATE_UNKNOWN, Reason.CLAIMED_NOT_STARTED})
 RULED_OUT: Final = (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
 """The skips that a parent may have caused."""
@@ -96,7 +95,7 @@ class Series:
 
 
 def _explain_skip(row: RunRecord, series: Series) -> str:
-    if row.skip_reason == DISMISSED:
+    if row.kind is RowKind.DISMISSAL:
         return f"dismissed by {row.key.started_by}: {row.skip_detail}"
     if row.skip_reason == Reason.FATE_UNKNOWN:
         is_new = series.standing is Standing.UNKNOWN
@@ -196,7 +195,7 @@ class JobHistory:
             family += (each for each in history.parents if each.job.name not in seen)
             seen.update(each.job.name for each in history.parents)
         at = row.key.scheduled_at
-        if at is None or not any(each.skip_reason == DISMISSED for history in family for each in history.rows):
+        if at is None or not any(each.kind is RowKind.DISMISSAL for history in family for each in history.rows):
             return False
         found = {each.standing for each in replace(self, rows=[row, *self.rows]).judge(at, row.skipped_until or at)}
         return found - {Standing.DONE} == {Standing.LEFT_OUT}
@@ -276,7 +275,7 @@ class JobHistory:
         return found
 
     def _judge_range(self, first: EpochSeconds, last: EpochSeconds, covering: Sequence[_Gap]) -> Series | None:
-        skips = [gap for gap in covering if gap.row.skip_reason != DISMISSED]
+        skips = [gap for gap in covering if gap.row.kind is not RowKind.DISMISSAL]
         if not (skips or self.due_after < first <= self.due_until):
             return None
         if skips and not self._fits_schedule(skips[0]):
@@ -303,15 +302,15 @@ class JobHistory:
     def _decide(self, rows: Sequence[RunRecord], at: EpochSeconds) -> Series | None:
         """Judge an occurrence by the rows that cover it, without looking at its parents."""
         name = self.job.name
-        own = [row for row in rows if not _is_about_node(row) and row.skip_reason != DISMISSED]
+        own = [row for row in rows if row.kind not in (RowKind.NOT_HERE, RowKind.DISMISSAL)]
         result = find_result(own, at, (), self._defaults)
         if is_done(result):
             return Series(name, Standing.DONE, Outcome.SUCCESS.value, at, at, 1, result)
-        dismissal = max((row for row in rows if row.skip_reason == DISMISSED), key=_get_order, default=None)
+        dismissal = max((row for row in rows if row.kind is RowKind.DISMISSAL), key=_get_order, default=None)
         if dismissal is not None and (result is None or dismissal.order >= result.order):
             return Series(name, Standing.LEFT_OUT, DISMISSED, at, at, 1, dismissal)
         if result is None:
-            return self._judge_without_result(at, next(filter(_is_about_node, rows), None))
+            return self._judge_without_result(at, next((row for row in rows if row.kind is RowKind.NOT_HERE), None))
         result = self._find_cause(own, result, at)
         standing = Standing.LEFT_OUT if _is_asked_for(result) and not self._owes(result) else Standing.NOT_DONE
         if self._is_before_first_start(result):
@@ -335,7 +334,7 @@ class JobHistory:
     @cached_property
     def _first_result(self) -> float:
         """The first time that has a row, other than one with an unknown fate."""
-        rows = (row for row in self.rows if row.skip_reason != Reason.FATE_UNKNOWN and not _is_about_node(row))
+        rows = (row for row in self.rows if row.skip_reason != Reason.FATE_UNKNOWN and row.kind is not RowKind.NOT_HERE)
         return min((at for row in rows if (at := row.key.scheduled_at) is not None), default=math.inf)
 
     def _find_cause(self, rows: Sequence[RunRecord], result: RunRecord, at: EpochSeconds) -> RunRecord:
@@ -452,7 +451,7 @@ def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:
 
 def is_dropped(row: RunRecord) -> bool:
     """Return True if another run of the job or an edit has ended an occurrence, as under ``Forbid`` or ``Replace``."""
-    return row.skip_reason in _DROPS or _is_replaced(row)
+    return row.kind in (RowKind.DROPPED, RowKind.REPLACED)
 
 
 def judge_row(row: RunRecord) -> Series:
@@ -467,18 +466,8 @@ def _get_order(row: RunRecord) -> float:
     return row.order
 
 
-def _is_about_node(row: RunRecord) -> bool:
-    """Return True for a skip that leaves the occurrence to another node, and so says nothing about its result."""
-    return row.skip_reason is not None and REASON_KINDS.get(row.skip_reason) is ReasonKind.NOT_HERE
-
-
-def _is_replaced(row: RunRecord) -> bool:
-    return row.outcome is Outcome.CANCELLED and (row.fail_reason or "").startswith("replaced")
-
-
 def _is_asked_for(row: RunRecord) -> bool:
-    is_skip = row.outcome is Outcome.SKIPPED
-    return _is_replaced(row) or (is_skip and REASON_KINDS.get(row.skip_reason or "") is ReasonKind.ASKED_FOR)
+    return row.kind in (RowKind.LEFT_OUT, RowKind.DISMISSAL) or is_dropped(row)
 
 
 def _name_cause(row: RunRecord) -> str:

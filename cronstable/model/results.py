@@ -9,7 +9,17 @@ from typing import Final
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Reason
-from cronstable.model.runs import LiveRun, Outcome, Params, RunKey, RunRecord, Trigger, merge_rows, rank_certainty
+from cronstable.model.runs import (
+    LiveRun,
+    Outcome,
+    Params,
+    RowKind,
+    RunKey,
+    RunRecord,
+    Trigger,
+    merge_rows,
+    rank_certainty,
+)
 
 OUTCOME_ORDER: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FAILURE, Outcome.SUCCESS)
 """Of two results of one attempt, the later in this list is the true one. The claim log stores these positions."""
@@ -97,7 +107,7 @@ def drop_outranked(
     def is_outranked(skip: RunRecord) -> bool:
         if (first := skip.key.scheduled_at) is None:
             return has_run and skip.skip_reason == Reason.REBOOT_ALREADY_RAN
-        if per_node or skip.skip_reason == Reason.DISMISSED:
+        if per_node or skip.kind is RowKind.DISMISSAL:
             return False
         last = skip.skipped_until or first
         if skip.skip_reason in ELECTION_SKIPS:

@@ -9,7 +9,7 @@ from enum import StrEnum
 from typing import TypeAlias
 
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.decision import Reason, is_missed
+from cronstable.model.decision import OVERLAP_SKIPS, REASON_KINDS, Reason, ReasonKind
 
 LAUNCH_FAILED = 127
 """The exit code recorded for a command that could not be started."""
@@ -19,6 +19,8 @@ INTERRUPTED = "interrupted"
 """The ``fail_reason`` of a run whose node was lost, or ended it unasked. Details may follow a colon."""
 LOST = "lost: "
 """Begins the ``fail_reason`` of a run that its runner presumes to have failed, because the engine has no result."""
+REPLACED = "replaced"
+"""Begins the ``fail_reason`` of a run that was ended for another run of its job."""
 LATE_SUCCESS = "late-success"
 """The ``started_by`` of a child that was skipped, and runs because its parent has succeeded after all."""
 MISSING_OUTPUT = "[... output may be missing: "
@@ -46,6 +48,67 @@ class Outcome(StrEnum):
     CANCELLED = "cancelled"
     UNKNOWN = "unknown"
     SKIPPED = "skipped"
+
+
+class RowKind(StrEnum):
+    """What a history row is. It divides the outcomes further, and later releases may add members."""
+
+    SUCCESS = "success"
+    CONFIRMATION = "confirmation"
+    """An operator says that the work of an occurrence is done. Nothing ran for the row."""
+    FAILURE = "failure"
+    LOST = "lost"
+    """The runner presumes a failure, because its engine has no result."""
+    INTERRUPTED = "interrupted"
+    """The run's node was lost, or has ended it unasked."""
+    UNKNOWN = "unknown"
+    """The run has ended by itself, and its result could not be read."""
+    CANCELLED = "cancelled"
+    REPLACED = "replaced"
+    """The run was ended for another run of its job."""
+    DROPPED = "dropped"
+    """Another run of the job, or an edit, has caused the skip."""
+    MISSED = "missed"
+    """The skip was not asked for."""
+    LEFT_OUT = "left_out"
+    """The configuration or an operator has asked for the skip."""
+    NOT_HERE = "not_here"
+    """The skip leaves the occurrence to another node, and says nothing about its result."""
+    DISMISSAL = "dismissal"
+    """An operator has given work up."""
+    OTHER_SKIP = "other_skip"
+    """Any other skip, such as one whose reason only a later release knows."""
+
+
+_DROPS = OVERLAP_SKIPS | {Reason.LAST_NOT_SUCCEEDED, Reason.DISABLED}
+_BY_REASON_KIND = {
+    ReasonKind.MISSED: RowKind.MISSED,
+    ReasonKind.ASKED_FOR: RowKind.LEFT_OUT,
+    ReasonKind.NOT_HERE: RowKind.NOT_HERE,
+}
+_SKIP_KINDS: dict[str, RowKind] = {
+    **{reason: _BY_REASON_KIND.get(kind, RowKind.OTHER_SKIP) for reason, kind in REASON_KINDS.items()},
+    **{reason.value: RowKind.DROPPED for reason in _DROPS},
+    Reason.DISMISSED.value: RowKind.DISMISSAL,
+}
+
+
+def classify_row(
+    outcome: Outcome, fail_reason: str | None, skip_reason: str | None = None, skip_detail: str | None = None
+) -> RowKind:
+    """Return the kind of a row. The stored format has no field for it, so this function alone reads the texts."""
+    if outcome is Outcome.SUCCESS:
+        return RowKind.SUCCESS if skip_detail is None else RowKind.CONFIRMATION
+    if outcome is Outcome.SKIPPED:
+        return _SKIP_KINDS.get(skip_reason or "", RowKind.OTHER_SKIP)
+    reason = fail_reason or ""
+    if outcome is Outcome.FAILURE:
+        return RowKind.LOST if reason.startswith(LOST) else RowKind.FAILURE
+    if is_interruption(reason):
+        return RowKind.INTERRUPTED
+    if outcome is Outcome.UNKNOWN:
+        return RowKind.UNKNOWN
+    return RowKind.REPLACED if reason.startswith(REPLACED) else RowKind.CANCELLED
 
 
 class Trigger(StrEnum):
@@ -169,6 +232,11 @@ class RunRecord:
     is_silent: bool = field(default=False, compare=False, repr=False)
 
     @property
+    def kind(self) -> RowKind:
+        """What the row is. Decide by this, and not by the texts of the reasons."""
+        return classify_row(self.outcome, self.fail_reason, self.skip_reason, self.skip_detail)
+
+    @property
     def order(self) -> float:
         """The wall time by which rows are sorted."""
         return self.finished_at if self.sorts_at is None else self.sorts_at
@@ -186,17 +254,17 @@ class RunRecord:
     @property
     def missed(self) -> bool:
         """True for a skip that nobody asked for."""
-        return self.outcome is Outcome.SKIPPED and is_missed(self.skip_reason)
+        return self.kind is RowKind.MISSED
 
     @property
     def confirmed(self) -> bool:
-        """True for the row in which an operator says that an interrupted run has succeeded. Nothing ran for it."""
-        return self.outcome is Outcome.SUCCESS and self.skip_detail is not None
+        """True for the row in which an operator says that the work of an occurrence is done. Nothing ran for it."""
+        return self.kind is RowKind.CONFIRMATION
 
     @property
     def interrupted(self) -> bool:
         """True if the run was lost or ended unasked, and has no result. ``started_at`` is None if no start is known."""
-        return self.outcome is Outcome.UNKNOWN and is_interruption(self.fail_reason)
+        return self.outcome is Outcome.UNKNOWN and self.kind is RowKind.INTERRUPTED
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,7 +315,7 @@ def identify_row(record: RunRecord, own_node: str | None = None) -> RowId:
     if key.scheduled_at is None or record.outcome is not Outcome.SKIPPED:
         return "", record.finished_at, None, None
     # An occurrence can be dismissed again after a rerun has failed.
-    repeat = record.finished_at if record.skip_reason == Reason.DISMISSED else key.attempt
+    repeat = record.finished_at if record.kind is RowKind.DISMISSAL else key.attempt
     reason = f"{record.skip_reason}/{repeat}" if repeat else record.skip_reason or ""
     return "", key.scheduled_at, reason, None if own_node is None else record.node or own_node
 
@@ -259,12 +327,12 @@ def is_interruption(fail_reason: str | None) -> bool:
 
 def is_lost(record: RunRecord) -> bool:
     """Return True if the run's failure is only presumed."""
-    return record.outcome is Outcome.FAILURE and (record.fail_reason or "").startswith(LOST)
+    return record.kind is RowKind.LOST
 
 
 def rank_certainty(record: RunRecord) -> int:
     """Rank the records of one run: a real outcome is above a presumed failure, which is above "unknown"."""
-    return 0 if record.outcome is Outcome.UNKNOWN else 1 if is_lost(record) else 2
+    return 0 if record.outcome is Outcome.UNKNOWN else 1 if record.kind is RowKind.LOST else 2
 
 
 def merge_rows(limit: int, *sources: Iterable[RunRecord], own_node: str | None = None) -> tuple[RunRecord, ...]:

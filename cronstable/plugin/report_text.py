@@ -8,11 +8,11 @@ from datetime import UTC, datetime, tzinfo
 from typing import Final, TypeAlias
 
 from cronstable.model.account import Series, is_dropped, judge_row
-from cronstable.model.decision import STUCK, UNSTORED, Reason, because
+from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.hooks import Alert
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines
 from cronstable.model.printable import format_count, strip_controls
-from cronstable.model.runs import INTERRUPTED, MISSING_OUTPUT, Outcome, RunRecord, Trigger
+from cronstable.model.runs import INTERRUPTED, MISSING_OUTPUT, Outcome, RowKind, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 
 NAMED_JOBS: Final = 10
@@ -51,7 +51,7 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
         left = _count_undone(alert)
         return f"runs again, but {left}" if alert.kind == "recovered" else f"still needs a repair: {left}"
     if alert.kind == "recovered":
-        return "has recovered" if record.skip_reason != Reason.DISMISSED else "needs no repair any more"
+        return "has recovered" if record.kind is not RowKind.DISMISSAL else "needs no repair any more"
     is_first = alert.kind == "failing"
     if record.skip_reason == STUCK:
         return "is stuck" if is_first else "has not succeeded since it got stuck"
@@ -194,7 +194,7 @@ def _format_recovery(report: Report, alert: Alert) -> str:
         if len(alert.undone) > NAMED_SERIES:
             lines += [("to list all", f"cronstable audit --from {_format_time(alert.undone[0].first, zone)}")]
         return f"{name} runs again, but {_count_undone(alert)}.\n{_join_lines([*lines, ('details', report.url or '')])}"
-    if record.skip_reason == Reason.DISMISSED:
+    if record.kind is RowKind.DISMISSAL:
         return f"{record.key.started_by} has dismissed the work of {name} that was not done: {record.skip_detail}"
     failures = format_count(alert.streak, "failure")
     text = f"{name} has recovered after {failures} since {_format_time(alert.since, zone)}."

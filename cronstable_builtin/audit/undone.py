@@ -16,7 +16,7 @@ from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import RULED_OUT, Series
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
-from cronstable.model.runs import RunRecord
+from cronstable.model.runs import RowKind, RunRecord
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.rules.undone import may_leave_undone
 from cronstable_builtin.audit.versions import JobVersions
@@ -114,7 +114,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         job, at = record.key.job, record.key.nominal_time
         if at is None:
             return
-        if record.skip_reason == Reason.DISMISSED or (job in self.counted and self._is_trouble(record)):
+        if record.kind is RowKind.DISMISSAL or (job in self.counted and self._is_trouble(record)):
             self.request(job, at)
         for name in (job, *self._list_blocked(job)) if self._found or self._reading else ():
             if name == self._reading or any(at <= series[-1].last for series in self.get(name).values()):

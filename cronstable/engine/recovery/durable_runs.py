@@ -29,7 +29,7 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun, needs_repeat
-from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RunRecord, is_lost
+from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RowKind, RunRecord
 from cronstable.plugin.errors import PluginError
 
 RECHECK_INTERVAL: Final[Seconds] = 1.0
@@ -150,7 +150,8 @@ class DurableRuns(RunObserver):
             return None
         record = await remote.resume(handle, started_at)
         # The run may be going on in another node's engine, so a failure would be a guess.
-        return None if record is not None and is_lost(record) and self._stays_with_node(request.job) else record
+        is_presumed = record is not None and record.kind is RowKind.LOST
+        return None if is_presumed and self._stays_with_node(request.job) else record
 
     async def _supervise(self, run: DurableRun, work: Callable[[], Awaitable[RunRecord]]) -> RunRecord:
         """Await ``work``, and return its record once that may be stored. Raise ``RunLeft`` if the run is left first."""

@@ -40,13 +40,13 @@ from cronstable.engine.reporting.rules.alerts import (
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
-from cronstable.model.account import DISMISSED, JobHistory
+from cronstable.model.account import JobHistory
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job
 from cronstable.model.output import shorten_output
 from cronstable.model.results import LastRun
-from cronstable.model.runs import Outcome, RunRecord, merge_rows
+from cronstable.model.runs import Outcome, RowKind, RunRecord, merge_rows
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.delivery_queue import DeliveryQueue
@@ -162,7 +162,7 @@ class Alerts(RunObserver):
 
     def review_undone(self, job: Job, rows: Sequence[RunRecord], *, has_changed: bool) -> None:
         """Close the incidents that a repair or a dismissal has settled. The job's ``rows`` were just read."""
-        dismissals = [row for row in rows if row.skip_reason == DISMISSED]
+        dismissals = [row for row in rows if row.kind is RowKind.DISMISSAL]
         known = self._dismissals.get(job.name, ())
         if is_dismissed := any(row not in known for row in dismissals[-DISMISSALS_KEPT:]):
             self._dismissals[job.name] = merge_rows(DISMISSALS_KEPT, known, dismissals)

@@ -13,7 +13,6 @@ from cronstable.config.current import Current
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.reports import NotifierCounts
-from cronstable.model.account import DISMISSED
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import DecisionRecord, Verdict
 from cronstable.model.job import Job, Json
@@ -25,7 +24,7 @@ from cronstable.model.metrics import (
     Metrics,
     NotifierMetrics,
 )
-from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RowKind, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
 
 LAG_SAMPLE_INTERVAL: Seconds = 5.0
@@ -147,7 +146,7 @@ class MetricsCollector(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         """Count the occurrences of a gap. Its decision has counted one of them."""
-        if record.occurrences > 1 and record.skip_reason != DISMISSED:
+        if record.occurrences > 1 and record.kind is not RowKind.DISMISSAL:
             self._touch_job(record.key.job).outcomes[Outcome.SKIPPED] += max(0, self._recent.count_new(record) - 1)
 
     def on_missed(self, job: Job, record: RunRecord) -> None:

@@ -37,7 +37,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason
 from cronstable.model.job import Job
 from cronstable.model.results import stands_for
-from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunKey, RunRecord, Trigger
+from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKey, RunRecord, Trigger
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -247,7 +247,7 @@ class Retries(RunObserver):
         """Report the last failure of an ended sequence, if the retry that outlived it has got no result of its own."""
         self._outsiders.discard(key.run_id)
         report = self._sequence_ending.take_postponed_report(key.run_id)
-        if report is not None and (record is None or (record.fail_reason or "").startswith("replaced")):
+        if report is not None and (record is None or record.kind is RowKind.REPLACED):
             report()
 
     def on_left(self, job: Job, key: RunKey) -> None:

@@ -9,14 +9,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing, is_dropped
+from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decision import REASON_KINDS, Reason, ReasonKind
+from cronstable.model.decision import Reason
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.job_rules import JobRules
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import RowKind, RunRecord
 
 _UNSETTLED: Final = (Standing.NOT_DONE, Standing.UNKNOWN)
+_HARMLESS: Final = (RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.LEFT_OUT, RowKind.NOT_HERE, RowKind.DISMISSAL)
 
 
 def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:
@@ -35,10 +36,7 @@ def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:
 
 def may_leave_undone(row: RunRecord) -> bool:
     """Return False for a row that cannot make an occurrence undone, such as a success or the skip of a pause."""
-    if row.outcome is not Outcome.SKIPPED or is_dropped(row):
-        return row.outcome is not Outcome.SUCCESS
-    kind = REASON_KINDS.get(row.skip_reason or "")
-    return row.skip_reason == Reason.NOT_ADMITTED or kind not in (ReasonKind.ASKED_FOR, ReasonKind.NOT_HERE)
+    return row.kind not in _HARMLESS or row.skip_reason == Reason.NOT_ADMITTED
 
 
 def list_touched(job: Job, known: Iterable[Series], since: EpochSeconds) -> list[Series]:

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct, ValidationError, convert, field, to_builtins
 
 from cronstable.model.clock import Seconds
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.runs import Outcome, RowKind, RunKey, RunRecord, classify_row
 
 VERSION: Final = 1
 MAX_REASON_LENGTH: Final = 200
@@ -30,6 +30,11 @@ class RunResult(Struct, frozen=True, array_like=True):
         """Extract the result from a history row."""
         reason = record.fail_reason and record.fail_reason[:MAX_REASON_LENGTH]
         return cls(record.outcome, record.exit_code, record.started_at, record.finished_at, record.duration, reason)
+
+    @property
+    def is_interrupted(self) -> bool:
+        """True if the run's node has ended it unasked."""
+        return classify_row(self.outcome, self.fail_reason) is RowKind.INTERRUPTED
 
     def make_record(self, key: RunKey) -> RunRecord:
         """Return the history row of the run ``key``."""

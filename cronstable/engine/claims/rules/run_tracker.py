@@ -18,7 +18,7 @@ from cronstable.engine.claims.rules.results import Results
 from cronstable.engine.claims.rules.types import ClaimState, Ledger, OpenClaim, RunKind, Start, SweepResult
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.open_run import Fate, OpenRun
-from cronstable.model.runs import RunKey, Trigger, is_interruption
+from cronstable.model.runs import RunKey, Trigger
 
 RESULT_ANNOUNCEMENTS: Final = 30
 """The number of refreshes of a handover note that list a result. A leader reads the notes several times meanwhile."""
@@ -100,11 +100,11 @@ class RunTracker:
     def has_result(self, run_id: str, handover: Handover) -> bool:
         """Return True if this process or a handover note has the end of a claimed run, and it is no interruption."""
         end = self.results.get(run_id) or self._held.get(run_id) or handover.results.get(run_id)
-        return end is not None and not is_interruption(end.fail_reason)
+        return end is not None and not end.is_interrupted
 
     def iter_ends(self) -> Iterator[str]:
         """Iterate over the runs whose end is to be logged. An interrupted run's claim stays open for its repeat."""
-        return (run for run, end in self.results.items() if not is_interruption(end.fail_reason))
+        return (run for run, end in self.results.items() if not end.is_interrupted)
 
     def hold(self, run_id: str) -> bool:
         """Keep an end that was just passed to ``end`` out of the log, until ``release``. Return True if it is held."""
@@ -255,7 +255,7 @@ class RunTracker:
     def _record_interruptions(self, handover: Handover) -> None:
         """Record the fate of the runs that their own daemon has interrupted, here or according to a handover note."""
         known = handover.results | self.results
-        self._fates |= {run: Fate.INTERRUPTED for run, end in known.items() if is_interruption(end.fail_reason)}
+        self._fates |= {run: Fate.INTERRUPTED for run, end in known.items() if end.is_interrupted}
 
     def _forget_logged(self, ledger: Ledger, handover: Handover) -> None:
         """Forget the claims that the log has closed, and the confirmations that it has recorded."""
