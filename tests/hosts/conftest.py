@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts import guest
+from tests.hosts import guest, machines
 from tests.hosts.lab import ENVIRONMENT, Lab
 from tests.hosts.nfs import NfsLab
 
@@ -22,6 +22,7 @@ collect_ignore_glob = [] if IS_INSIDE or "CRONSTABLE_HOST_TESTS" in os.environ e
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "nfs: the hosts run in a guest, beside the kernel's NFS server")
+    config.addinivalue_line("markers", "machines: the test adds machines with systemd and sshd")
     config.addinivalue_line("markers", "ipv6: the hosts have only IPv6 addresses")
 
 
@@ -47,6 +48,8 @@ def pytest_pyfunc_call(pyfuncitem):
     if os.geteuid() != 0:
         pytest.skip("separate hosts need root: sudo make test-hosts")
     guest.install()
+    if pyfuncitem.get_closest_marker("machines"):
+        machines.install()
     variables = ENVIRONMENT | {
         "CRONSTABLE_INSIDE_LAB": 1,
         "CRONSTABLE_HOST_TOOLS": guest.TOOLS,
@@ -62,7 +65,8 @@ def pytest_pyfunc_call(pyfuncitem):
             code = guest.run(command, Path(scratch), TIMEOUT)
     else:
         isolate = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        code = subprocess.call([*isolate, *command], timeout=TIMEOUT)
+        with machines.create_cgroup() as join:
+            code = subprocess.call([*join, *isolate, *command], timeout=TIMEOUT)
     if code != 0:
         pytest.fail(f"the inner pytest ended with {code}; see its output", pytrace=False)
     return True

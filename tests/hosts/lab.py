@@ -67,11 +67,15 @@ class Host:
     def __init__(self, lab, name):
         self.lab, self.name, self.daemon, self.folder = lab, name, None, RECORDS / name
         self.folder.mkdir()
+        self.token = TOKEN
+        self._create(lab, name)
+
+    def _create(self, lab, name):
         init = f">{self.folder}/up; sleep infinity & wait"
         self._holder = subprocess.Popen(["unshare", "-numipf", "--mount-proc", "sh", "-c", init])
         wait_until((self.folder / "up").exists, PATIENCE, name)
         self._pid = sh(f"pgrep -P {self._holder.pid}").strip()
-        self._enter = ["nsenter", "-t", self._pid, "-n", "-u", "-m", "-i", "-p"]
+        self.enter = ["nsenter", "-t", self._pid, "-n", "-u", "-m", "-i", "-p"]
         sh(f"ip link add {name} type veth peer name eth0 netns {self._pid}; ip link set dev {name} master br0 up")
         self.address = lab.add_address(self.sh, "eth0")
         self.sh(f"""
@@ -93,7 +97,7 @@ class Host:
         """)
 
     def sh(self, script):
-        return sh(script, self._enter)
+        return sh(script, self.enter)
 
     def write(self, path, text):
         target = Path(f"/proc/{self._pid}/root{path}")
@@ -104,14 +108,14 @@ class Host:
         """Start the daemon as the packaged unit does, but without systemd. Wait for its API."""
         address = "[::]" if self.lab.ipv6 else "0.0.0.0"
         web = {"listen": [f"http://{address}:8080"], "authToken": {"fromFile": "/etc/token"}}
-        self.write("/etc/token", TOKEN)
+        self.write("/etc/token", self.token)
         self.write("/etc/cronstable.d/all.yaml", json.dumps({"web": web, **config}, indent=1))
         script = f"""
             cd /var/lib/cronstable
             echo $$ >{self.folder}/pid
             NODE_HOST={self.name} exec {AS_USER} {program} -c /etc/cronstable.d >>{self.folder}/log 2>&1
         """
-        self.daemon = subprocess.Popen([*self._enter, "sh", "-c", script], env=ENVIRONMENT, stdin=subprocess.DEVNULL)
+        self.daemon = subprocess.Popen([*self.enter, "sh", "-c", script], env=ENVIRONMENT, stdin=subprocess.DEVNULL)
         wait_until(lambda: self.ask("/summary"), PATIENCE, f"the API of {self.name}")
 
     def send(self, signal):
@@ -132,7 +136,7 @@ class Host:
     def ask(self, path, body=None):
         """Return the API's answer, whatever its status, or {} if there is none. A body makes the request a POST."""
         url = f"http://{f'[{self.address}]' if self.lab.ipv6 else self.address}:8080{path}"
-        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers)
         try:
             with urllib.request.urlopen(request, timeout=20) as answer:
@@ -144,7 +148,7 @@ class Host:
 
     def type_in(self, command):
         """Run a command of cronstable as root. Return its exit code and output."""
-        return call(f"cronstable {command}", self._enter)
+        return call(f"cronstable {command}", self.enter)
 
     def read_log(self):
         return (self.folder / "log").read_text()
@@ -159,7 +163,7 @@ class Lab:
         os.umask(0o022)
         RECORDS.mkdir()
         sh(f"install -m 666 /dev/null {RECORDS}/starts; ip link add br0 address 02:00:00:00:00:01 type bridge")
-        self.add_address(sh, "br0")
+        self.address = self.add_address(sh, "br0")
 
     def add_address(self, run, device):
         """Bring up a device with the next address, by a script for ``run``. Return the address."""
@@ -169,9 +173,9 @@ class Lab:
         run(f"ip link set lo up; ip link set {device} up; ip addr add {address}{suffix} dev {device}")
         return address
 
-    def add(self, *names):
+    def add(self, *names, kind=Host):
         """Return new hosts. A host's own name is a loopback address, as on Debian."""
-        added = [Host(self, name) for name in names]
+        added = [kind(self, name) for name in names]
         self.hosts += added
         for host in self.hosts:
             others = "".join(f"{other.address} {other.name}\n" for other in self.hosts if other is not host)
