@@ -15,6 +15,8 @@ EVENTS: Final = (
     "state_store_recovery",
     "node_silence",
     "node_recovery",
+    "job_set_difference",
+    "job_set_recovery",
 )
 
 

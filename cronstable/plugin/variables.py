@@ -39,6 +39,11 @@ _HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
     ),
     "node_silence": ("node {node} has gone silent", "Node {node} has gone silent without an orderly stop{why}."),
     "node_recovery": ("node {node} is back", "Node {node} is no longer silent."),
+    "job_set_difference": (
+        "node {node} has different jobs",
+        "{detail}. Give all nodes the same files, or a takeover will change what runs.",
+    ),
+    "job_set_recovery": ("the nodes have the same jobs again", "All nodes that are up have the same jobs again."),
 }
 """The subject and the message of each event."""
 
@@ -91,7 +96,9 @@ def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, 
 
 def _build_health_variables(change: HealthChange, environ: Mapping[str, str]) -> dict[str, Json]:
     why = f" ({change.detail})" if change.detail else ""
-    subject, text = (each.format(node=change.node, why=why) for each in _HEALTH_TEXTS[change.event])
+    subject, text = (
+        each.format(node=change.node, why=why, detail=change.detail) for each in _HEALTH_TEXTS[change.event]
+    )
     facts: dict[str, Json] = {"event": change.event, "subject": subject, "message": text}
     if change.event == "quorum_recovery":
         facts["quorate"] = True

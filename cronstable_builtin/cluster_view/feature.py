@@ -59,7 +59,7 @@ class ClusterViewFeature:
         self.request_handlers.serve(AskLogs, self._run_output.list_own)
 
     def _build_statuses(self, core: Components) -> None:
-        self._differences = Differences(
+        self.differences = Differences(
             current=core.current,
             cluster=core.cluster_manager,
             threads=core.daemon_host.threads,
@@ -73,7 +73,7 @@ class ClusterViewFeature:
             state=core.state_client,
             exchange=core.daemon_host.find_exchange,
             pauses=core.pauses,
-            differences=self._differences,
+            differences=self.differences,
             clock=core.clock,
             ids=core.ids,
             log=core.log,
@@ -197,7 +197,7 @@ class ClusterViewFeature:
         sharing, statuses = self._run_sharing, self.status_exchange
         return Phases(
             service_loops=[sharing.run, self._store_requests.run, sharing.follow_term, statuses.run_during_stop],
-            on_load=[self.replica.follow_lines, self._differences.load, statuses.wake],
+            on_load=[self.replica.follow_lines, self.differences.load, statuses.wake],
             scheduling_loops=[statuses.run],
             on_stop=[statuses.stop],
             stop_steps=[sharing.announce_stop],
@@ -208,5 +208,5 @@ class ClusterViewFeature:
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.cluster_runs = self.shared_runs
         fields.run_logs = self._run_output
-        fields.different_jobs = self._differences.lasting
+        fields.different_jobs = self.differences.lasting
         fields.output_faults = {**fields.output_faults, **self._run_output.describe_faults()}

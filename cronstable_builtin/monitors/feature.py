@@ -8,6 +8,7 @@ from cronstable.daemon.features import SnapshotFields, feature_hook
 from cronstable.daemon.phases import Phases
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.monitors.different_jobs import DifferentJobs
 from cronstable_builtin.monitors.lateness import LatenessWatch
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
 from cronstable_builtin.monitors.silent_nodes import SilentNodes
@@ -55,6 +56,15 @@ class MonitorsFeature:
             reports=core.reports,
             clock=core.clock,
         )
+        self._different_jobs = DifferentJobs(
+            current=core.current,
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            differences=view.differences,
+            statuses=view.status_exchange,
+            reports=core.reports,
+            clock=core.clock,
+        )
         self._store_events = StoreEvents(
             current=core.current,
             state=core.state_client,
@@ -81,12 +91,13 @@ class MonitorsFeature:
     def list_phases(self) -> Phases:
         return Phases(
             service_loops=[self._stream_watch.run],
-            on_load=[self._store_events.load, self._silent_nodes.load],
+            on_load=[self._store_events.load, self._silent_nodes.load, self._different_jobs.load],
             scheduling_loops=[
                 self._lateness_watch.run,
                 self.pinned_jobs.run,
                 self._store_events.run,
                 self._silent_nodes.run,
+                self._different_jobs.run,
             ],
         )
 

@@ -34,6 +34,7 @@ _NODE_PROBLEMS: Final[Mapping[str, HealthEvent | None]] = {
     "quorum_loss": "quorum_recovery",
     "state_store_failure": "state_store_recovery",
     "node_silence": "node_recovery",
+    "job_set_difference": "job_set_recovery",
     "leader_change": None,
 }
 """The events of nodes, with their ends."""

@@ -63,7 +63,13 @@ class QuorumLoss:
 
 
 HealthEvent: TypeAlias = Literal[
-    "quorum_recovery", "state_store_failure", "state_store_recovery", "node_silence", "node_recovery"
+    "quorum_recovery",
+    "state_store_failure",
+    "state_store_recovery",
+    "node_silence",
+    "node_recovery",
+    "job_set_difference",
+    "job_set_recovery",
 ]
 
 

@@ -23,6 +23,14 @@ VALID_FOR: Final[Seconds] = 3 * POLL_INTERVAL + 1
 MAX_LISTED: Final = 64
 
 
+class DifferenceNotice(Struct, frozen=True, order=True):
+    """The last message that the cluster has sent about different jobs. Of two notices, the greater one counts."""
+
+    order: int = 0  # the wall time, but always above that of the notice before
+    is_open: bool = False  # it told of a difference, and not of its end
+    node: str = ""  # the end must name the same node, which identifies the incident in a paging service
+
+
 class NodeStatus(Struct, frozen=True, omit_defaults=True):
     """The state of one process. A reader ignores keys that it does not know."""
 
@@ -42,6 +50,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     calls: dict[str, Any] = {}  # requests to the leader; those among ``asks`` wait for an answer
     answers: dict[str, Any] = {}  # to the calls of other nodes
     retries: dict[str, PendingRetry] = {}  # the earliest pending ones by job, if the nodes share no runs
+    notice: DifferenceNotice | None = None  # None if this node sends no such messages
 
 
 class ReceivedStatus(Struct, frozen=True):

@@ -51,6 +51,11 @@ class Differences:
         self._logged: tuple[JobDifference, ...] = ()
 
     @property
+    def current(self) -> tuple[JobDifference, ...]:
+        """All differences, sorted by node."""
+        return tuple(found for _, (_, found) in sorted(self._found.items()))
+
+    @property
     def lasting(self) -> tuple[JobDifference, ...]:
         """The differences that have lasted for ``GRACE``, sorted by node."""
         boot = self._clock.now().boot

@@ -36,6 +36,7 @@ from cronstable_builtin.cluster_view.rules.node_status import (
     QUICK_FOR,
     QUICK_INTERVAL,
     VALID_FOR,
+    DifferenceNotice,
     NodeStatus,
     ReceivedStatus,
 )
@@ -75,6 +76,7 @@ class StatusExchange:
         self._received: dict[str, ReceivedStatus] = {}
         self._asks: dict[str, None] = {}
         self._retries: dict[str, PendingRetry] = {}
+        self._notice: DifferenceNotice | None = None
         self._known_peers: frozenset[str] = frozenset()
         self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
         self._published: NodeStatus | None = None
@@ -104,6 +106,11 @@ class StatusExchange:
         if self.peers.find() is not None:
             return self.peers
         return self._store if self._state.shared else None
+
+    @property
+    def is_reading(self) -> bool:
+        """True if a recent read has succeeded, so that a node without a status has none to publish."""
+        return self._boot() < self._read_at + VALID_FOR
 
     def list_statuses(self) -> list[NodeStatus]:
         """Return the recent statuses of the other processes."""
@@ -137,6 +144,12 @@ class StatusExchange:
         earliest = dict(heapq.nsmallest(MAX_LISTED, pending.items(), key=lambda pair: pair[1].at))
         if earliest != self._retries:
             self._retries = earliest
+            self.wake()
+
+    def share_notice(self, notice: DifferenceNotice | None) -> None:
+        """Put a notice into this node's status. It is published while any node has an open one."""
+        if notice != self._notice:
+            self._notice = notice
             self.wake()
 
     def wake(self) -> None:
@@ -274,6 +287,7 @@ class StatusExchange:
             calls=dict(self.calls),
             answers=dict(self.answers),
             retries=self._retries,
+            notice=self._notice,
         )
 
     def _should_publish(self, status: NodeStatus) -> bool:
@@ -282,7 +296,8 @@ class StatusExchange:
         had_calls = self._claims.entry is None and self._published is not None and bool(self._published.calls)
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
-        return has_details or announces or bool(status.heard or status.retries)
+        has_open_notice = any(each.notice and each.notice.is_open for each in (status, *self.list_statuses()))
+        return has_details or announces or has_open_notice or bool(status.heard or status.retries)
 
     def _encode(self, status: NodeStatus) -> Json:
         self._count += 1
