@@ -40,12 +40,16 @@ class AuditRequest(Struct, frozen=True):
 
 
 class AuditDocument:
-    """Keeps the account of each history that it is given, and few of the rows."""
+    """Keeps the account of each history that it is given, and few of the rows.
+
+    Only the constructor may ask the snapshot's live services, because the other methods run in a worker thread.
+    """
 
     def __init__(self, snapshot: HostSnapshot, request: AuditRequest) -> None:
         self._snapshot = snapshot
         self._request = request
         self._advisor = RepairAdvisor(snapshot)
+        self._silent = [each for each in list_members(snapshot) if each.status == "silent" and each.last_contact]
         self._counts: Counter[Standing] = Counter()
         self._jobs: list[Json] = []
         self._undone: list[tuple[Series, str | None, dict[str, Json]]] = []
@@ -115,8 +119,7 @@ class AuditDocument:
 
     def _name_lost_node(self, series: Series) -> dict[str, Json]:
         """Return a better ``text`` for an unknown fate, if a node has been silent since before it."""
-        silent = (each for each in list_members(self._snapshot) if each.status == "silent" and each.last_contact)
-        lost = max((each for each in silent if (each.last_contact or 0) <= series.last), key=_get_contact, default=None)
+        lost = max((each for each in self._silent if _get_contact(each) <= series.last), key=_get_contact, default=None)
         if series.cause != Reason.FATE_UNKNOWN or lost is None:
             return {}
         return {"text": f"unknown: {lost.name} went silent at {format_time(int(_get_contact(lost)))}"}
