@@ -141,6 +141,7 @@ from cronstable.plugin.contract.commands import Pause as Pause
 from cronstable.plugin.contract.commands import PauseJobs as PauseJobs
 from cronstable.plugin.contract.commands import Refused as Refused
 from cronstable.plugin.contract.commands import Rerun as Rerun
+from cronstable.plugin.contract.commands import RerunJobs as RerunJobs
 from cronstable.plugin.contract.commands import RerunOccurrence as RerunOccurrence
 from cronstable.plugin.contract.commands import Resume as Resume
 from cronstable.plugin.contract.commands import ResumeJobs as ResumeJobs

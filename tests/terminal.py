@@ -22,7 +22,7 @@ from multidict import CIMultiDict, MultiDict
 from cronstable.cli.main import run
 from cronstable_builtin.remote import node_options
 from cronstable_builtin.remote.client import NodeClient
-from cronstable_builtin.remote.repair import backfill, rerun
+from cronstable_builtin.remote.repair import backfill, rerun_plans
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
 from cronstable_builtin.web.server.responses import ApiError
@@ -70,7 +70,7 @@ async def type_in(node, line):
     with (
         patch.object(node_options, "select_node", select_node),
         patch.object(backfill, "NodeTimer", lambda _: timer),
-        patch.object(rerun, "threading", SimpleNamespace(Event=lambda: SimpleNamespace(wait=sleep))),
+        patch.object(rerun_plans, "threading", SimpleNamespace(Event=lambda: SimpleNamespace(wait=sleep))),
         redirect_stdout(output),
         redirect_stderr(output),
     ):

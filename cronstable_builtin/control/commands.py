@@ -37,6 +37,7 @@ from cronstable.plugin.contract.commands import (
     Pause,
     PauseJobs,
     Refused,
+    RerunJobs,
     RerunOccurrence,
     Resume,
     ResumeJobs,
@@ -54,7 +55,7 @@ from cronstable_builtin.control.pool_permits import PoolPermits
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
 from cronstable_builtin.repairs.confirming import Confirming
 from cronstable_builtin.repairs.repairs import Repairs
-from cronstable_builtin.repairs.rerunning import Rerunning
+from cronstable_builtin.repairs.rerun_commands import RerunCommands
 
 SPAWN_WAIT: Seconds = 5.0
 """How long an idempotent start waits for a refusal, such as a slot that another node holds."""
@@ -69,7 +70,7 @@ class Commands(RunObserver, CommandAdviser):
     _dispatcher: Dispatcher
     _permits: PoolPermits
     _repairs: Repairs
-    _rerunning: Rerunning
+    _reruns: RerunCommands
     _dismissing: Dismissing
     _confirming: Confirming
     _pausing: Pausing
@@ -87,12 +88,12 @@ class Commands(RunObserver, CommandAdviser):
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
         outcome: CommandOutcome
-        if isinstance(command, StartRun | RerunOccurrence) and (why := self._pinned.explain_refusal(command.job)):
+        if why := self._explain_wrong_node(command):
             outcome = Refused(why)
         elif isinstance(command, StartRun):
             outcome = await self._start(command, by)
-        elif isinstance(command, RerunOccurrence):
-            outcome = await self._rerunning.do(command, by.label)
+        elif isinstance(command, RerunOccurrence | RerunJobs):
+            outcome = await self._reruns.do(command, by.label)
         elif isinstance(command, DismissOccurrences):
             outcome = await (self._confirming if command.succeeded else self._dismissing).do(command, by.label)
         elif isinstance(command, CancelRun):
@@ -104,10 +105,15 @@ class Commands(RunObserver, CommandAdviser):
         else:
             self._shutdown()
             outcome = Done()
-        if not (isinstance(command, RerunOccurrence | DismissOccurrences) and command.dry_run):
+        if not (isinstance(command, RerunOccurrence | RerunJobs | DismissOccurrences) and command.dry_run):
             asked, answer = _describe_command(command), _describe_outcome(command, outcome)
             self._log.info("%s", _escape(f"{asked} by {by.label} ({by.channel}): {answer}"))
         return outcome
+
+    def _explain_wrong_node(self, command: Command) -> str | None:
+        if isinstance(command, StartRun) or (isinstance(command, RerunOccurrence) and command.node is None):
+            return self._pinned.explain_refusal(command.job)
+        return None
 
     async def _start(self, command: StartRun, by: Actor) -> CommandOutcome:
         if (job := self._gate.jobs.get(command.job)) is None:
@@ -204,7 +210,9 @@ def _describe_command(command: Command) -> str:
         case StartRun(job):
             return f"{'forced ' if command.force else ''}start of job {job}"
         case RerunOccurrence(job, _, force):
-            return f"{'forced ' if force else ''}rerun of job {job}"
+            return f"{'forced ' if force else ''}rerun of job {job}{f' on {command.node}' if command.node else ''}"
+        case RerunJobs(occurrences):
+            return f"rerun of jobs {', '.join(each.job for each in occurrences)}"
         case DismissOccurrences(job, _, _, reason):
             kind = "confirmation" if command.succeeded else "dismissal"
             return f'{kind} of job {job} with the reason "{reason[:MAX_REASON]}"'
@@ -247,6 +255,8 @@ def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
     if outcome.reruns:
         count = format_count(len(outcome.reruns), "occurrence")
         detail = f"{count} from {_format_time(outcome.reruns[0].scheduled_at)}"
+    if left_out := sum(isinstance(each, Refused) for each in outcome.outcomes):
+        detail = f"{left_out} left out"
     if outcome.dismissed:
         count = format_count(sum(each.count for each in outcome.dismissed), "occurrence")
         detail = f"{count} from {_format_time(outcome.dismissed[0].first)}"

@@ -48,7 +48,7 @@ class ControlFeature:
             dispatcher=core.dispatcher,
             permits=permits,
             repairs=repairs.repairs,
-            rerunning=repairs.rerunning,
+            reruns=repairs.rerun_commands,
             dismissing=audit.dismissing,
             confirming=repairs.confirming,
             pausing=_build_pausing(core, view),

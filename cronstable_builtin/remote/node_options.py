@@ -6,6 +6,7 @@ import functools
 import os
 from collections.abc import Callable
 from dataclasses import replace
+from http import HTTPStatus
 from typing import Any, Final, TypeVar
 from urllib.parse import urlencode
 
@@ -15,8 +16,10 @@ from click.shell_completion import CompletionItem
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.required_config import require_config
 from cronstable_builtin.remote.client import (
+    ErrorResponse,
     NodeClient,
     NodeError,
+    build_job_path,
     create_client,
     create_socket_client,
     read_token,
@@ -99,6 +102,18 @@ def _read_web_section(path: str) -> tuple[str, str | None]:
     labelled = (row for row in to_rows(web.get("authTokens")) if "control" in str(row.get("scopes")))
     files = (row.get("fromFile") for row in (*to_rows([web.get("authToken")]), *labelled) if not row.get("value"))
     return first, next((file for file in files if isinstance(file, str) and file), None)
+
+
+def is_pattern(node: NodeClient, text: str) -> bool:
+    """Return True if ``text`` has a wildcard, and no job has exactly that name."""
+    if set(text).isdisjoint("*?["):
+        return False
+    try:
+        node.get(build_job_path(text))
+    except ErrorResponse as error:
+        # A token may be allowed to control jobs, but not to view them.
+        return error.status == HTTPStatus.NOT_FOUND or "*" in text
+    return False
 
 
 class JobName(click.types.StringParamType):

@@ -12,6 +12,7 @@ from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.repairs.confirming import Confirming
 from cronstable_builtin.repairs.late_successes import LateSuccesses
 from cronstable_builtin.repairs.repairs import Repairs
+from cronstable_builtin.repairs.rerun_commands import RerunCommands
 from cronstable_builtin.repairs.rerunning import Rerunning
 from cronstable_builtin.repairs.standings import Standings
 
@@ -55,6 +56,16 @@ class RepairsFeature:
             calls=view.leader_calls,
             clock=core.clock,
             log=core.log,
+        )
+        self.rerun_commands = RerunCommands(
+            current=core.current,
+            gate=core.gate,
+            scopes=core.job_scopes,
+            rerunning=self.rerunning,
+            standings=standings,
+            runs=view.shared_runs,
+            messenger=view.messenger,
+            handlers=view.request_handlers,
         )
         self._late_successes = LateSuccesses(
             tasks=core.tasks,

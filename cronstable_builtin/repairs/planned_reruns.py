@@ -39,12 +39,28 @@ class PlannedRerun(Struct, frozen=True):
     @property
     def key(self) -> ParentOccurrence:
         """The job's name and the time."""
-        return self.rerun.job, self.rerun.scheduled_at
+        return get_key(self.rerun)
 
     @property
     def label(self) -> str:
         """The occurrence in words."""
-        return f"{self.rerun.job} for {format_scheduled_at(self.rerun.scheduled_at)}"
+        return describe_occurrence(self.rerun)
+
+
+def get_key(rerun: Rerun) -> ParentOccurrence:
+    """Return the job's name and the time."""
+    return rerun.job, rerun.scheduled_at
+
+
+def describe_occurrence(rerun: Rerun) -> str:
+    """Return the job's name and the time in words."""
+    return f"{rerun.job} for {format_scheduled_at(rerun.scheduled_at)}"
+
+
+def list_roots(reruns: Sequence[Rerun], rules: JobRules) -> list[Rerun]:
+    """Return the first of the reruns, and the others that have no parent among them."""
+    names = {each.job for each in reruns}
+    return [*reruns[:1], *(each for each in reruns[1:] if names.isdisjoint(rules.list_parents(each.job)))]
 
 
 def choose_status(job: Job, known: OccurrenceStatus, series: Series | None) -> OccurrenceStatus:
@@ -76,9 +92,13 @@ def split_spared(
     A dismissal of a descendant always stands. ``force`` repeats one that has or may have succeeded, except if the first
     needs that force itself for being in doubt. A child that follows any end of its parent, such as a clean-up, follows
     the repeated one too. A descendant that would only be skipped again is spared.
+
+    If the first has succeeded, only ``force`` can repeat it, so its successful descendants are never spared. A client
+    that follows a rerun with dry runs therefore finds them in the same list to the end.
     """
     root, repeated, spared = planned[0], {planned[0].key: planned[0]}, list[PlannedRerun]()
     repeats_all = force and not root.is_in_doubt
+    repeats_successes = repeats_all or root.rerun.status is OccurrenceStatus.SUCCESS
     without_result: set[ParentOccurrence] = set()
     for each in planned[1:]:
         status, own = each.rerun.status, parents[each.key]
@@ -89,7 +109,7 @@ def split_spared(
         may_have_run = status is OccurrenceStatus.INTERRUPTED and each.is_in_doubt
         if is_given_up or is_blocked or (may_have_run and not repeats_all):
             without_result.add(each.key)
-        follows = repeats_all or any(parent in repeated and parent[0] not in required for parent in own)
+        follows = repeats_successes or any(parent in repeated and parent[0] not in required for parent in own)
         is_spared = each.key in without_result or (status is OccurrenceStatus.SUCCESS and not follows)
         if is_spared and status is not OccurrenceStatus.PENDING:
             spared.append(each)

@@ -32,8 +32,8 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
 from cronstable.model.results import is_done, name_occurrence
-from cronstable.model.runs import MAX_LABEL, RunRecord
-from cronstable.plugin.contract.commands import CommandOutcome, Done, NoSuchJob, Refused, Rerun, RerunOccurrence
+from cronstable.model.runs import RunRecord
+from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.repairs.planned_reruns import (
@@ -41,6 +41,7 @@ from cronstable_builtin.repairs.planned_reruns import (
     add_standing,
     choose_status,
     explain_refusal,
+    list_roots,
     split_spared,
 )
 from cronstable_builtin.repairs.repairs import Repairs
@@ -95,7 +96,7 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Rerunning:
-    """Executes ``RerunOccurrence``: on the node that starts the job's occurrences."""
+    """Plans reruns and adds their attempts, on the node that starts the job's occurrences."""
 
     _current: Current
     _gate: Gate
@@ -116,26 +117,6 @@ class Rerunning:
         self._calls.serve(AskPlan, self._plan, acts=False)
         self._calls.serve(AskRerun, self._add, acts=True)
 
-    async def do(self, command: RerunOccurrence, by: str) -> CommandOutcome:
-        """Return once the attempts wait or run. With a claim log, the next leader then knows them."""
-        if (job := self._gate.jobs.get(command.job)) is None:
-            return NoSuchJob(command.job)
-        try:
-            plan = await self._ask(job, AskPlan(job.name, command.scheduled_at, command.force))
-        except OSError as error:
-            return Refused(f"nothing is rerun, because {error}", temporary=True)
-        if command.dry_run and plan.reruns:
-            return Done(reruns=plan.reruns, message=plan.refusal, repeats=plan.needs_force, spared=plan.spared)
-        spared = plan.spared
-        if plan.refusal is None:
-            try:
-                plan = await self._ask(job, AskRerun(plan.reruns, by[:MAX_LABEL]))
-            except OSError as error:
-                return Refused(f"the rerun is not confirmed, because {error}; it may still take effect", temporary=True)
-        if plan.refusal is not None:
-            return Refused(plan.refusal, temporary=plan.is_temporary, repeats=plan.needs_force)
-        return Done(reruns=plan.reruns, spared=spared)
-
     async def repeat_skipped(
         self, parent: str, at: EpochSeconds, by: str, is_wanted: Callable[[Rerun], bool]
     ) -> tuple[Rerun, ...] | None:
@@ -146,15 +127,15 @@ class Rerunning:
         if (job := self._gate.jobs.get(parent)) is None:
             return None
         try:
-            reruns = (await self._ask(job, AskPlan(parent, at, force=False))).reruns
+            reruns = (await self.ask(job, AskPlan(parent, at, force=False))).reruns
             if not reruns or reruns[0].status is not OccurrenceStatus.SUCCESS:
                 return None
             chosen = tuple(each for each in reruns if each.status is OccurrenceStatus.SKIPPED and is_wanted(each))
-            return chosen if not chosen or (await self._ask(job, AskRerun(chosen, by))).refusal is None else None
+            return chosen if not chosen or (await self.ask(job, AskRerun(chosen, by))).refusal is None else None
         except OSError:
             return None
 
-    async def _ask(self, job: Job, request: AskPlan | AskRerun) -> RerunPlan:
+    async def ask(self, job: Job, request: AskPlan | AskRerun) -> RerunPlan:
         """Pass a request to the node that starts the job's occurrences. Raise ``OSError`` without an answer."""
         if self._claims.needs_claim(job) or (job.options.enabled and self._calls.is_connected):
             return await self._calls.ask(request, RerunPlan)
@@ -301,8 +282,9 @@ class Rerunning:
         return replace(series.row, key=replace(series.row.key, job=parent.name))
 
     async def _add(self, request: AskRerun) -> RerunPlan:
-        if request.reruns and await self._has_succeeded_since(request.reruns[0]):
-            return RerunPlan(refusal="nothing is rerun, because a manual run has just succeeded")
+        for root in (roots := list_roots(request.reruns, self._current.config.rules)):
+            if await self._has_succeeded_since(root):
+                return RerunPlan(refusal="nothing is rerun, because a manual run has just succeeded")
         await self._pass_on_results(request.reruns)
         jobs = self._gate.jobs
         if not request.reruns or any(each.job not in jobs for each in request.reruns):
@@ -318,9 +300,9 @@ class Rerunning:
         starts = [Start(each.job, each.scheduled_at, each.attempt, late=True) for each in new]
         if is_claimed and not self._admissions.logged.add_reruns(starts, request.by):
             return RerunPlan(refusal="nothing is rerun, because too many attempts wait", is_temporary=True)
-        if self._has_free_retry(request.reruns[0]):
-            self._log.info("job %s: %a starts retry %d now", request.job, request.by, request.reruns[0].attempt)
-            self._retries.hasten(request.job, request.by)
+        for root in filter(self._has_free_retry, roots):
+            self._log.info("job %s: %a starts retry %d now", root.job, request.by, root.attempt)
+            self._retries.hasten(root.job, request.by)
         for start in starts:
             due = format_scheduled_at(start.at)
             self._log.info("job %s: %a repeats %s as attempt %d", start.job, request.by, due, start.attempt)

@@ -9,7 +9,7 @@ from typing import Final
 from attrs import define
 
 from cronstable.config.current import Current
-from cronstable.model.account import JobHistory, Series
+from cronstable.model.account import JobHistory, Series, Standing
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.audit.rules.undone import recall
@@ -21,7 +21,7 @@ PEER_TIMEOUT: Final[Seconds] = 2.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Standings:
-    """Both methods raise ``TimeoutError`` if the daemon is too busy."""
+    """All methods raise ``TimeoutError`` if the daemon is too busy."""
 
     _current: Current
     _histories: ClusterHistories
@@ -40,8 +40,19 @@ class Standings:
     async def judge(self, name: str, at: EpochSeconds) -> Series | None:
         """Return what has become of an occurrence, or None if the history does not know it."""
         history = (await self.read([name], at)).get(name)
-        undone = () if history is None else self._undone.get(name).get(history.node, ())
-        return None if history is None else find_series(recall(history, undone), at)
+        return None if history is None else self._judge(history, at)
+
+    async def list_failed_nodes(self, name: str, at: EpochSeconds) -> list[str]:
+        """Return the nodes on which an occurrence is not done or awaits a retry, if each runs the job for itself."""
+        return [
+            history.node
+            for history in await self._histories.read([name], at, peer_timeout=PEER_TIMEOUT)
+            if history.node is not None and (series := self._judge(history, at)) is not None
+            if series.standing is Standing.NOT_DONE or series.cause == "retrying"
+        ]
+
+    def _judge(self, history: JobHistory, at: EpochSeconds) -> Series | None:
+        return find_series(recall(history, self._undone.get(history.job.name).get(history.node, ())), at)
 
     def _choose(self, histories: Sequence[JobHistory], since: EpochSeconds) -> JobHistory:
         def rank(history: JobHistory) -> tuple[float, bool]:

@@ -49,11 +49,26 @@ class RerunOccurrence:
     dismissed, or has or may have succeeded, and such a descendant is not repeated. ``dry_run`` only lists the
     occurrences with their statuses, even while they are in progress. If the occurrence has a pending retry, that retry
     starts now.
+
+    If each node runs the job for itself, ``node`` says whose occurrence is meant. Without it, that is this node's, and
+    the command is refused if only other nodes need the repair.
     """
 
     job: str
     scheduled_at: int | None = None
     force: bool = False
+    dry_run: bool = False
+    node: str | None = field(default=None, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class RerunJobs:
+    """A command to repeat those of up to 200 ``occurrences`` that need a repair and cannot have succeeded.
+
+    None of them may set ``force`` or ``dry_run``. A descendant of several is repeated once, after all of them.
+    """
+
+    occurrences: tuple[RerunOccurrence, ...]
     dry_run: bool = False
 
 
@@ -79,6 +94,7 @@ class DismissOccurrences:
     """A command to give up a job's occurrences from the Unix time ``first`` to ``last`` that are not done.
 
     The history records the sender and the ``reason``. ``dry_run`` only lists the occurrences.
+    If each node runs the job for itself, ``node`` says whose occurrences are meant.
 
     With ``succeeded``, the sender confirms that one occurrence whose result is unknown has done its work. It then
     counts as done, and the descendants that were skipped for it start. That needs no ``reason``.
@@ -90,6 +106,7 @@ class DismissOccurrences:
     reason: str
     dry_run: bool = False
     succeeded: bool = field(default=False, repr=False)
+    node: str | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,6 +183,7 @@ class Shutdown:
 Command: TypeAlias = (
     StartRun
     | RerunOccurrence
+    | RerunJobs
     | DismissOccurrences
     | CancelRun
     | Pause
@@ -192,6 +210,9 @@ class Done:
     why the command would be refused, and ``repeats`` is as in ``Refused``. ``spared`` lists the descendants that are
     not repeated, because they were dismissed, or have or may have succeeded.
 
+    After ``RerunJobs``, ``outcomes`` has one item for each of its occurrences: ``Refused`` if it is left out, or else
+    as above. An item has no ``reruns`` if another item includes its occurrence.
+
     After ``DismissOccurrences``, ``dismissed`` lists the occurrences as they were before, and ``message`` is a warning.
     ``blocked`` names the descendants that need the job. Their skips for these occurrences are given up too. After a
     confirmation, ``reruns`` lists those that start instead.
@@ -208,6 +229,7 @@ class Done:
     dismissed: tuple[Series, ...] = field(default=(), repr=False)
     blocked: tuple[str, ...] = field(default=(), repr=False)
     spared: tuple[Rerun, ...] = field(default=(), repr=False)
+    outcomes: tuple[CommandOutcome, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)

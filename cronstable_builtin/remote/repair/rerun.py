@@ -1,162 +1,206 @@
-"""``cronstable rerun``, which repeats an occurrence together with its descendants."""
+"""``cronstable rerun``, which repeats occurrences together with their descendants."""
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Mapping, Sequence
 from datetime import UTC, tzinfo
 from http import HTTPStatus
-from typing import Final
 
 import click
+from msgspec import Struct
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import convert_times, format_time, is_terminal, sanitize, show_json
-from cronstable.model.clock import Seconds
+from cronstable.cli.terminal import convert_times, is_terminal, sanitize, show_json
 from cronstable.model.job import Json
-from cronstable.model.printable import format_count
 from cronstable_builtin.remote.client import (
-    ConnectionLost,
     ErrorResponse,
     NodeClient,
     NodeError,
     build_job_path,
     to_rows,
 )
-from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
 from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.repair.rerun_plans import (
+    describe_status,
+    format_plans,
+    list_distinct,
+    list_undone,
+    name_row,
+    select_again,
+    wait_for_ends,
+)
+from cronstable_builtin.remote.repair.rerun_selection import list_requested, list_still_owing, select_jobs
 from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
-from cronstable_builtin.remote.time_of_day import choose_shown_zone, parse_moment
+from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 
-MIN_POLL: Final[Seconds] = 0.2
-MAX_POLL: Final[Seconds] = 5.0
-MAX_FAILURES: Final = 20
-"""How many polls in a row may fail, as they do during a failover."""
+
+class _Options(Struct, frozen=True):
+    moment: TimeArgument | None
+    ran_on: str | None
+    dry_run: bool
+    force: bool
+    wait: bool
+    yes: bool
+    as_json: bool
+
+    @property
+    def shows_plan(self) -> bool:
+        return self.dry_run or (not self.yes and can_ask())
 
 
 @click.command("rerun", epilog=EPILOG)
-@click.argument("job", type=JOB)
+@click.argument("jobs", metavar="JOB...", nargs=-1, required=True, type=JOB)
 @node_options
 @click.option("--scheduled-at", "when", metavar="T", help="Rerun the occurrence of this time, not the newest.")
+@click.option("--node", "ran_on", metavar="NAME", help="For an EveryNode job, the node that is to rerun it.")
 @click.option("--dry-run", is_flag=True, help="List the occurrences, and rerun nothing.")
 @click.option("--force", is_flag=True, help="Also rerun what was dismissed, or has or may have succeeded.")
 @click.option("--wait", is_flag=True, help="Wait until all have ended, and print how.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the last statuses.")
-def rerun_command(
-    job: str, node: NodeClient, when: str | None, dry_run: bool, force: bool, wait: bool, yes: bool, as_json: bool
-) -> int:
-    """Rerun the newest occurrence of JOB, and then the jobs that come after it.
+def rerun_command(jobs: tuple[str, ...], node: NodeClient, when: str | None, ran_on: str | None, **flags: bool) -> int:
+    """Rerun the newest occurrence of each JOB, and then the jobs that come after it.
 
     The leader starts each as a further attempt of its occurrence, in order and within its pool. If the occurrence has a
     pending retry, that retry starts now. Otherwise the command is refused while one of them is in progress. A
     descendant that was dismissed or has succeeded is not rerun. A terminal lists the occurrences and asks first.
+
+    JOB is a name, or a pattern with * and ?. With a pattern or several jobs, the command leaves out each that has or
+    may have succeeded, needs no repair or would be refused. It reruns the others. --force takes only a single name.
 
     T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone.
 
     \b
     cronstable rerun orders --wait
     cronstable rerun orders --scheduled-at 2026-11-30T02:00:00Z --dry-run
+    cronstable rerun 'sync-*' export
+    cronstable rerun backup --node node-b
 
-    Exit code: 0 on success, 1 if the request fails or would be refused, 2 for wrong usage. With --wait, it is also 1 if
-    one of the jobs has still not succeeded, unless a parent's success rules it out.
+    Exit code: 0 on success, 1 if a request fails or nothing can be rerun, 2 for wrong usage. With --wait, it is also 1
+    if one of the repeated jobs has still not succeeded, unless a parent's success rules it out.
     """
-    path, body = build_job_path(job, "/rerun"), dict[str, Json](force=force)
-    moment = None if when is None else parse_moment(when)
-    entry = node.get(build_job_path(job)) if moment is not None or is_terminal() else {}
+    options = _Options(None if when is None else parse_moment(when), ran_on, **flags)
+    if len(jobs) == 1 and not is_pattern(node, jobs[0]):
+        return _rerun_one(node, jobs[0], options)
+    if options.force:
+        raise click.UsageError("--force can do work twice, so it takes the name of a single job")
+    return _rerun_several(node, jobs, options)
+
+
+def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
+    path, body = build_job_path(job, "/rerun"), dict[str, Json](force=options.force)
+    entry = node.get(build_job_path(job)) if options.moment is not None or is_terminal() else {}
     zone = choose_shown_zone(entry)
-    if moment is not None:
-        at, _ = resolve_moment(node, job, entry, moment, read_node_time(node))
+    if options.ran_on is not None:
+        body["node"] = options.ran_on
+    if options.moment is not None:
+        at, _ = resolve_moment(node, job, entry, options.moment, read_node_time(node))
         body["scheduledAt"] = format_rfc3339(at)
-    if is_asked := dry_run or (not yes and can_ask()):
+    if options.shows_plan:
         plan = node.post(path, body | {"dryRun": True})
-        _show(plan, "would rerun", zone, as_json=as_json and dry_run, err=not dry_run)
-        if refusal := plan.get("refusal"):
+        refusal = plan.get("refusal")
+        _show_plan(plan, format_plans([plan], "the rerun covers" if refusal else "would rerun", zone), options)
+        if refusal:
             raise NodeError(f"{node.label}: {convert_times(sanitize(refusal), zone)}")
-        if warning := plan.get("warning"):
-            click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
-        if dry_run:
+        if not _confirm([plan], options):
             return OK
-        if not click.confirm("Rerun?", err=True):
-            raise click.ClickException("nothing was rerun")
-        # A newer occurrence may have become due during the question.
-        body["scheduledAt"] = _get_time(plan)
+        body |= select_again(plan)
     response = node.post(path, body)
-    if not (wait and as_json):
-        _show(response, "rerunning", zone, as_json=as_json, err=wait)
-    if (warning := response.get("warning")) and not is_asked:
-        click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
-    if not wait:
+    _show_start(response, [response], format_plans([response], "rerunning", zone), options)
+    if not options.wait:
         return OK
-    ended = _wait_for_ends(node, path, response, zone)
-    if as_json:
-        show_json(ended)
-    else:
-        click.echo("\n".join(f"{_name(row, zone)}: {_describe_status(row)}" for row in _list_rows(ended)))
-    if left := _list_undone(_list_rows(ended)):
-        click.echo(f"cronstable: not done: {', '.join(_name(row, zone) for row in left)}", err=True)
-    return FAILED if left else OK
+    ended = wait_for_ends(node, response, zone)
+    return _show_ends(ended, [ended], zone, options)
 
 
-def _list_undone(rows: Sequence[Mapping[str, Json]]) -> list[Mapping[str, Json]]:
-    """Return the occurrences that have not succeeded. A descendant that the audit counts as left out needs nothing."""
-    needed = (row for index, row in enumerate(rows) if not index or row.get("standing") != "left_out")
-    return [row for row in needed if row.get("status") != "success"]
+def _rerun_several(node: NodeClient, arguments: Sequence[str], options: _Options) -> int:
+    jobs = select_jobs(node.get_rows("/jobs"), arguments, has_time=options.moment is not None)
+    zones = {choose_shown_zone(entry) for entry in jobs.values()}
+    zone = zones.pop() if len(zones) == 1 else UTC
+    requested, code = list_requested(node, jobs, options.moment, options.ran_on), OK
+    if options.shows_plan:
+        answer = _post_batch(node, requested, dry_run=True)
+        _show_plan(answer, _format_batch(answer, jobs, "would rerun", zone), options)
+        plans, code = _read_batch(answer)
+        if not _confirm(plans, options):
+            return code
+        requested = [{"job": plan.get("job"), **select_again(plan)} for plan in plans]
+    answer = _post_batch(node, requested, dry_run=False)
+    _show_start(answer, to_rows(answer.get("reruns")), _format_batch(answer, jobs, "rerunning", zone), options)
+    plans, start_code = _read_batch(answer)
+    if options.wait:
+        ended = [wait_for_ends(node, plan, zone) for plan in plans]
+        code = _show_ends(answer | {"reruns": [*ended]}, ended, zone, options) or code
+    return code or start_code
 
 
-def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json], zone: tzinfo | None) -> dict[str, Json]:
-    """Return the statuses of the repeated occurrences once none is pending. Only the leader is sure to know them."""
-    body: dict[str, Json] = {"scheduledAt": _get_time(response), "dryRun": True}
-    names, pause, failures = [_name(row) for row in _list_rows(response)], MIN_POLL, 0
-    said = None
-    while True:
-        threading.Event().wait(pause)
-        pause = min(MAX_POLL, pause * 1.5)
-        try:
-            plan = node.post(path, body)
-        except (ErrorResponse, ConnectionLost) as error:
-            failures += 1
-            is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
-            if is_final or failures > MAX_FAILURES:
-                raise NodeError(f"{error.message}; the reruns go on") from None
-            continue
-        found = {_name(row): row for row in (*_list_rows(plan), *to_rows(plan.get("spared")))}
-        failures, rows = 0, [found[name] for name in names if name in found]
-        if all(row.get("status") != "pending" for row in rows):
-            ends: list[Json] = [{key: value for key, value in row.items() if key != "attempt"} for row in rows]
-            return {"job": plan.get("job"), "occurrences": ends}
-        first = next(row for row in rows if row.get("status") == "pending")
-        if said != (said := f"waiting for {_name(first, zone)}: {sanitize(first.get('detail') or 'it is running')}"):
-            click.echo(said, err=True)
+def _post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool) -> dict[str, Json]:
+    try:
+        return node.post("/rerun", {"occurrences": occurrences, "dryRun": dry_run})
+    except ErrorResponse as error:
+        if error.status == HTTPStatus.NOT_FOUND:
+            raise NodeError(f"{error.message}; a node older than 2.6 reruns only one job at a time") from None
+        raise
 
 
-def _list_rows(document: Mapping[str, Json]) -> list[dict[str, Json]]:
-    if not (rows := to_rows(document.get("occurrences"))):
-        raise NodeError("the node's answer lists no occurrence")
-    return rows
+def _read_batch(answer: Mapping[str, Json]) -> tuple[list[dict[str, Json]], int]:
+    """Return the plans, and the exit code so far. A job that is left out for a passing fault is a failed request."""
+    if not (plans := to_rows(answer.get("reruns"))):
+        raise click.ClickException("none of these jobs can be rerun")
+    return plans, FAILED if any(each.get("temporary") for each in to_rows(answer.get("left_out"))) else OK
 
 
-def _get_time(document: Mapping[str, Json]) -> Json:
-    return _list_rows(document)[0].get("scheduled_at")
+def _format_batch(
+    answer: Mapping[str, Json], jobs: Mapping[str, Mapping[str, Json]], heading: str, zone: tzinfo | None
+) -> str:
+    plans = to_rows(answer.get("reruns"))
+    lines = [format_plans(plans, heading, zone)] if plans else []
+    for row in to_rows(answer.get("left_out")):
+        place = f" on {row['node']}" if row.get("node") else ""
+        lines.append(convert_times(sanitize(f"left out: {row.get('job')}{place} ({row.get('reason')})"), zone))
+    if owing := list_still_owing(jobs, list_distinct(plans)):
+        lines.append(sanitize(f"more is not done, and `cronstable audit` lists it: {', '.join(owing)}"))
+    return "\n".join(lines)
 
 
-def _name(row: Mapping[str, Json], zone: tzinfo | None = UTC) -> str:
-    return f"{sanitize(row.get('job'))} for {format_time(row.get('scheduled_at'), zone)}"
-
-
-def _describe_status(row: Mapping[str, Json]) -> str:
-    if row.get("text") and row.get("status") != "success":
-        return sanitize(row["text"])
-    return sanitize(f"{row.get('status')}: {row['detail']}" if row.get("detail") else row.get("status"))
-
-
-def _show(document: dict[str, Json], action: str, zone: tzinfo | None, *, as_json: bool, err: bool) -> None:
-    if as_json:
+def _show_plan(document: dict[str, Json], text: str, options: _Options) -> None:
+    if options.as_json and options.dry_run:
         show_json(document)
-        return
-    rows = _list_rows(document)
-    heading = "the rerun covers" if document.get("refusal") else action
-    lines = [f"  {_name(row, zone)} ({_describe_status(row)})" for row in rows]
-    lines += (f"not rerun: {_name(row, zone)} ({_describe_status(row)})" for row in to_rows(document.get("spared")))
-    click.echo("\n".join([f"{heading} {format_count(len(rows), 'occurrence')}:", *lines]), err=err)
+    else:
+        click.echo(text, err=not options.dry_run)
+
+
+def _confirm(plans: Sequence[Mapping[str, Json]], options: _Options) -> bool:
+    """Return False for a dry run. Raise ``ClickException`` if the user declines."""
+    _warn(plans)
+    if not (options.dry_run or click.confirm("Rerun?", err=True)):
+        raise click.ClickException("nothing was rerun")
+    return not options.dry_run
+
+
+def _warn(plans: Sequence[Mapping[str, Json]]) -> None:
+    for warning in dict.fromkeys(sanitize(plan["warning"]) for plan in plans if plan.get("warning")):
+        click.echo(f"cronstable: warning: {warning}", err=True)
+
+
+def _show_start(document: dict[str, Json], plans: Sequence[Mapping[str, Json]], text: str, options: _Options) -> None:
+    if not options.as_json:
+        click.echo(text, err=options.wait)
+    elif not (options.wait and plans):
+        show_json(document)
+    if not options.shows_plan:
+        _warn(plans)
+
+
+def _show_ends(
+    document: dict[str, Json], plans: Sequence[Mapping[str, Json]], zone: tzinfo | None, options: _Options
+) -> int:
+    if options.as_json:
+        show_json(document)
+    else:
+        click.echo("\n".join(f"{name_row(row, zone)}: {describe_status(row)}" for row in list_distinct(plans)))
+    if left := dict.fromkeys(name_row(row, zone) for plan in plans for row in list_undone(list_distinct([plan]))):
+        click.echo(f"cronstable: not done: {', '.join(left)}", err=True)
+    return FAILED if left else OK

@@ -14,7 +14,9 @@ from cronstable.api import (
     Job,
     Json,
     OccurrenceStatus,
+    Refused,
     Rerun,
+    RerunOccurrence,
     RunFinished,
     Series,
     Shutdown,
@@ -29,6 +31,7 @@ from cronstable_builtin.web.endpoints.start_request import (
     ON_REPEAT,
     parse_dismissal,
     parse_rerun,
+    parse_reruns,
     parse_start,
 )
 from cronstable_builtin.web.server.context import ApiContext
@@ -109,20 +112,19 @@ class ActionEndpoints:
     async def _rerun(self, request: web.Request) -> web.Response:
         command = await parse_rerun(request)
         done = await self._context.run_command(request, command)
-        notes: dict[str, Json] = {
-            "spared": [*map(_describe_rerun, done.spared)],
-            "refusal": done.message,
-            "repeats": done.repeats,
-            "warning": _warn_of_repeats(done),
-        }
-        return respond_json(
-            {
-                "job": command.job,
-                "dry_run": command.dry_run,
-                "occurrences": [*map(_describe_rerun, done.reruns)],
-                **{name: note for name, note in notes.items() if note},
-            }
-        )
+        return respond_json(_describe_plan(command, done, dry_run=command.dry_run))
+
+    @post("/rerun", "Repeat the failed occurrences of several jobs", "RerunBatch", 400, 404, body="RerunJobs")
+    async def _rerun_jobs(self, request: web.Request) -> web.Response:
+        batch = await parse_reruns(request)
+        done = await self._context.run_command(request, batch)
+        reruns, left_out = list[Json](), list[Json]()
+        for command, outcome in zip(batch.occurrences, done.outcomes, strict=True):
+            if isinstance(outcome, Refused):
+                left_out.append({**_name_job(command), "reason": outcome.reason, "temporary": outcome.temporary})
+            elif isinstance(outcome, Done) and outcome.reruns:
+                reruns.append(_describe_plan(command, outcome, dry_run=batch.dry_run))
+        return respond_json({"dry_run": batch.dry_run, "reruns": reruns, "left_out": left_out})
 
     @post("/jobs/{name}/dismiss", "Give up or confirm occurrences", "Dismissed", 400, 404, 409, 503, body="Dismiss")
     async def _dismiss(self, request: web.Request) -> web.Response:
@@ -150,6 +152,25 @@ def _add_warning(overlap: dict[str, Json], done: Done) -> dict[str, Json]:
     """Add the daemon's warning about a start to the fields that warn of an overlap."""
     text = "; ".join(str(each) for each in (overlap.get("warning"), done.message) if each)
     return overlap | {"warning": text} if text else overlap
+
+
+def _name_job(command: RerunOccurrence) -> dict[str, Json]:
+    return {"job": command.job, **({"node": command.node} if command.node else {})}
+
+
+def _describe_plan(command: RerunOccurrence, done: Done, *, dry_run: bool) -> Json:
+    notes: dict[str, Json] = {
+        "spared": [*map(_describe_rerun, done.spared)],
+        "refusal": done.message,
+        "repeats": done.repeats,
+        "warning": _warn_of_repeats(done),
+    }
+    return {
+        **_name_job(command),
+        "dry_run": dry_run,
+        "occurrences": [*map(_describe_rerun, done.reruns)],
+        **{name: note for name, note in notes.items() if note},
+    }
 
 
 def _describe_rerun(rerun: Rerun) -> Json:

@@ -9,7 +9,7 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import DismissOccurrences, Job, Json, RerunOccurrence, StartRun
+from cronstable.api import DismissOccurrences, Job, Json, RerunJobs, RerunOccurrence, StartRun
 from cronstable_builtin.web.server.responses import fail, parse_flag
 from cronstable_builtin.web.server.routes import Query
 
@@ -48,17 +48,39 @@ def is_refused(request: web.Request, query: Query) -> bool:
 
 async def parse_rerun(request: web.Request) -> RerunOccurrence:
     """Return the command that a request describes, or fail with 400. A misspelt key must not repeat the wrong time."""
-    body = await _read_object(request, ("scheduledAt", "force", "dryRun"))
+    body = await _read_object(request, ("scheduledAt", "node", "force", "dryRun"))
     force, dry_run = body.get("force", False), body.get("dryRun", False)
     if not (isinstance(force, bool) and isinstance(dry_run, bool)):
         fail(400, "force and dryRun must be true or false")
     scheduled_at = _parse_time("scheduledAt", body.get("scheduledAt"))
-    return RerunOccurrence(request.match_info["name"], scheduled_at, force, dry_run)
+    return RerunOccurrence(request.match_info["name"], scheduled_at, force, dry_run, _parse_node(body))
+
+
+async def parse_reruns(request: web.Request) -> RerunJobs:
+    """Return the command that a request describes, or fail with 400."""
+    body = await _read_object(request, ("occurrences", "dryRun"))
+    items, dry_run = body.get("occurrences"), body.get("dryRun", False)
+    if not (isinstance(items, list) and isinstance(dry_run, bool)):
+        fail(400, 'occurrences must be a list such as [{"job": "backup"}], and dryRun true or false')
+    return RerunJobs(tuple(map(_parse_occurrence, items)), dry_run)
+
+
+def _parse_occurrence(item: Json) -> RerunOccurrence:
+    fields = _check_object("an occurrence", item, ("job", "scheduledAt", "node"))
+    if not isinstance(job := fields.get("job"), str):
+        fail(400, "each occurrence needs the name of a job")
+    return RerunOccurrence(job, _parse_time("scheduledAt", fields.get("scheduledAt")), node=_parse_node(fields))
+
+
+def _parse_node(body: dict[str, Json]) -> str | None:
+    if (node := body.get("node")) is not None and not (isinstance(node, str) and node):
+        fail(400, "node must be the name of a node")
+    return node
 
 
 async def parse_dismissal(request: web.Request) -> DismissOccurrences:
     """Return the command that a request describes, or fail with 400."""
-    body = await _read_object(request, ("scheduledAt", "from", "to", "reason", "succeeded", "dryRun"))
+    body = await _read_object(request, ("scheduledAt", "from", "to", "node", "reason", "succeeded", "dryRun"))
     at, first, last = (_parse_time(key, body.get(key)) for key in ("scheduledAt", "from", "to"))
     if at is not None and first is last is None:
         first = last = at
@@ -67,7 +89,7 @@ async def parse_dismissal(request: web.Request) -> DismissOccurrences:
     reason, dry_run, succeeded = body.get("reason", ""), body.get("dryRun", False), body.get("succeeded", False)
     if not (isinstance(reason, str) and isinstance(dry_run, bool) and isinstance(succeeded, bool)):
         fail(400, "reason must be text, and succeeded and dryRun true or false")
-    return DismissOccurrences(request.match_info["name"], first, last, reason, dry_run, succeeded)
+    return DismissOccurrences(request.match_info["name"], first, last, reason, dry_run, succeeded, _parse_node(body))
 
 
 async def _read_object(request: web.Request, keys: Sequence[str]) -> dict[str, Json]:
@@ -75,9 +97,13 @@ async def _read_object(request: web.Request, keys: Sequence[str]) -> dict[str, J
         body: Json = json.loads(await request.read() or b"{}")
     except (ValueError, RecursionError):
         body = None
-    if not isinstance(body, dict) or not body.keys() <= {*keys}:
-        fail(400, f"the body must be a JSON object with no other keys than {', '.join(keys[:-1])} and {keys[-1]}")
-    return body
+    return _check_object("the body", body, keys)
+
+
+def _check_object(subject: str, value: Json, keys: Sequence[str]) -> dict[str, Json]:
+    if not isinstance(value, dict) or not value.keys() <= {*keys}:
+        fail(400, f"{subject} must be a JSON object with no other keys than {', '.join(keys[:-1])} and {keys[-1]}")
+    return value
 
 
 def _parse_key(request: web.Request) -> str | None:

@@ -1,11 +1,13 @@
 """``backfill``, ``rerun`` and ``run`` on a real daemon whose chain has failed on some nights."""
 
+import json
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from cronstable.cli.main import run
 from cronstable_builtin.remote import overlap
+from cronstable_builtin.remote.repair import rerun as rerun_module
 
 pytestmark = pytest.mark.integration
 
@@ -84,6 +86,35 @@ def test_a_rerun_fails_until_all_work_is_done(shop):
     (shop.folder / "slow").unlink()
     code, said = shop.send(*rerun, "orders", "--force")
     assert (code, "also repeats work that has or may have succeeded: " in said) == (0, True)
+
+
+def test_a_pattern_reruns_what_has_failed_once_and_asks_first(shop, monkeypatch):
+    assert "none of these jobs has failed" in shop.send("rerun", "*")[1]
+    rerun = ("rerun", "--scheduled-at", NIGHTS[0][:10], "--wait")
+    code, said = shop.send(*rerun, "orders", "users")
+    assert (code, said.count("may have succeeded")) == (1, 2)
+    for name in ("orders", "users"):
+        shop.breaks(name, 0).touch()
+        assert shop.send(*rerun, name, "--force")[0] == 1
+    assert shop.send(*rerun, "*", "--force")[0] == 2
+    assert "no job is called 'x*', so nothing was rerun" in shop.send(*rerun, "orders", "x*")[1]
+
+    shop.breaks("orders", 0).unlink()
+    answers = [False, True]
+    monkeypatch.setattr(rerun_module, "can_ask", lambda: True)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: answers.pop(0))
+    code, said = shop.send(*rerun, "*")
+    assert (code, said.count("  report for"), "would rerun" in said, shop.list_done("orders")) == (1, 1, True, [])
+    code, said = shop.send(*rerun, "*")
+    assert (code, shop.list_done("charge"), f"users for {NIGHTS[0]}" in said.splitlines()[-1]) == (1, [0], True)
+
+    shop.breaks("users", 0).unlink()
+    code, said = shop.send(*rerun, "*", "--yes", "--json")
+    assert (code, [each["job"] for each in json.loads(said[said.index("{") : said.rindex("}") + 1])["reruns"]]) == (
+        0,
+        ["users"],
+    )
+    assert {job: shop.list_done(job) for job in PARENTS} == {job: [0] for job in PARENTS}
 
 
 @pytest.mark.parametrize(("answer", "runs"), [(None, 2), (True, 2), (False, 1)])

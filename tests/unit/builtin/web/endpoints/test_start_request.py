@@ -49,6 +49,8 @@ async def test_a_request_becomes_a_command_or_is_refused(serve, host, make_job, 
         ("rerun", '{"dry_run": true}', None),
         ("rerun", '{"dryRun": "yes"}', None),
         ("rerun", '{"scheduledAt": "02:30"}', None),
+        ("rerun", '{"node": "b"}', RerunOccurrence("a", node="b")),
+        ("rerun", '{"node": ""}', None),
         ("rerun", "[]", None),
         ("rerun", "{", None),
         ("dismiss", f'{{"scheduledAt": {ISO}, "reason": "x"}}', DismissOccurrences("a", AT, AT, "x")),
@@ -103,3 +105,13 @@ async def test_a_wrong_parameter_is_a_bad_request(serve, host):
     host.answers["StartRun"] = Refused("unknown parameter", invalid=True)
     async with serve() as call:
         assert (await call("POST", "/jobs/a/start")).status == 400
+
+
+@pytest.mark.parametrize(
+    "occurrences",
+    ['"a"', '["a"]', "[{}]", '[{"job": "a", "force": true}]', '[{"job": "a", "node": 1}]', '[], "force": true'],
+)
+async def test_a_malformed_rerun_of_several_jobs_reaches_no_command(serve, host, occurrences):
+    async with serve() as call:
+        reply = await call("POST", "/rerun", {}, f'{{"occurrences": {occurrences}}}'.encode())
+    assert (reply.status, host.commands) == (400, [])

@@ -1,0 +1,65 @@
+"""Turns the names and patterns of ``cronstable rerun`` into the occurrences of one request."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from fnmatch import fnmatchcase
+from typing import Final
+
+import click
+
+from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.model.job import Json
+from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
+from cronstable_builtin.remote.time_of_day import TimeArgument
+
+MAX_JOBS: Final = 200
+
+
+def select_jobs(
+    entries: Sequence[Mapping[str, Json]], arguments: Sequence[str], *, has_time: bool
+) -> dict[str, Mapping[str, Json]]:
+    """Return the entries of the jobs by name. Without a time, a pattern skips the jobs that are in order."""
+    jobs = {str(each.get("name")): each for each in entries if not each.get("removed")}
+    selected: dict[str, Mapping[str, Json]] = {}
+    for text in arguments:
+        if text in jobs:
+            selected[text] = jobs[text]
+        elif matches := [name for name in jobs if fnmatchcase(name, text)]:
+            selected |= {name: jobs[name] for name in matches if has_time or not _is_in_order(jobs[name])}
+        else:
+            raise click.ClickException(f"no job is called {text!r}, so nothing was rerun")
+    if not selected:
+        raise click.ClickException("none of these jobs has failed; for an earlier time, give --scheduled-at")
+    if len(selected) > MAX_JOBS:
+        raise click.ClickException(f"a command reruns at most {MAX_JOBS} jobs, not {len(selected):,}; select fewer")
+    return selected
+
+
+def _is_in_order(entry: Mapping[str, Json]) -> bool:
+    """A node that sees only its own runs cannot tell."""
+    return entry.get("health") in ("ok", "running") and entry.get("runs_source") != "none"
+
+
+def list_requested(
+    node: NodeClient, jobs: Mapping[str, Mapping[str, Json]], moment: TimeArgument | None, ran_on: str | None
+) -> list[Json]:
+    """Return an occurrence for each job. If each node runs the job for itself, there is one for each node."""
+    now, found = 0.0 if moment is None else read_node_time(node), list[Json]()
+    for name, entry in jobs.items():
+        at = None if moment is None else format_rfc3339(resolve_moment(node, name, entry, moment, now)[0])
+        places = [] if ran_on else [each.get("node") for each in to_rows(entry.get("nodes"))]
+        found += ({"job": name, "scheduledAt": at, "node": place} for place in places or [ran_on])
+    return found
+
+
+def list_still_owing(jobs: Mapping[str, Mapping[str, Json]], rows: Sequence[Mapping[str, Json]]) -> list[str]:
+    """Return the jobs with an occurrence that is not done, and is not among the repeated ``rows``."""
+    repeated = {(row.get("job"), row.get("scheduled_at")) for row in rows}
+
+    def owes(name: str, undone: Json) -> bool:
+        series = to_rows(undone.get("series")) if isinstance(undone, dict) else []
+        return any((name, each.get(end)) not in repeated for each in series for end in ("first", "last"))
+
+    return [name for name, entry in jobs.items() if owes(name, entry.get("undone"))]

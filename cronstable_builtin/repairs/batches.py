@@ -1,0 +1,85 @@
+"""Combines the plans for several reruns, so that each occurrence is repeated once and after its parents."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias
+
+from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.model.account import Standing
+from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
+from cronstable.plugin.contract.commands import Refused, Rerun
+from cronstable_builtin.repairs.planned_reruns import get_key
+from cronstable_builtin.repairs.rerunning import RerunPlan
+
+_Key: TypeAlias = tuple[str, ParentOccurrence]
+"""A node and an occurrence."""
+
+
+def combine(plans: Sequence[RerunPlan], nodes: Sequence[str]) -> tuple[list[list[int]], dict[int, Refused]]:
+    """Return the numbers of the plans to execute, in groups, and why others are left out. Each plan has its node.
+
+    A plan is in neither if another one repeats its occurrence.
+    """
+    keys = [[(node, get_key(each)) for each in plan.reruns] for plan, node in zip(plans, nodes, strict=True)]
+    reasons = {number: reason for number, plan in enumerate(plans) if (reason := _explain_omission(plan))}
+    reasons = _find_blocked(plans, keys, [*reasons]) | reasons
+    accepted = {number: own for number, own in enumerate(keys) if number not in reasons}
+    covered, roots = {key for own in accepted.values() for key in own[1:]}, {}
+    for number, own in accepted.items():
+        if own[0] not in covered:
+            covered.add(own[0])
+            roots[number] = own
+    omitted = {
+        number: Refused(reason, temporary=plans[number].is_temporary)
+        for number, reason in reasons.items()
+        if covered.isdisjoint(keys[number][:1])
+    }
+    return _group_overlapping(roots), omitted
+
+
+def _explain_omission(plan: RerunPlan) -> str | None:
+    """Return why a plan is left out. That includes some that are accepted if a person names the job alone."""
+    if not plan.reruns:
+        return plan.refusal
+    root = plan.reruns[0]
+    label = format_scheduled_at(root.scheduled_at)
+    if root.status is OccurrenceStatus.SUCCESS and plan.needs_force:
+        return f"{label} has succeeded"
+    if root.standing is Standing.LEFT_OUT:
+        return f"{label} needs no repair: {root.text}"
+    if root.status is OccurrenceStatus.INTERRUPTED or plan.needs_force:
+        return f"{label} may have succeeded; check its work, and repair this job alone"
+    return plan.refusal
+
+
+def _find_blocked(plans: Sequence[RerunPlan], keys: Sequence[Sequence[_Key]], omitted: Sequence[int]) -> dict[int, str]:
+    """Return a reason for each plan that would be skipped again, because an unsuccessful ancestor is left out."""
+    ancestors = {
+        key: plans[number].reruns[0]
+        for number in omitted
+        for key in keys[number][1:]
+        if plans[number].reruns[0].status is not OccurrenceStatus.SUCCESS
+    }
+    return {
+        number: f"it comes after {ancestors[own[0]].job}, which is left out"
+        for number, (plan, own) in enumerate(zip(plans, keys, strict=True))
+        if own and own[0] in ancestors and plan.reruns[0].status is OccurrenceStatus.SKIPPED
+    }
+
+
+def _group_overlapping(plans: Mapping[int, Sequence[_Key]]) -> list[list[int]]:
+    """Group the plans that share a descendant. If they were added one by one, it would find a parent still failed."""
+    groups: list[tuple[list[int], set[_Key]]] = []
+    for number, keys in plans.items():
+        joined = [group for group in groups if not group[1].isdisjoint(keys)]
+        groups = [group for group in groups if group[1].isdisjoint(keys)]
+        numbers = [each for group in joined for each in group[0]]
+        groups.append(([*numbers, number], set(keys).union(*(group[1] for group in joined))))
+    return [numbers for numbers, _ in groups]
+
+
+def merge(plans: Sequence[RerunPlan]) -> list[Rerun]:
+    """Return each occurrence once, at its last place, which is after all its parents."""
+    backwards = {get_key(each): each for plan in reversed(plans) for each in reversed(plan.reruns)}
+    return list(reversed(backwards.values()))
