@@ -36,7 +36,7 @@ from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Params, RunRecord, is_interruption
+from cronstable.model.runs import LAUNCH_FAILED, REPLACED, LiveRun, Outcome, Params, RowKind, RunRecord
 from cronstable.plugin.contract.system import Ids
 from cronstable.system.bounded_dict import BoundedDict
 
@@ -174,7 +174,7 @@ class Launcher:
                 await self._enter_slot(active)
             request = self._make_request(active, claim)
             record = await self._execute(request, partial(self._active.set_started, active), permit)
-            if active.run is None and is_interruption(record.fail_reason):
+            if active.run is None and record.kind is RowKind.INTERRUPTED:
                 record = None
                 raise Denied(Decision(Verdict.SKIP, Reason.STOPPING))
         except Denied as denied:
@@ -251,7 +251,7 @@ class Launcher:
 
     async def _replace(self, active: ActiveRun) -> None:
         for other in active.ahead:
-            other.cancellation.request("replaced")
+            other.cancellation.request(REPLACED)
         with anyio.move_on_after(active.job.options.kill_timeout + REPLACE_GRACE):
             for other in active.ahead:
                 await other.wait_finished()

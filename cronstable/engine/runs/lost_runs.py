@@ -16,7 +16,7 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
-from cronstable.model.runs import Outcome, RunKey, RunRecord, is_lost
+from cronstable.model.runs import Outcome, RowKind, RunKey, RunRecord
 
 MAX_WAIT: Final[Seconds] = 86_400.0
 MAX_RUNS: Final = 1000
@@ -53,7 +53,7 @@ class LostRuns(RunObserver):
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         recheck = self._unrecorded.pop(key.run_id, None)
-        if recheck is None or record is None or not (is_lost(record) or record.interrupted):
+        if recheck is None or record is None or record.kind not in (RowKind.LOST, RowKind.INTERRUPTED):
             return
         if len(self._watched) >= MAX_RUNS:
             self._watched.pop(next(iter(self._watched))).cancel()

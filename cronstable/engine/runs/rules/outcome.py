@@ -9,7 +9,7 @@ from typing import Final
 from cronstable.model.clock import Seconds
 from cronstable.model.job import FailsWhen, Job
 from cronstable.model.open_run import needs_repeat
-from cronstable.model.runs import INTERRUPTED, Outcome, RunRecord, is_interruption
+from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
 
 STOP_EXIT_CODES: Final = frozenset({-2, -15, 128 + 2, 128 + 15})
 """The exit codes of a process that SIGINT or SIGTERM has ended, and of a shell whose command they have ended."""
@@ -44,7 +44,7 @@ def mark_interruption(job: Job, record: RunRecord, *, stopping: bool) -> RunReco
 
     A service manager may send its stop signal to the commands too. That is a failure, unless a rerun can follow.
     """
-    if record.outcome is Outcome.CANCELLED and is_interruption(record.fail_reason):
+    if record.outcome is Outcome.CANCELLED and record.kind is RowKind.INTERRUPTED:
         return replace(record, outcome=Outcome.UNKNOWN)
     is_signalled = stopping and job.runner is None and record.exit_code in STOP_EXIT_CODES
     if record.outcome is Outcome.FAILURE and is_signalled and needs_repeat(job, record.key):
