@@ -158,7 +158,8 @@ class RemoteRun:
         supervisor = RunSupervisor(runner, request, host.clock, self._sink, self._secrets, host.log, END_TIMEOUT)
         end = await supervisor.follow(handle, left)
         self._has_timed_out = supervisor.timed_out
-        if end is None and self._handle and not self._runner.has_accepted_cancel:
+        must_end = cancellation.requested or self._has_timed_out
+        if must_end and (end is None or end.lost) and self._handle and not self._runner.has_accepted_cancel:
             self._lost.keep_cancelling(partial(self._runner.cancel, self._handle, job.options.kill_timeout))
         if cancellation.requested and not self._is_timeout(end):
             result = self._judge_cancelled(end)
@@ -209,7 +210,10 @@ class RemoteRun:
         """Return the real record of a lost run, or None if it is still lost."""
         host, request = self._host, replace(self._request, cancellation=Cancellation())
         supervisor = RunSupervisor(_LostRunner(self._runner), request, host.clock, _NoSink(), self._secrets, host.log)
-        end = await supervisor.follow(self._handle, None)
+        # A run that was only cut off is still going, so its timeout applies.
+        left = self._compute_time_left(started, CALL_TIMEOUT) if self._is_interrupted_if_unknown else None
+        end = await supervisor.follow(self._handle, left)
+        self._has_timed_out |= supervisor.timed_out
         return None if end is None or end.lost else supervisor.make_record(self._judge(supervisor, end), started)
 
 

@@ -107,3 +107,27 @@ async def test_missing_output_is_marked_for_searches_and_is_not_the_error_of_an_
         (report,) = fleet.messages
         text = format_message(report, "exit 1", None, report.record.stderr)
         assert (text.count("it was rotated"), "error:" in text) == (1, False)
+
+
+@pytest.mark.parametrize("setup", ["single"])
+@pytest.mark.parametrize("cause", ["timeout", "cancel"])
+@virtual
+async def test_a_lost_run_that_was_only_cut_off_is_still_ended(fleet, engine, monkeypatch, cause):
+    async def lose(self, handle, write):
+        await fleet.wait_until(5)
+        monkeypatch.setattr(Runner, "follow", follow)
+        return RunEnd(1, "its host is silent", lost=True)
+
+    follow = Runner.follow
+    monkeypatch.setattr(Runner, "follow", lose)
+    engine.declare(interrupted_if_unknown=True)
+    async with fleet.running(**make_job("job", lasts=900, executionTimeout=20)) as (a,):
+        await fleet.wait_until(2)
+        engine.delay = None
+        if cause == "cancel":
+            await a.do(CancelRun("job"))
+        await fleet.wait_until(10)
+        engine.delay = 0.01
+        await fleet.wait_until(25)
+        outcome = Outcome.CANCELLED if cause == "cancel" else Outcome.FAILURE
+        assert ([row.outcome for row in a.get_rows()], engine.list_runs()[0].exit_code) == ([outcome], 143)
