@@ -6,7 +6,7 @@ import json
 import threading
 from collections import deque
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
 from typing import Any, Final, TextIO
@@ -198,9 +198,18 @@ class _RunPrinter(Struct, kw_only=True):
     def _print_heading(self, other: Json) -> None:
         node, job = self.options.node, self.options.job
         history = [] if self.options.follow else node.get_runs(job, build_query(node=self.options.ran_on))
-        if heading := _format_heading(history, self.shown, other):
+        if heading := _format_heading(history, self.shown, other, self._fetch_handle(history)):
             in_zone = bool(history) and is_terminal()
             self.writer.notify(convert_times(heading, _fetch_zone(node, job)) if in_zone else heading)
+
+    def _fetch_handle(self, history: Sequence[Mapping[str, Json]]) -> Json:
+        """Return the runner's name for the shown run, which says where it ran."""
+        rows = history
+        if not any(row.get("run_id") == self.shown for row in rows):
+            with suppress(_JobRemoved, NodeError):
+                entry = _fetch_job(self.options.node, self.options.job, self.options.ran_on)
+                rows = [*to_rows(entry.get("running_on")), *to_rows([entry.get("last_run")])]
+        return next((row.get("handle") for row in rows if row.get("run_id") == self.shown), None)
 
     def _add_hints(self, text: str, *hints: Json) -> str:
         """Return ``text`` with those sentences of the node's hints that were not printed yet."""
@@ -348,12 +357,12 @@ def _fetch_zone(node: NodeClient, job: str) -> tzinfo | None:
     return find_zone(node.get(build_job_path(job, "?removed=true")))
 
 
-def _format_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json) -> str:
-    """Say which run is shown, unless it is this node's and nothing has happened to the job since."""
+def _format_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json, handle: Json) -> str:
+    """Say which run is shown, unless it is this node's command and nothing has happened to the job since."""
     at = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
-    if other is None and not at:
+    if other is None and handle is None and not at:
         return ""
-    text = f"run {run_id}{'' if other is None else f' on {other}'}"
+    text = f"run {run_id}{'' if other is None else f' on {other}'}{'' if handle is None else f' as {handle}'}"
     if at is not None:
         text += f", started {format_time(history[at].get('started_at'))}: {name_outcome(history[at])}"
     if at and history[0].get("skip_reason"):
