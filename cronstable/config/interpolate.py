@@ -135,7 +135,7 @@ class Interpolator(Struct):
                 name = node.get("key", path[-1]) if key == "value" else key
                 new = self.expand(value, (*path, key), str(name))
                 # A runner's section may hold the user's own data, whose keys mean nothing to the host.
-                if key in PATH_KEYS and new and (not in_runner or self._find_rule((*path, key)).path):
+                if new and (self._find_rule((*path, key)).path if in_runner else key in PATH_KEYS):
                     new = resolve_path(self.directory, new)
                 if new is not value:
                     node[key] = new

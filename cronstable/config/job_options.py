@@ -199,8 +199,8 @@ class OptionsBuilder(Struct):
         if options.on_nodes and options.cluster_policy is not ClusterPolicy.EVERY_NODE:
             message = f"needs `clusterPolicy: EveryNode`, because with `{options.cluster_policy}` any node may lead"
             hint = (
-                "add that to run it on each of these nodes; for one run among several machines, use a runner such as "
-                "`http`, or give those machines a second daemon with an election of its own"
+                "add that to run it on each of these nodes; for one run among several machines, replace `onNodes` and "
+                "`command` with `ssh: {hosts: [...], command: ...}`"
             )
             problems.append(Problem(("onNodes",), message, hint=hint))
         exclusive = options.concurrency_policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)

@@ -65,7 +65,7 @@ YIELDING_NAMES: Final = frozenset(
 )
 """The entries of ``PROVIDERS`` that were free in an earlier release. Another plugin that provides one keeps it."""
 
-YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker", "logs")
+YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker", "jobs[].ssh", "logs")
 """The entries of ``PATHS`` that were free in an earlier release. A third-party plugin that provides one keeps it."""
 
 OVERRIDABLE_KEYS: Final = frozenset(
@@ -100,6 +100,7 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
         "jobs[].kubernetesJob": "cronstable-k8s",
         "jobs[].celery": "cronstable-celery",
         "jobs[].docker": _DOCKER,
+        "jobs[].ssh": "cronstable-ssh",
         "logs": "cronstable-logs",
         **dict.fromkeys(("pools", "jobs[].pool", "jobs[].after"), _FLOW),
     }

@@ -54,6 +54,7 @@ class Rule:
     - ``text``: any text is valid here, so the shape omits it.
     - ``opaque``: the schema names no type, so scalars follow YAML 1.2.
     - ``seconds``: the value is a number of seconds, and may be written as a length.
+    - ``path``: a relative value starts at the configuration file. With ``config_file``, that file must be readable.
     - ``secret``: the value is the source of a secret.
     - ``template``: the value is a Jinja2 template.
     """
@@ -70,7 +71,8 @@ class Rule:
         # Keywords such as ``if`` and ``uniqueItems`` inspect nested values, so all text below them matters.
         mask = mask and schema.keys() <= _NON_TEXT_KEYWORDS | _TEXT_KEYWORDS
         self.seconds = schema.get("format") == SECONDS_FORMAT
-        self.path = key in PATH_KEYS
+        self.config_file = schema.get("format") == "config-file"
+        self.path = self.config_file or key in PATH_KEYS
         self.template = schema.get("contentMediaType") == "text/x-jinja2"
         properties: Mapping[str, JsonSchema] = schema.get("properties", {})
         self._properties, self._root, self._mask = properties, root, mask

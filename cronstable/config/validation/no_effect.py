@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -26,6 +27,10 @@ from cronstable.plugin.manager import Plugins
 _HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 _PROCESS_SETTINGS: Final = ("env_file", "user", "group", "workingDirectory", "priority", "memoryLimit")
 _ADD_CLUSTER: Final = "add a `cluster` section, or remove it"
+_ONCE: Final = re.compile(r"""(?<![\w.-])cronstable["']?[\s\\]+once(?!\S)""")
+_USE_SSH: Final = (
+    "for one run among several machines, write `clusterPolicy: Leader` and `ssh: {hosts: [...], command: ...}`"
+)
 
 
 class _Check(Struct, frozen=True):
@@ -208,6 +213,7 @@ def check_jobs(job_set: JobCollector, jobs: Sequence[Job], sections: Collection[
             found = [job for group in matching if _find_layer(job_set, group[0], problem.path) for job in group]
             _report(job_set, problem, found, jobs, in_defaults=check.in_defaults)
     _check_dropping_policies(job_set, jobs)
+    _check_competing_nodes(job_set, jobs)
     _check_process_defaults(job_set, jobs)
     _check_reports(job_set, jobs, plugins)
     for layer in job_set.list_unused_defaults() if job_set.by_name else ():
@@ -227,6 +233,19 @@ def _check_dropping_policies(job_set: JobCollector, jobs: Sequence[Job]) -> None
             if job.options.cluster_scoped:
                 hint = "keep it if the job needs `concurrencyScope: cluster`, which `Queue` does not support"
             job_set.report_once(layer, _advise(path, message, hint))
+
+
+def _check_competing_nodes(job_set: JobCollector, jobs: Sequence[Job]) -> None:
+    """Report the ``EveryNode`` jobs that look as if they were meant to run on only one of their nodes."""
+    for job in (job for job in jobs if job.options.cluster_policy is ClusterPolicy.EVERY_NODE):
+        found = {}
+        if job.options.cluster_scoped and job.options.concurrency_policy is ConcurrencyPolicy.FORBID:
+            found["concurrencyScope"] = "a cluster-wide `Forbid` only prevents overlaps, so a later node runs it again"
+        if _ONCE.search(job.command if isinstance(job.command, str) else " ".join(job.command)):
+            found["command"] = "a node that loses `cronstable once` records a success, and starts the children early"
+        for key, effect in found.items():
+            if layer := _find_layer(job_set, job, (key,)):
+                job_set.report_once(layer, _advise((key,), f"in an `EveryNode` job, {effect}", _USE_SSH))
 
 
 def _check_process_defaults(job_set: JobCollector, jobs: Sequence[Job]) -> None:

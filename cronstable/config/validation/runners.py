@@ -8,14 +8,16 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.config.job_options import OptionsBuilder
-from cronstable.config.model import prefix_paths
+from cronstable.config.model import MachineProblem, prefix_paths
 from cronstable.config.report_sections import describe_plugin_failure
 from cronstable.config.schema import fill_defaults
+from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import Problem
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, JobOptions, Json
 from cronstable.plugin.descriptors import RunnerBackend
 from cronstable.plugin.errors import InvalidSettings
+from cronstable.plugin.text_files import read_leniently
 
 PROCESS_KEYS: Final = ("shell", "user", "group", "workingDirectory", "priority", "env_file", "monitorResources")
 """The keys that need a local process. They are ignored if they come from ``defaults``."""
@@ -42,6 +44,7 @@ def parse_runner(
     problems += _check_process_keys(backend, job, options)
     problems += _check_options(backend, options)
     problems += check_secrets(section, builder.job_rule.props[name], (name,), builder.environ, builder.watched)
+    problems += _check_config_files(name, section, builder)
     try:
         filled = fill_defaults(backend.schema, section if isinstance(section, dict) else {})
         settings = filled if backend.parse is None else backend.parse(filled)
@@ -56,6 +59,18 @@ def parse_runner(
     return ParsedRunner(name, name, None), problems
 
 
+def _check_config_files(name: str, section: Json, builder: OptionsBuilder) -> Iterator[Problem]:
+    for key, rule in builder.job_rule.props[name].props.items():
+        if rule.config_file and isinstance(section, dict) and isinstance(path := section.get(key), str):
+            builder.watched[path] = None
+            try:
+                read_leniently(path)
+            except OSError as error:
+                hint = hint_at_home(path) or "name a file that the daemon's user can read"
+                message = f"{path} cannot be read: {error.strerror}"
+                yield MachineProblem((name, key), message, hint=hint, subject=f"the file {path}")
+
+
 def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
     def refuse(key: str, hint: str) -> Problem:
         if (own := _CONTAINER_KEYS.get(key)) in backend.schema.get("properties", {}):
@@ -66,7 +81,7 @@ def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json], options
         yield refuse("memoryLimit", f"remove it, and limit the memory where `{backend.name}` does the work")
     for key in PROCESS_KEYS:
         if job.get(key) is not None and job[key] is not False:
-            yield refuse(key, f"remove `{key}`")
+            yield refuse(key, f"remove `{key}`, or set it where `{backend.name}` does the work")
     entries = job.get("environment")
     for i, entry in enumerate(entries if isinstance(entries, list) and not backend.secret_variables else ()):
         if isinstance(entry, dict) and "fromFile" in entry:
@@ -85,6 +100,8 @@ def _check_options(backend: RunnerBackend, options: JobOptions) -> Iterator[Prob
         yield Problem(("clusterPolicy",), message, hint="write `clusterPolicy: Leader` or `PreferLeader` in this job")
     for name in options.secret_params if backend.durable else ():
         message = f"`{backend.name}` stores the parameters of a run, so none can be secret"
+        if backend.secret_variables:
+            message = f"another daemon may follow a run of `{backend.name}`, and could not mask a secret parameter"
         yield Problem(("params", name, "secret"), message, hint="pass the name of a secret that the run looks up")
     if backend.cancellable:
         return

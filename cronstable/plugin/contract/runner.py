@@ -40,7 +40,7 @@ class StartRequest:
     occurrence: Occurrence
     variables: Mapping[str, str] = field(default_factory=dict, repr=False)
     params: Mapping[str, str] = field(default_factory=dict, repr=False)
-    options: JobOptions = field(default_factory=JobOptions, compare=False, repr=False)
+    options: JobOptions = field(default_factory=lambda: JobOptions(capture_stdout=True), compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

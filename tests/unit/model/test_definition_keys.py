@@ -46,7 +46,8 @@ report.webhook.signature.header report.webhook.signature.secret.fromEnvVar repor
 report.webhook.timeout report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.at
 schedule.cron schedule.dayMatch schedule.dayOfMonth schedule.dayOfWeek schedule.every schedule.from schedule.hour
 schedule.minute schedule.month schedule.second schedule.until schedule.year shell sla.lateAfterSeconds
-sla.maxRuntimeSeconds sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds startingDeadlineSeconds statsd.host
+sla.maxRuntimeSeconds sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds ssh.command ssh.configFile ssh.hosts
+ssh.lostAfter startingDeadlineSeconds statsd.host
 statsd.port statsd.prefix streamPrefix timezone user utc workingDirectory
 """
 HIDDEN: Final = """

@@ -1,0 +1,26 @@
+"""The hook of the ``ssh`` runner. Every command imports this module, so it does not import the runner."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from cronstable.api import RunnerBackend, hookimpl
+from cronstable_ssh.settings import SCHEMA, check_job, describe, parse
+
+
+@hookimpl
+def cronstable_runners() -> Iterable[RunnerBackend]:
+    """Register the job key ``ssh``. It is not idempotent, because a second start could choose another host."""
+    yield RunnerBackend(
+        name="ssh",
+        factory="cronstable_ssh.runner:SshRunner",
+        lifespan="cronstable_ssh.logins:open_logins",
+        schema=SCHEMA,
+        parse=parse,
+        describe=describe,
+        interrupted_if_unknown=True,
+        capture_stdout=True,
+        secret_variables=True,
+        verbatim=frozenset({"command"}),
+        check=check_job,
+    )

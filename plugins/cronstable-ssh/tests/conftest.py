@@ -1,0 +1,89 @@
+"""A daemon's side of the runner. Each job has a ``configFile``, so no test reads the machine's own SSH files."""
+
+import itertools
+import os
+import runpy
+import time
+from collections import defaultdict
+from pathlib import Path
+
+import anyio
+import pytest
+from cronstable_ssh.logins import open_logins
+from cronstable_ssh.runner import SshRunner
+from cronstable_ssh.settings import parse
+
+from cronstable.api import Instant, Occurrence, StartRequest
+from cronstable.testing.host import FakeHost
+
+TARGETS = runpy.run_path(str(Path(__file__).with_name("targets.py")))
+NUMBERS = itertools.count()
+
+
+class Clock:
+    """Real time, plus the seconds that a test has ``skipped``."""
+
+    skipped = 0.0
+    sleep = staticmethod(anyio.sleep)
+
+    def now(self):
+        return Instant(time.time() + self.skipped, time.monotonic() + self.skipped)
+
+
+class Node:
+    def __init__(self, targets):
+        self.targets, self.host, self.logins = targets, FakeHost(Clock()), None
+        self.environ = {"PATH": os.environ["PATH"], "SHELL": "/usr/sbin/nologin"}
+
+    def runner(self, command="true", hosts=("db1",), **keys):
+        return SshRunner(parse(self.targets.section(command, hosts, **keys)), self.host, self.logins)
+
+    def request(self, attempt=0, **variables):
+        return StartRequest(Occurrence("backup", f"{next(NUMBERS):032x}", attempt), variables)
+
+    async def follow(self, runner, handle, output=None):
+        """Return the run's end and its output by stream."""
+        output = defaultdict(bytes) if output is None else output
+
+        async def write(stream, data):
+            output[stream] += data
+
+        with anyio.fail_after(60):
+            return await runner.follow(handle, write), output
+
+    async def run(self, command, hosts=("db1",), request=None):
+        runner = self.runner(command, hosts)
+        return await self.follow(runner, await runner.start(request or self.request()))
+
+    async def wait_for(self, condition):
+        with anyio.fail_after(60):
+            while not condition():
+                await self.host.clock.sleep(0.05)
+
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+
+@pytest.fixture
+def targets():
+    with TARGETS["open_targets"]() as targets:
+        yield targets
+
+
+@pytest.fixture
+def db1(targets):
+    return targets.add("db1")
+
+
+@pytest.fixture
+def db2(targets):
+    return targets.add("db2")
+
+
+@pytest.fixture
+async def node(targets):
+    node = Node(targets)
+    async with open_logins(node.host, node.environ) as node.logins:
+        yield node
