@@ -119,6 +119,7 @@ def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
         "RETCODE": variables["exit_code"],
         "HOST": variables["host"],
         "RUN_ID": variables["run_id"],
+        "HANDLE": variables["handle"],
         "ATTEMPT": variables["attempt"],
         "STARTED_AT": variables["started_at"],
         "CPU_SECONDS": variables["cpu_seconds"],

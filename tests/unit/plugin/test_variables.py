@@ -141,6 +141,7 @@ def test_all_documented_variables_are_present() -> None:
         "run_id": "r1",
         "cpu_seconds": None,
         "max_rss_bytes": None,
+        "handle": None,
         "sla_check": None,
     }
     assert {key: found[key] for key in expected} == expected
