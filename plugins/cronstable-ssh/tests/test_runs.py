@@ -120,7 +120,7 @@ async def test_no_secret_is_in_a_command_line_or_a_file(node, db1):
 async def test_a_cancel_reaches_other_process_groups_and_waits_for_them(node, any_system):
     inner = f'trap "trap \\"\\" TERM; sleep 0.3; echo tidy; exit" TERM; {WAIT}'
     runner, handle = await start(node, any_system, f"timeout 700 sh -c '{inner}'; echo next")
-    await runner.cancel(handle, 600)
+    await runner.cancel(handle, 1e30)
     end, output = await node.follow(runner, handle)
     assert (end.exit_code, end.interrupted, end.duration, output["stdout"]) == (143, True, None, b"tidy\n")
 

@@ -36,6 +36,8 @@ LAST_LOGIN_TIMEOUT: Final[Seconds] = 20.0
 REQUEST_TIMEOUT: Final[Seconds] = 120.0
 """The limit of any login but a start's, with its wait behind other logins."""
 MAX_HEARTBEAT: Final = 15
+MAX_GRACE: Final[Seconds] = 1e9
+"""A far longer one would overflow the arithmetic of a shell."""
 
 
 class _Question:
@@ -172,7 +174,7 @@ class SshRunner:
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """Have the host end the run's session."""
         if (run := Handle.parse(handle)) is not None:
-            question = self._ask(run, format_request("cancel", run, round(100 * grace)))
+            question = self._ask(run, format_request("cancel", run, round(100 * min(grace, MAX_GRACE))))
             await question.done.wait()
             if not question.word:
                 raise RunnerUnavailable(f"{run.target}: {question.text}")
