@@ -26,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck quick test test-slow test-release mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot snapshot-excused clean
+.PHONY: help venv lint lint-ansible format typecheck quick test test-slow test-release mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -50,6 +50,18 @@ lint: $(READY) ## run ruff, mypy --strict, the import contracts and the limit on
 	$(MAKE) typecheck
 	$(BIN)/lint-imports
 	$(BIN)/python tests/architecture/complexity.py $(SOURCES)
+
+# Ansible has an environment of its own, so that `make test` does not install it.
+ANSIBLE := $(VENV)/ansible
+ROLE := packaging/ansible/roles/cronstable
+
+$(ANSIBLE)/bin/ansible-lint: | $(READY)
+	$(BIN)/python -m venv $(ANSIBLE)
+	$(ANSIBLE)/bin/pip install --quiet --disable-pip-version-check --no-compile 'ansible-lint>=26.11,<26.12'
+
+lint-ansible: $(ANSIBLE)/bin/ansible-lint ## run ansible-lint and mypy --strict on the Ansible role
+	cd packaging/ansible && PATH="$(CURDIR)/$(ANSIBLE)/bin:$$PATH" LC_ALL=C.UTF-8 ansible-lint --offline --profile production --strict --project-dir .
+	$(BIN)/mypy $(ROLE)
 
 typecheck: $(READY) ## run mypy --strict on the sources
 	$(BIN)/mypy $(SOURCES)

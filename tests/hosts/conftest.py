@@ -16,7 +16,7 @@ from tests.hosts.lab import ENVIRONMENT, Lab
 from tests.hosts.nfs import NfsLab
 
 IS_INSIDE = "CRONSTABLE_INSIDE_LAB" in os.environ
-TIMEOUT = 1200
+TIMEOUT = 1700
 collect_ignore_glob = [] if IS_INSIDE or "CRONSTABLE_HOST_TESTS" in os.environ else ["test_*.py"]
 
 

@@ -38,12 +38,12 @@ def make_job(name, schedule, then="true", **keys):
     return {"name": name, "schedule": schedule, "command": f"{note}; {then}", **keys}
 
 
-def call(script, prefix=()):
+def call(script, prefix=(), timeout=PATIENCE):
     """Return a shell script's exit code and output."""
     # A pipe would wait for the script's background processes.
     with tempfile.TemporaryFile("w+", dir=RECORDS, errors="replace") as output:
         streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-        code = subprocess.call([*prefix, "bash", "-ec", script], env=ENVIRONMENT, timeout=PATIENCE, **streams)
+        code = subprocess.call([*prefix, "bash", "-ec", script], env=ENVIRONMENT, timeout=timeout, **streams)
         output.seek(0)
         return code, output.read()
 

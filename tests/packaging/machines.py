@@ -2,6 +2,7 @@
 
 Each machine is a directory and a port. Shell functions stand in for ``sudo``, ``useradd``, ``hostname`` and
 ``systemctl``. The nodes share the tests' Python environment. In ``make test-install``, node-a gets its own.
+The steps by hand take the place of the playbook, which ``tests/hosts`` runs on whole machines.
 """
 
 import os
@@ -33,8 +34,8 @@ systemctl() {
 class Reader:
     """Types the blocks of some pages on the machines, and remembers the blocks that it has not typed."""
 
-    def __init__(self, shell, home, ports, replacements, pages):
-        self._shell, self._home, self._replacements = shell, home, replacements
+    def __init__(self, shell, home, ports, replacements, pages, folder="site/cronstable.d"):
+        self._shell, self._home, self._replacements, self._folder = shell, home, replacements, folder
         self._ports = dict(zip((*NODES, "node-d"), ports, strict=True))
         self._blocks = {heading: blocks for page in pages for heading, blocks in read_blocks(page).items()}
         self.unused = {text for blocks in self._blocks.values() for text in blocks}
@@ -45,14 +46,27 @@ class Reader:
         self.unused.discard(text)
         if without:
             text = re.sub(f".*({without}).*", "", text)
+        machine = f"export NODE={on} PORT={self._ports[on]} CRONSTABLE_URL=http://127.0.0.1:{self._ports[on]}"
+        return self._shell.run(machine, f"PATH=~/{on}/usr/local/bin:$PATH", self._relocate(text, on))
+
+    def _relocate(self, text, on):
         for old, new in self._replacements.items():
             text = text.replace(old, new)
         for node, port in {**self._ports, "localhost": self._ports[on]}.items():
             text = text.replace(f"{node}:8080", f"127.0.0.1:{port}")
         text = text.replace("/var/log/cronstable", "${HOME}/${NODE}/var/log")
-        text = re.sub(r" /(opt|etc|usr/local)/", rf" ~/{on}/\1/", text)
-        machine = f"export NODE={on} PORT={self._ports[on]} CRONSTABLE_URL=http://127.0.0.1:{self._ports[on]}"
-        return self._shell.run(machine, f"PATH=~/{on}/usr/local/bin:$PATH", text)
+        return re.sub(r" /(opt|etc|usr/local)/", rf" ~/{on}/\1/", text)
+
+    def write_site(self):
+        """Follow "Write the configuration" of the production guide, and do the editor's part."""
+        self._shell.run(f"cd {REPO}")
+        self.follow("Write the configuration", without="apt-get|editor")
+        folder = self._home / self._folder
+        (folder / "secrets/database").write_text("change-me\n")
+        (folder / "secrets/webhook").write_text("https://chat.example.org/hook\n")
+        for path in (*folder.glob("*.yaml"), folder / "secrets/webhook"):
+            path.write_text(self._relocate(path.read_text(), "node-a"))
+        self._shell.run("cd", f"export CRONSTABLE_TOKEN_FILE={folder}/secrets/token")
 
     def install(self, node, *, may_use_pip=True):
         """Follow "Install". Only ``make test-install`` runs pip, for node-a. Other nodes use the checkout's program."""
@@ -68,7 +82,7 @@ class Reader:
         self._shell.run("cd")
 
     def get(self, node, path):
-        token = (self._home / "cronstable.d/secrets/token").read_text().strip()
+        token = (self._home / self._folder / "secrets/token").read_text().strip()
         url = f"http://127.0.0.1:{self._ports[node]}{path}"
         return httpx.get(url, headers={"Authorization": f"Bearer {token}"}, trust_env=False).json()
 

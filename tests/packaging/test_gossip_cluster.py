@@ -32,7 +32,7 @@ def set_up_cluster(shell, chat, free_ports, home):
         "root:cronstable": f"{os.getuid()}:{os.getgid()}",
         "-g cronstable": f"-g {os.getgid()}",
     }
-    reader = Reader(shell, home, web_ports, replacements, ["docs/install/gossip.md"])
+    reader = Reader(shell, home, web_ports, replacements, ["docs/install/gossip.md"], folder="cronstable.d")
     for node in NODES:
         reader.install(node)
         (home / node / "home").mkdir()

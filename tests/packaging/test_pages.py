@@ -30,6 +30,7 @@ TESTED = {
     "once.md": set(),
     "kubernetes.md": {"Install", "See a run", "Changing jobs", "Token"},  # test_chart.py, test_on_kubernetes.py
     "production.md": set(read_blocks("docs/install/production.md")),  # test_production.py checks that it runs them all
+    "by-hand.md": set(read_blocks("docs/install/by-hand.md")),  # and these
     "gossip.md": set(read_blocks("docs/install/gossip.md")),  # so does test_gossip_cluster.py
 }
 UNTESTED = {

@@ -14,7 +14,12 @@ from tests.packaging.machines import NODES, Reader
 
 pytestmark = pytest.mark.integration
 
-PAGES = ("docs/install/production.md", "docs/operations/daily-tasks.md", "docs/operations/repairs.md")
+PAGES = (
+    "docs/install/production.md",
+    "docs/install/by-hand.md",
+    "docs/operations/daily-tasks.md",
+    "docs/operations/repairs.md",
+)
 
 
 @pytest.fixture
@@ -38,7 +43,8 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
         "*:8080": "127.0.0.1:${PORT}",
         "  postgres: &database": "  nodeName: ${NODE}\n  postgres: &database",
         "root:cronstable": f"{os.getuid()}:{os.getgid()}",
-        "-g cronstable": f"-g {os.getgid()}",
+        "ssh -t node-a ": "",
+        "cronstable test-alert": "cronstable test-alert -c /etc/cronstable.d",
         "30 2 * * *": f"30 {hour} * * *",
         "2026-11-30T02": f"{days['2026-11-30']}T{hour:02}",
         "--from 2026-11-28 --to 2026-11-30": f"--from {days['2026-11-28']} --to {days['2026-11-30']}",
@@ -49,31 +55,33 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     reader.follow("Create the database")
     for node in NODES:
         reader.install(node)
-    assert reader.follow("Write the configuration").endswith(": valid, 2 jobs\n")
+    reader.write_site()
+    reader.follow("Deploy", without="ansible-playbook")
     for node in NODES:
+        assert re.fullmatch(r".*: valid, 1 job\n", reader.follow("Copy the files", on=node))
         reader.follow("Start", on=node)
-    for node in NODES:
-        assert re.search("(node-.|this node) leads", reader.follow("Check", on=node))
-    assert reader.follow("Test the alert").count("exit 1") == 2
-    reader.follow("Test the alert", 1)
-    wait_until(lambda: len(chat.subjects) > 1, 60, "the recovery")
+    reader.follow("Test the alert")
+    assert "cronstable-test-alert" in chat.subjects[0]
+    del chat.subjects[:], chat.texts[:]
 
     def roll_out(job, command):
         for node in NODES:
-            reader.follow("Roll out an edit", 1, on=node)
+            reader.follow("Copy the files", on=node, without="--validate-config")
+            reader.follow("Apply an edit", on=node)
         wait_until(lambda: all(command in str(reader.get(node, f"/jobs/{job}")) for node in NODES), 60, "reloads")
 
     leader = reader.find_leader()
     follower = next(node for node in NODES if node != leader)
     # Three nights fail, and the edit mends the job.
-    shell.run("sed -i 's/_AT\"$/&; false/' ~/cronstable.d/jobs.yaml")
+    shell.run("sed -i 's/_AT\"$/&; false/' ~/site/cronstable.d/jobs.yaml")
     roll_out("export", "; false")
     for day in days.values():
         # A new cluster refuses until it has decided on its past.
         rerun = f"cronstable rerun export --scheduled-at {day}T{hour:02}:30:00Z --force --wait || true"
         wait_until(lambda rerun=rerun: ": failed" in shell.run(rerun), 60, "a failed night")
-    shell.run("sed -i 's/; false$//' ~/cronstable.d/jobs.yaml")
-    heading, change = reader.follow("Roll out an edit").splitlines()
+    shell.run("sed -i 's/; false$//' ~/site/cronstable.d/jobs.yaml")
+    reader.follow("Roll out an edit", without="ansible-playbook")
+    heading, change = shell.run("cronstable diff ~/site/cronstable.d || [ $? = 3 ]").splitlines()
     assert (heading, "now exporting" in change) == ("~ export", True)
     roll_out("export", "now exporting")
     assert reader.find_leader() == leader
@@ -89,21 +97,19 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     assert "drained node-a, which is idle" in reader.follow("Drain a node")
 
     reader.install("node-d")
+    reader.follow("Copy the files", on="node-d")
     reader.follow("Start", on="node-d")
-    assert "export-orders" in reader.follow("Add or remove a node")
-    reader.follow("Add or remove a node", 1, on="node-d")
+    assert "export-orders" in shell.run("cronstable status")
+    reader.follow("Add or remove a node", on="node-d")
 
     reader.follow("Back up and restore the database")
     reader.follow("Back up and restore the database", 1)
     wait_until(reader.find_leader, 60, "a leader")
-    shell.run("sed -i s/export-orders/export/ ~/cronstable.d/jobs.yaml")
+    shell.run("sed -i s/export-orders/export/ ~/site/cronstable.d/jobs.yaml")
     roll_out("export", "now exporting")
     assert reader.follow("Pause a job").count("confirmed by the leader") == 2
     assert len(reader.get("node-c", "/jobs/export/runs")["runs"]) == 6
 
-    assert chat.subjects == [
-        f"Cron job '{job}' {news}" for job in ("alert-test", "export") for news in ("is failing", "has recovered")
-    ]
-    senders = [re.search(r"http://(node-.):8080/#/jobs/", text)[1] for text in chat.texts[::2]]
-    assert senders == ["node-a", leader], "an alert links to the node that sends it"
+    assert chat.subjects == ["Cron job 'export' is failing", "Cron job 'export' has recovered"]
+    assert f"http://{leader}:8080/#/jobs/" in chat.texts[0], "an alert links to the node that sends it"
     assert not reader.unused

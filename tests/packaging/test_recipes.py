@@ -44,12 +44,12 @@ class Recipe:
             "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
             "*:8080": "127.0.0.1:${PORT}",
             "root:cronstable": f"{os.getuid()}:{os.getgid()}",
-            "-g cronstable": f"-g {os.getgid()}",
             'schedule: "30 2 * * *"': self._schedule,
             'echo "exporting $CRONSTABLE_SCHEDULED_AT"': f"{home}/node-a/opt/export 2>&1",
         }
         dates = dict.fromkeys(("2026-11-27T03:00:00Z", "2026-11-27T02:30:00Z"), self.night_before)
-        production = Reader(shell, home, ports, replacements, ["docs/install/production.md"])
+        pages = ["docs/install/production.md", "docs/install/by-hand.md"]
+        production = self._production = Reader(shell, home, ports, replacements, pages)
         self.reader = Reader(shell, home, ports, replacements | dates, [self._page])
         # The page does not install the plugin for a directory.
         production.install("node-a", may_use_pip=False)
@@ -58,11 +58,11 @@ class Recipe:
             path.parent.mkdir(exist_ok=True)
             path.write_text(PROGRAM)
             path.chmod(0o755)
-        production.follow("Write the configuration", without="--validate-config")
-        cluster = home / "cronstable.d/cluster.yaml"
+        production.write_site()
+        cluster = home / "site/cronstable.d/cluster.yaml"
         cluster.write_text(re.sub(r"cluster:.*?(?=^logs:)", STORE, cluster.read_text(), flags=re.DOTALL | re.MULTILINE))
+        production.follow("Copy the files")
         production.follow("Start")
-        production.follow("Check", without="cronstable status")
         # A new cluster refuses each rerun during its first seconds. A reader does not type that fast.
         probe = "cronstable rerun export --force --dry-run && echo accepted || true"
         wait_until(lambda: "accepted" in shell.run(probe), 60, "the cluster to accept a rerun")
@@ -74,10 +74,11 @@ class Recipe:
         text = re.sub(r'schedule: ".*?"', self._schedule, re.sub(r"initialDelay: \w+", "initialDelay: 0.1", text))
         text = text.replace("localhost:8080", "127.0.0.1:${PORT}")
         (self._home / name).write_text(re.sub(r"/(opt|etc|mnt|srv)/", rf"{self._home}/node-a/\1/", text))
-        assert re.fullmatch(r".*: valid, \d jobs\n", self.reader.follow("Set it up")), "the file has a finding"
+        assert re.fullmatch(r".*: valid, \d jobs\n", self._production.follow("Copy the files")), "it has a finding"
+        self._production.follow("Apply an edit")
         job = re.search(r"- name: (\S+)", text)[1]
         wait_until(lambda: job in str(self.reader.get("node-a", "/jobs")), 60, "the reload")
-        return self.reader.follow("Set it up", 1)
+        return self.reader.follow("Set it up")
 
     def fail_night(self, job, night):
         """Run a night that is going to fail, with all its retries."""
@@ -170,7 +171,7 @@ def test_the_audit_reports_a_failed_night_until_it_is_repaired(open_recipe, shel
     recipe.fail_night("export", recipe.night_before)
     recipe.expect_messages("'export' is failing")
     recipe.fail_night("morning-audit", recipe.last_night)
-    recipe.expect_messages("'export' is failing", "'morning-audit' failed")
+    recipe.expect_messages("'export' is failing", "'morning-audit' is failing")
     assert f"cronstable rerun export --scheduled-at {recipe.night_before[:-1]}+00:00\n" in chat.texts[1]
 
     (tmp_path / "broken-export").unlink()

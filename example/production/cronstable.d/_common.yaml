@@ -1,0 +1,22 @@
+# Each file of jobs begins with `include: [_common.yaml]`.
+defaults:
+  captureStdout: true
+  archiveOutput: true           # you can read the start and the end of the output while its node is down
+  executionTimeout: 1h          # a run that hangs is ended, and fails
+  failsWhen:
+    producesStderr: false       # only the exit code counts
+  alert:
+    onMissed: true              # a missed or stuck run counts as a failure
+    report: &chat
+      webhook: {url: {fromFile: secrets/webhook}}
+notify:
+  report: *chat
+  events:
+    - quorum_loss               # a node cannot take part in the election
+    - quorum_recovery
+    - state_store_failure       # the history cannot be stored
+    - state_store_recovery
+    - node_silence              # a node has died
+    - node_recovery
+    - job_set_difference        # a node has missed a deployment
+    - job_set_recovery

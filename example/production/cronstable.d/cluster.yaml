@@ -1,0 +1,17 @@
+cluster:                        # elects the leader, which starts the runs
+  backend: postgres
+  postgres: &database
+    url: postgresql://cronstable@db/cronstable?sslmode=require
+    password: {fromFile: secrets/database}
+state:                          # keeps history, retries and alerts
+  backend: postgres
+  postgres: *database
+logs:                           # keeps the whole output of each run, on the node that ran it
+  path: /var/log/cronstable
+  keep: 30d
+web:
+  listen: ["http://*:8080"]     # IPv4 and IPv6
+  authTokens:                   # the history shows the label of whoever starts or cancels a run
+    - {label: ops, scopes: [control], fromFile: secrets/token}
+    - {label: viewer, scopes: [view], fromFile: secrets/viewer}
+  publicUrl: http://${NODE_HOST:-localhost}:8080   # alerts link to it; /etc/default/cronstable has each node's name

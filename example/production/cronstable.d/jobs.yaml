@@ -1,0 +1,8 @@
+include: [_common.yaml]
+jobs:
+  - name: export
+    command: echo "exporting $CRONSTABLE_SCHEDULED_AT"
+    schedule: "30 2 * * *"      # UTC, unless you set timezone
+    onMissed: run-once          # after an outage, the newest missed time runs late
+    concurrencyPolicy: Forbid
+    concurrencyScope: cluster   # never on two nodes at once

@@ -1,0 +1,216 @@
+"""Follows the production guide and the role's reference over real SSH, on machines with real systemd."""
+
+import json
+import os
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from cronstable import __version__
+from tests.conftest import LAST_RELEASE, RELEASES
+from tests.hosts.clusters import set_up_postgres, wait_for_leader, wait_until_whole
+from tests.hosts.lab import PATIENCE, RECORDS, make_job, sh
+from tests.hosts.sites import FOLDER, GIT, GUIDE, Site, download_libraries
+from tests.integration.daemon import wait_until
+from tests.packaging.pages import read_blocks
+
+pytestmark = pytest.mark.machines
+
+REFERENCE = read_blocks("docs/reference/ansible.md")
+EACH_SECOND = {"jobs": [make_job("second", "* * * * * * *")]}
+LONG_RUN = make_job("long", "@manual", then=f"until [ -e {RECORDS}/finish ]; do sleep 1; done")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _libraries():
+    if "CRONSTABLE_HOST_TESTS" in os.environ:
+        download_libraries()
+
+
+def expect_each_second_once(lab):
+    now = time.time()
+    wait_until(lambda: lab.list_starts("second")[-1].due > now + 3, PATIENCE, "further runs")
+    times = sorted(int(start.due) for start in lab.list_starts("second") if start.due < now)
+    assert times == list(range(times[0], int(now) + 1))
+    print(f"{len(times)} occurrences ran once each")
+
+
+def list_jobs(node):
+    return sorted(job["name"] for job in node.ask("/jobs"))
+
+
+def test_six_commands_give_a_cluster_and_one_deploys_an_edit(lab):
+    """This uses Debian's Ansible, and wheels from the checkout."""
+    set_up_postgres(lab)
+    site = Site(lab)
+    a, b, c = site.nodes
+    typed = [block for heading, blocks in GUIDE.items() if heading != "Create the database" for block in blocks]
+    assert "".join(typed).count("\n") <= 6
+
+    site.write_configuration()
+    assert "would be installed" in site.deploy("--check")
+    assert a.sh("ls -A /opt; getent passwd cronstable || true") == ""
+    assert site.deploy().count("is healthy") == 3
+    site.type_in(*GUIDE["Test the alert"])
+    assert "cronstable-test-alert" in site.messages[0]
+    site.messages.clear()
+    assert (a.address, "aiohttp") in site.requests
+    assert [name for _, name in site.requests if "cronstable" in name] == []
+    site.expect_no_change()
+
+    processes = site.list_processes()
+    site.write("second.yaml", EACH_SECOND)
+    site.write("_new.yaml", "defaults: {captureStdout: true}\n")
+    site.write("extra.yaml", {"include": ["/etc/cronstable.d/_new.yaml"], "jobs": [make_job("{{extra}}", "@yearly")]})
+    before = site.describe_nodes()
+    plan = site.deploy("--check")
+    assert (plan.count('"+ second '), "alert" in plan.partition('"+ second ')[2]) == (1, True)
+    assert site.describe_nodes() == before
+    site.deploy()
+    assert [list_jobs(node) for node in site.nodes] == [["export", "second", "{{extra}}"]] * 3
+
+    # On one node, only root can read a job's file.
+    for node in site.nodes:
+        node.sh(f"install -m {600 if node is c else 644} /dev/null /etc/shop.env")
+    before = site.describe_nodes()
+    site.write("extra.yaml", {"jobs": [make_job("extra", "@yearly", env_file="/etc/shop.env")]})
+    assert re.search(r"fatal: \[node-c\].*extra.yaml:1.*Permission denied", site.deploy(fails=True), re.DOTALL)
+    site.type_in(f"rm {FOLDER}/extra.yaml; mkdir ~/site/other")
+    assert "is empty" in site.deploy("-e cronstable_folder=other", fails=True)
+    site.type_in("echo notes > ~/site/other/README")
+    assert "no file sets web.listen" in site.deploy("-e cronstable_folder=other", fails=True)
+    assert site.describe_nodes() == before
+
+    b.write("/etc/cronstable.d/own.yaml", "jobs: [{name: own, command: 'true', schedule: '@yearly'}]")
+    assert "not from your folder: own.yaml" in site.deploy(fails=True)
+    b.sh("cd /etc/cronstable.d; mv own.yaml own.txt; echo '# by hand' >> jobs.yaml")
+    site.type_in(*read_blocks("docs/operations/daily-tasks.md")["Roll out an edit"])
+    assert [list_jobs(node) for node in site.nodes] == [["export", "second"]] * 3
+    assert "now exporting" in b.ask("/jobs/export")["command"]
+    assert "# by hand" in b.sh("cat /etc/cronstable.d/own.txt /var/backups/cronstable/*/jobs.yaml")
+    assert site.list_processes() == processes
+
+    assert "3 nodes are up, and only 1 got" in site.deploy("--limit node-b")
+
+    leader = wait_for_leader(site.nodes)
+    leader.shut_down()
+    leader.boot()
+    wait_until_whole(site.nodes)
+    c.shut_down()
+    site.write("long.yaml", {"jobs": [LONG_RUN]})
+    assert "fatal: [node-c]: UNREACHABLE" in site.deploy(fails=True)
+    assert "long.yaml" not in a.sh("ls /etc/cronstable.d")
+    site.type_in(*REFERENCE["A dead node"])
+    c.boot()
+    wait_until(lambda: "different-jobs" in str(a.ask("/summary")), PATIENCE, "the difference")
+    assert "node-c" in site.deploy("--limit node-a -e cronstable_health_timeout=1", fails=True).partition("fatal")[2]
+
+    site.write("secrets/database", "wrong\n")
+    assert "password authentication failed" in site.deploy("-e cronstable_health_timeout=5", fails=True)
+    site.write("secrets/database", "change-me\n")
+
+    site.write("secrets/token", "a-new-token-7d41\n")
+    site.share_token()
+    site.write("private.yaml", {"jobs": [make_job("private", "@yearly", then="echo private-word")]})
+    site.type_in(f"echo key > ~/key; ansible-vault encrypt --vault-pass-file ~/key {FOLDER}/{{secrets/*,private.yaml}}")
+    assert "--ask-vault-pass" in site.deploy(fails=True)
+    output = site.deploy("--vault-password-file ~/key --diff -vvvv")
+    assert not re.search(r"[A-Za-z0-9+/]{500}", output), "the encoded files are in the output"
+    logs = site.output + a.sh("journalctl")
+    assert [secret for secret in ("change-me", "hook-5f1c9a", a.token, "private-word") if secret in logs] == []
+    assert [list_jobs(node) for node in site.nodes] == [["export", "long", "private", "second"]] * 3
+    expect_each_second_once(lab)
+    assert site.messages == []
+
+
+def set_up_last_release(site):
+    """Follow the last release's guide, which has no playbook."""
+    sh(f"{GIT} archive {RELEASES[LAST_RELEASE]} >{RECORDS}/old.tar; cd {RECORDS}; tar -xf old.tar docs/install")
+    guide = read_blocks(RECORDS / "docs/install/production.md")
+    first = site.nodes[0]
+    for node in site.nodes:
+        node.sh("apt-get update; apt-get install -y python3-venv")
+        site.type_in(
+            f"mkdir checkout; cd checkout; tar -xf {RECORDS}/old.tar\n{guide['Install'][0]}", on=node, folder="~"
+        )
+    site.type_in(guide["Write the configuration"][0].replace("https://chat.example.org/hook", site.webhook), on=first)
+    first.write("/home/admin/cronstable.d/more.yaml", json.dumps({"jobs": [*EACH_SECOND["jobs"], LONG_RUN]}))
+    first.sh(f"tar -cf {RECORDS}/files.tar -C ~admin cronstable.d")
+    for node in site.nodes:
+        site.type_in(f"tar -xf {RECORDS}/files.tar -C ~\n{guide['Start'][0]}", on=node)
+    site.type_in(f"mkdir ~/site; cp example/production/inventory.yml ~/site; tar -xf {RECORDS}/files.tar -C ~/site")
+    site.share_token()
+    wait_until_whole(site.nodes)
+
+
+def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
+    """This uses the newest Ansible, and a full folder of wheels."""
+    set_up_postgres(lab)
+    site = Site(lab)
+    set_up_last_release(site)
+    a, b, c = site.nodes
+    assert wait_for_leader(site.nodes) is a
+    site.type_in("sudo apt-get install -y python3-venv; python3 -m venv ~/env; pip install --quiet ansible-core")
+    site.type_in(*REFERENCE["Nodes without a network"])
+    site.type_in("echo '    cronstable_wheels: wheels' >> ~/site/inventory.yml")
+    site.requests.clear()
+    # Only the new version knows this event.
+    site.type_in(f"sed -i 's/^    - node_silence$/&\\n    - job_set_difference/' {FOLDER}/cluster.yaml")
+    before = site.describe_nodes()
+    assert "The daemon restarts" in site.deploy("--check --limit node-b")
+    assert site.describe_nodes() == before
+
+    refusal = f"[Service]\nExecStartPre=sh -c 'cronstable --version | grep {LAST_RELEASE}'\n"
+    b.write("/etc/systemd/system/cronstable.service.d/broken.conf", refusal)
+    assert f"runs {LAST_RELEASE} again" in site.deploy(fails=True)
+    assert site.list_versions() == [LAST_RELEASE] * 3
+    b.sh("rm -r /etc/systemd/system/cronstable.service.d; systemctl daemon-reload")
+
+    c.sh("cronstable run long")
+    assert "still has active runs" in site.deploy("-e cronstable_run_timeout=5", fails=True)
+    assert site.list_versions() == [LAST_RELEASE, __version__, LAST_RELEASE]
+    assert not c.ask("/drain/status")["drained"]
+    c.sh("cronstable cancel long")
+
+    a.sh("cronstable run long")
+    with ThreadPoolExecutor() as pool:
+        upgrade = pool.submit(site.deploy)
+        try:
+            wait_until(lambda: upgrade.done() or a.ask("/drain/status").get("drained"), PATIENCE, "the leader's drain")
+            time.sleep(20)
+            assert site.list_versions() == [LAST_RELEASE, __version__, __version__]
+            assert a.sh("systemctl is-active cronstable") == "active\n"
+        finally:
+            (RECORDS / "finish").touch()
+        upgrade.result()
+    assert site.list_versions() == [__version__] * 3
+    assert [run["outcome"] for run in b.ask("/jobs/long/runs")["runs"]] == ["success", "cancelled"]
+    site.expect_no_change()
+    expect_each_second_once(lab)
+    assert (site.requests, site.messages) == ([], [])
+
+
+def test_a_gossip_cluster_gets_a_plugin_and_its_job_in_one_deployment(lab):
+    site = Site(lab)
+    site.write_configuration()
+    sh(f"cronstable certs --production {RECORDS}/ca node-a node-b node-c")
+    for node in site.nodes:
+        for name in ("ca.pem", f"{node.name}.pem", f"{node.name}.key"):
+            node.write(f"/etc/cronstable/{name.replace(node.name, 'node')}", (RECORDS / "ca" / name).read_text())
+    web = {"listen": ["http://*:8080"], "authToken": {"fromFile": "secrets/token"}}
+    site.write("cluster.yaml", sh(f"cronstable certs {RECORDS}/ca 2>/dev/null"))
+    site.write("jobs.yaml", {"web": web, "state": {"path": "/var/lib/cronstable/state"}, "jobs": [LONG_RUN]})
+    site.deploy("-e '{cronstable_plugins: [gossip, fs]}'")
+
+    leader, processes = wait_for_leader(site.nodes), site.list_processes()
+    leader.sh("cronstable run long")
+    site.write("backup.yaml", {"include": ["_common.yaml"], "jobs": [make_job("backup", "@yearly")]})
+    plugins = "-e '{cronstable_plugins: [gossip, fs, notify-webhook]}'"
+    assert "still has active runs" in site.deploy(f"{plugins} -e cronstable_run_timeout=5", fails=True)
+    assert [each in processes for each in site.list_processes()] == [node is leader for node in site.nodes]
+    (RECORDS / "finish").touch()
+    site.deploy(plugins)
+    assert [list_jobs(node) for node in site.nodes] == [["backup", "long"]] * 3
+    assert [run["outcome"] for run in leader.ask("/jobs/long/runs")["runs"]] == ["success"]
