@@ -1197,3 +1197,20 @@ the audit's first read ends among rows that a slow clock has dated:
     - {kind: clock, at: 22.15, length: 53.77, target: follower, amount: -3600}
     - {kind: kill, at: 65.83, length: 2.95, cue: append}
     - {kind: clock, at: 74.5, length: 35.56, amount: 3600, variant: true}
+
+a follower is killed as its run of a job on every node fails:
+  setup: both
+  seed: 816
+  machines: ab
+  jobs:
+    - {name: orders, period: 10, offset: 6, policy: EveryNode, delay: 4.0, alert: true, alert_on_missed: true, flow: true, pool: {name: net, limit: 2}, lasts: 2.5, fails: first}
+    - {name: users, period: 10, offset: 6, policy: EveryNode, delay: 1.0, alert: true, flow: true, pool: {name: db, limit: 1, max_wait: 3}, lasts: 1.96}
+    - {name: stock, period: 10, offset: 6, policy: EveryNode, delay: 1.0, alert: true, alert_on_missed: true, flow: true, pool: {name: net, limit: 2}, lasts: 4.0}
+    - {name: report, period: 10, offset: 6, inherits: true, policy: EveryNode, overlap: Forbid, retries: 1, alert: true, alert_on_missed: true, flow: true, pool: {name: db, limit: 1, max_wait: 3}, after: [[stock, failure], [orders, success]], lasts: 1.96, fails: waves}
+    - {name: cleanup, period: 10, offset: 6, inherits: true, policy: EveryNode, alert: true, flow: true, pool: {name: net, limit: 2}, after: [[report, failure], [orders, success], [users, always]], lasts: 0.7}
+    - {name: digest, period: 10, offset: 6, inherits: true, policy: EveryNode, delay: 4.0, alert: true, alert_on_missed: true, flow: true, pool: {name: db, limit: 1, max_wait: 3}, after: [[cleanup, success]], lasts: 1.22}
+    - {name: archive, period: 10, offset: 6, inherits: true, policy: EveryNode, retries: 1, delay: 1.0, alert: true, alert_on_missed: true, flow: true, pool: {name: db, limit: 1, max_wait: 3}, after: [[report, success], [digest, failure]], lasts: 1.96, fails: waves}
+    - {name: tick, period: 20}
+  events:
+    - {kind: kill, at: 21.26, length: 2.55, cue: append, variant: true}
+    - {kind: kill, at: 22.25, length: 1.09, target: follower, cue: append}

@@ -11,7 +11,6 @@ FAILING = {
     261: "without claims, a kill as a newer run starts sends a permanent failure twice",
     611: "the judge does not see that a cancel has ended the retry of a node that was cut off",
     710: "under a wrong clock, an occurrence of a new job with run-all gets no run and no row",
-    816: "all nodes are killed as an EveryNode run fails, and one again: its row is stored, but its report is lost",
     825: "a single daemon records the waiting occurrence of a renamed job as downtime",
     928: "without a state store, a restart forgets a dismissal, and a manual run only warns that it could not check",
 }

@@ -60,13 +60,18 @@ class OutboxStore:
         # The log cannot be written, and a handover note holds less.
         return self._own.measure_unlogged(session.state.ledger) + size <= METADATA_BYTES_PER_NOTE
 
-    def put(self, key: str, value: Mapping[str, Json]) -> None:
-        """Add the entry of a row or a report. If it fits the log, it gets there no later than the end of its run."""
+    def put(self, key: str, value: Mapping[str, Json], *, is_unclaimed: bool = False) -> None:
+        """Add the entry of a row or a report. If it fits the log, it gets there no later than the end of its run.
+
+        A run that ``is_unclaimed`` leaves the run list at once, so the list keeps a copy until the log is written.
+        """
         size = measure(OUTBOX + key, dict(value))
         must_log = self._claims.follows_log and (self.find_fence(key) is not None or not self._lists.is_lasting)
         if must_log or self._fits_log(size, TOTAL_BYTES):
             self._logged[key] = size
             self.put_in_log(key, value)
+            if is_unclaimed and self._lists.can_replace_claim:
+                self._lists.add_outbox_copy(key, value)
         else:
             self._listed[key] = size
             self._lists.add_outbox_entry(key, value)

@@ -27,7 +27,7 @@ from cronstable.engine.state.rules.result_entries import REPORT, ROW, Recipient
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Json
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import Outcome, RunRecord, Trigger
 from cronstable.system.wakeup import EventWakeup
 
 SAVE_DELAY: Final[Seconds] = 0.25
@@ -246,7 +246,9 @@ class Outbox(RunObserver):
 
     def _add_entry(self, result: _PendingResult, key: str, value: Mapping[str, Json]) -> None:
         result.entries.add(key)
-        self._store.put(key, value)
+        run, job = result.record.key, self._current.jobs.get(result.record.key.job)
+        has_no_claim = job is not None and (run.trigger is Trigger.MANUAL or not self._claims.needs_claim(job))
+        self._store.put(key, value, is_unclaimed=has_no_claim and result.is_failure)
 
     # -- time ---------------------------------------------------------------------------------------------------------
 

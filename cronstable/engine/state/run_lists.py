@@ -31,6 +31,8 @@ DEAD_AFTER: Final[Seconds] = 5 * REFRESH_INTERVAL
 """How long a list must stay unchanged before its daemon counts as dead."""
 WRITE_PAUSE: Final[Seconds] = 0.1
 """The pause after each write, so that simultaneous starts and ends share the next one."""
+COPY_SECONDS: Final[Seconds] = 1.0
+"""How long the list keeps the copy of an outbox entry that is on its way to the claim log or a handover note."""
 CACHE_SECONDS: Final[Seconds] = 1.0
 MAX_RUNS: Final = 2000
 MAX_OUTPUT: Final = 12_000
@@ -82,6 +84,7 @@ class RunLists(RunObserver):
         self._to_rerun: list[OpenRun] = []  # interrupted here, and not in a list of their own yet
         self._unidentified: set[str] = set()  # run ids
         self._outbox_entries: dict[str, dict[str, Json]] = {}
+        self._copies: dict[str, float] = {}  # by key: the boot time at which a copied entry is dropped
         self._version: str | None = None
         self._stored: frozenset[str] = frozenset()  # run ids of the last successful write
         self._may_exist = False
@@ -128,8 +131,14 @@ class RunLists(RunObserver):
         self._outbox_entries[key] = dict(value)
         self._changed.set()
 
+    def add_outbox_copy(self, key: str, value: Mapping[str, Json]) -> None:
+        """List an outbox entry for ``COPY_SECONDS``."""
+        self.add_outbox_entry(key, value)
+        self._copies[key] = self._clock.now().boot + COPY_SECONDS
+
     def remove_outbox_entry(self, key: str) -> None:
         """Stop listing an outbox entry, if it is listed."""
+        self._copies.pop(key, None)
         if self._outbox_entries.pop(key, None) is not None:
             self._changed.set()
 
@@ -161,6 +170,7 @@ class RunLists(RunObserver):
         while True:
             await self._changed.wait(REFRESH_INTERVAL if not self._is_empty or self._may_exist else None)
             await self._state.wait_open()
+            self._drop_copies(self._clock.now().boot)
             self._changed.clear()
             await self.write()
             await self._clock.sleep(WRITE_PAUSE)
@@ -168,8 +178,13 @@ class RunLists(RunObserver):
                 # The claim log has these runs, so a burst of starts may go first.
                 await self._deferred_ends.wait_for_release()
 
+    def _drop_copies(self, now: float) -> None:
+        for key in [key for key, until in self._copies.items() if until <= now]:
+            self.remove_outbox_entry(key)
+
     async def finish(self) -> None:
         """Write the list at shutdown. Adopted runs and outbox entries stay in it for the next daemon."""
+        self._drop_copies(math.inf)
         with anyio.move_on_after(FLUSH_TIMEOUT):
             await self.write()
 
