@@ -73,6 +73,7 @@ from cronstable.model.job import FailsWhen as FailsWhen
 from cronstable.model.job import Job as Job
 from cronstable.model.job import JobOptions as JobOptions
 from cronstable.model.job import Json as Json
+from cronstable.model.job_state import JobState as JobState
 from cronstable.model.lease import Appended as Appended
 from cronstable.model.lease import Fenced as Fenced
 from cronstable.model.lease import Full as Full

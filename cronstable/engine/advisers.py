@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec import Struct, field
 
@@ -11,7 +11,7 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
-from cronstable.model.runs import RunKey
+from cronstable.model.runs import RunKey, RunRecord
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Refused
 
 
@@ -70,6 +70,14 @@ class UndoneAdviser:
         return ()
 
 
+class ResultAdviser:
+    """Knows the results of the nodes that share no state store with this one."""
+
+    def list_rows(self, job: Job) -> Sequence[RunRecord]:
+        """Return the rows of other nodes that count for the job's state on this node."""
+        return ()
+
+
 class RetryAdviser:
     """Knows the manual runs that do the work of a retry."""
 
@@ -92,5 +100,6 @@ class Advisers(Struct):
     occurrences: OccurrenceAdviser = field(default_factory=OccurrenceAdviser)
     overlap: OverlapAdviser = field(default_factory=OverlapAdviser)
     undone: UndoneAdviser = field(default_factory=UndoneAdviser)
+    results: ResultAdviser = field(default_factory=ResultAdviser)
     retries: RetryAdviser = field(default_factory=RetryAdviser)
     commands: CommandAdviser = field(default_factory=CommandAdviser)

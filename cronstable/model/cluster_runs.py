@@ -8,8 +8,12 @@ from typing import Final, Literal
 
 from cronstable.model.admission import PoolUse, WaitingAttempt
 from cronstable.model.decision import OVERLAP_SKIPS, STUCK
+from cronstable.model.job_state import (
+    JobState,
+    judge_job,
+)
 from cronstable.model.results import LastRun
-from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord
+from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, merge_rows
 
 STUCK_OCCURRENCES: Final = 3
 STUCK_OCCURRENCES_AT_FIRST: Final = 10
@@ -26,8 +30,9 @@ class JobRuns:
     ``streak``: the failures since the last success, up to 1,000. ``failing_since``: the end of the first of them.
     ``nodes``: the runs by node, for a job that runs on every node. A failing node supplies ``last`` and the streak.
     ``usual_duration``: the median seconds of the latest successful runs, or None if there are too few.
-    ``missed``: the latest row of missed occurrences, unless a success has followed it.
+    ``missed``: the latest row of missed occurrences, unless a success or a dismissal has closed it.
     ``lost``: a (node, run) pair whose daemon was lost during the run, and which has no row yet.
+    ``deciding``: the rows from which ``judge`` works out the state, oldest first. They may have left ``history``.
     """
 
     history: tuple[RunRecord, ...] = ()
@@ -40,6 +45,17 @@ class JobRuns:
     usual_duration: float | None = None
     missed: RunRecord | None = field(default=None, repr=False)
     lost: tuple[str, LiveRun] | None = field(default=None, repr=False, compare=False)
+    deciding: tuple[RunRecord, ...] = field(default=(), repr=False, compare=False)
+
+    def judge(self, *, needs_time: bool = False, holds: bool = False) -> JobState:
+        """Return the job's state. ``holds``: the job has ``onlyIfLastSucceeded``.
+
+        With ``needs_time``, a manual run without a time does not make up for an occurrence.
+        """
+        if not (rows := self.deciding):
+            older = [*filter(None, (self.last.judged, self.last.run) if self.last else ())]
+            rows = merge_rows(len(older) + len(self.history), older, self.history)
+        return judge_job(rows, needs_time=needs_time, holds=holds)
 
     def find_stuck(self, waits: Iterable[float] = ()) -> RunRecord | None:
         """Return a row that describes the oldest active run, if it is stuck.

@@ -92,7 +92,10 @@ class Reason(StrEnum):
     STARTED_UNCLAIMED = "started-unclaimed", "this node started it while the store did not answer"
     STARTING_DEADLINE = "starting-deadline", "it was later than startingDeadlineSeconds allows"
     STORE_UNAVAILABLE = "store-unavailable", "the store did not answer, so it could not be claimed or looked up"
-    LAST_NOT_SUCCEEDED = "last-not-succeeded", "its last run did not succeed, and onlyIfLastSucceeded is set"
+    LAST_NOT_SUCCEEDED = (
+        "last-not-succeeded",
+        "its last run did not succeed, and onlyIfLastSucceeded holds it until a success or a `dismiss` without a time",
+    )
     WAITING = "waiting", "an admission rule holds it back"
     NOT_ADMITTED = "not-admitted", "an admission rule refused it"
     MISSED_BY_RULE = "missed-by-rule", "an admission rule could not let it start"

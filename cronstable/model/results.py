@@ -9,6 +9,11 @@ from typing import Final
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Reason
+from cronstable.model.job_state import (
+    covers,
+    get_failed_time,
+    select_deciding,
+)
 from cronstable.model.runs import (
     LiveRun,
     Outcome,
@@ -124,28 +129,12 @@ def _count_between(times: Sequence[EpochSeconds], first: EpochSeconds, last: Epo
     return bisect_right(times, last) - bisect_left(times, first)
 
 
-# -- the state of a job ------------------------------------------------------------------------------------------------
-
-
-def get_failed_time(failed: RunKey) -> EpochSeconds | None:
-    """Return the argument of ``outdates`` for a failed run: its time or 0, or None if it had parameters of its own."""
-    return None if failed.params else failed.nominal_time or 0
-
-
-def outdates(key: RunKey, failed_time: EpochSeconds | None) -> bool:
-    """Return True if a run's result takes the place of an earlier failure as the state of their job.
-
-    A failure with the default parameters stays if the run has others, or was started by hand for an older time.
-    """
-    return failed_time is None or not (key.params or (key.requested_for or failed_time) < failed_time)
-
-
 @dataclass(frozen=True, slots=True)
 class LastRun:
     """A job's last finished ``run``. ``judged`` is its last run that succeeded or failed, if any.
 
     Both are kept apart from the history, where a series of skips would push them out.
-    A run with parameters of its own, or a manual run for an older time, leaves a failure in ``judged``.
+    A run with parameters of its own, or for an older time, leaves a failure in ``judged``.
     """
 
     run: RunRecord
@@ -164,35 +153,23 @@ def update_last_run(before: LastRun | None, rows: Iterable[RunRecord]) -> LastRu
         if row.outcome is Outcome.SKIPPED:
             continue
         run = _pick_later(run, row)
-        failed = get_failed_time(judged.key) if judged is not None and judged.outcome is Outcome.FAILURE else None
-        if row.outcome in (Outcome.SUCCESS, Outcome.FAILURE) and outdates(row.key, failed):
+        failed = get_failed_time(judged) if judged is not None and judged.outcome is Outcome.FAILURE else None
+        if row.outcome in (Outcome.SUCCESS, Outcome.FAILURE) and covers(row, failed):
             judged = _pick_later(judged, row)
     if run is None or (before is not None and run is before.run and judged is before.judged):
         return before
     return LastRun(run, judged)
 
 
-def find_latest_result(last: LastRun, history: Iterable[RunRecord]) -> RunRecord:
-    """Return ``last.run``, unless that was interrupted and a run that started after it has ended.
-
-    An interrupted run gets its row when it is noticed, which can be long after its end.
-    """
-    run = last.run
-    if not run.interrupted or (began := run.started_at) is None:
-        return run
-    rows = (*filter(None, [last.judged]), *history)
-    later = (row for row in rows if row.started_at is not None and began < row.started_at <= run.finished_at)
-    return max(later, key=lambda row: row.order, default=run)
-
-
 def select_results(rows: Sequence[RunRecord]) -> list[RunRecord]:
-    """Return the rows that decisions need: the last success, the last success or failure, and the last run.
+    """Return the rows that decisions need: the last success, those of ``LastRun``, and those of the job's state.
 
     ``rows`` and the result are oldest first.
     """
     kinds = ({Outcome.SUCCESS}, {Outcome.SUCCESS, Outcome.FAILURE}, set(Outcome) - {Outcome.SKIPPED})
     latest = {max((i for i, row in enumerate(rows) if row.outcome in kind), default=-1) for kind in kinds}
-    return [row for index, row in enumerate(rows) if index in latest]
+    deciding = set(map(id, select_deciding(rows)))
+    return [row for index, row in enumerate(rows) if index in latest or id(row) in deciding]
 
 
 def _pick_later(old: RunRecord | None, new: RunRecord) -> RunRecord:

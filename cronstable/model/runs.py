@@ -325,11 +325,6 @@ def is_interruption(fail_reason: str | None) -> bool:
     return (fail_reason or "").partition(":")[0] == INTERRUPTED
 
 
-def is_lost(record: RunRecord) -> bool:
-    """Return True if the run's failure is only presumed."""
-    return record.kind is RowKind.LOST
-
-
 def rank_certainty(record: RunRecord) -> int:
     """Rank the records of one run: a real outcome is above a presumed failure, which is above "unknown"."""
     return 0 if record.outcome is Outcome.UNKNOWN else 1 if record.kind is RowKind.LOST else 2

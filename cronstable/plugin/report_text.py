@@ -10,6 +10,9 @@ from typing import Final, TypeAlias
 from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.hooks import Alert
+from cronstable.model.job_state import (
+    explain_release,
+)
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines
 from cronstable.model.printable import format_count, strip_controls
 from cronstable.model.runs import INTERRUPTED, MISSING_OUTPUT, Outcome, RowKind, RunRecord, Trigger
@@ -58,6 +61,8 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
     if record.outcome is Outcome.SKIPPED or is_dropped(record):
         runs = format_count(max(record.occurrences, alert.streak), "run")
         return f"missed {runs}" if is_first else "has not succeeded since it missed a run"
+    if record.kind is RowKind.CANCELLED:
+        return "is held after a cancelled run" if is_first else "is still held"
     if record.interrupted:
         return "was interrupted" if is_first else "has not succeeded since it was interrupted"
     return "is failing" if is_first else "is still failing"
@@ -133,6 +138,7 @@ def _list_place(report: Report) -> Iterator[_Line]:
     # The machine that sends the report need not be the one that ran the job.
     if report.host != node and report.node in ("", node):
         yield "host", report.host
+    yield "ran as", report.record.handle or ""
 
 
 def _list_advice(report: Report) -> Iterator[_Line]:
@@ -148,6 +154,10 @@ def _list_advice(report: Report) -> Iterator[_Line]:
         yield from _list_repair(name, at, "to repair", needs_force=needs_force)
         if record.occurrences > 1:
             yield "to list all", f"cronstable audit {name} --from {at}"
+    elif report.alert is not None and job.name != SAMPLE_NAME and not job.options.only_if_last_succeeded:
+        yield "to close the alert", f"cronstable dismiss {name} --reason WHY"
+    if is_final and job.options.only_if_last_succeeded and record.outcome is not Outcome.SKIPPED:
+        yield "held", f"onlyIfLastSucceeded skips the job {explain_release(job.name)}"
 
 
 def _list_repair(name: str, at: str, label: str, *, needs_force: bool) -> Iterator[_Line]:
@@ -195,7 +205,8 @@ def _format_recovery(report: Report, alert: Alert) -> str:
             lines += [("to list all", f"cronstable audit --from {_format_time(alert.undone[0].first, zone)}")]
         return f"{name} runs again, but {_count_undone(alert)}.\n{_join_lines([*lines, ('details', report.url or '')])}"
     if record.kind is RowKind.DISMISSAL:
-        return f"{record.key.started_by} has dismissed the work of {name} that was not done: {record.skip_detail}"
+        what = f"the incident of {name}" if record.key.scheduled_at is None else f"the work of {name} that was not done"
+        return f"{record.key.started_by} has dismissed {what}: {record.skip_detail}"
     failures = format_count(alert.streak, "failure")
     text = f"{name} has recovered after {failures} since {_format_time(alert.since, zone)}."
     if record.confirmed and (at := record.key.nominal_time) is not None:

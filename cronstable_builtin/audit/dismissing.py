@@ -1,7 +1,8 @@
-"""Gives undone occurrences up, with a row that says who did so and why."""
+"""Gives undone occurrences up, or closes a job's incident, with a row that says who did so and why."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -12,11 +13,21 @@ from cronstable.config.current import Current
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.model.account import JobHistory, Series, Standing
+from cronstable.model.account import Series, Standing, judge_row
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import Job
+from cronstable.model.job_state import (
+    JobState,
+)
+from cronstable.model.runs import MAX_LABEL
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories
 from cronstable.plugin.contract.commands import CommandOutcome, DismissOccurrences, Done, NoSuchJob, Refused
-from cronstable_builtin.audit.rules.dismissals import check_command, explain_nothing_undone, make_row
+from cronstable_builtin.audit.rules.dismissals import (
+    MAX_REASON,
+    explain_nothing_undone,
+    make_closing_row,
+    make_row,
+)
 from cronstable_builtin.audit.rules.undone import recall
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.versions import JobVersions
@@ -53,6 +64,8 @@ class Dismissing:
 
     async def do(self, command: DismissOccurrences, by: str) -> CommandOutcome:
         """Return once the rows are stored."""
+        if command.incident:
+            return await self._close_incident(command, by)
         if not isinstance(found := await self.find_undone(command), UndoneWork):
             return found
         if len(found.series) > MAX_ROWS:
@@ -62,26 +75,22 @@ class Dismissing:
             for series in found.series:
                 self._journal.add_row(make_row(series, found.node, by, command.reason, self._clock.now().wall))
             warnings += await self._settle(command, children)
+        if (job := self._current.jobs.get(command.job)) is not None and (note := self._judge(job, found.node).note):
+            warnings.append(f"the job stays {note}")
         return Done(dismissed=found.series, blocked=children, message="; ".join(warnings) or None)
 
     async def find_undone(self, command: DismissOccurrences) -> UndoneWork | NoSuchJob | Refused:
         """Return the occurrences that the command is about. The job may be a removed one."""
-        await self._versions.wait_current()
-        if self._versions.find_job(command.job) is None:
-            return NoSuchJob(command.job)
-        if command.succeeded and command.first != command.last:
-            return Refused("a confirmation is for one scheduled time, not for a range", invalid=True)
-        needs_reason = not (command.dry_run or command.succeeded)
-        if problem := check_command(command.first, command.last, command.reason, needs_reason=needs_reason):
-            return Refused(problem, invalid=True)
+        if not isinstance(job := await self._check(command), Job):
+            return job
         nothing = f"nothing is {'confirmed' if command.succeeded else 'dismissed'}"
-        await self._runs.refresh()
         try:
-            histories = self._select(await self._histories.read([command.job], command.first))
+            found = await self._histories.read([command.job], command.first)
         except TimeoutError:
             return Refused(f"{nothing}, because the daemon is too busy to read the history", temporary=True)
-        if not histories:
-            return Refused(f"{nothing}, because the job does not run on this node")
+        chosen = (each for each in found if command.node in (None, each.node or self._current.node))
+        if not (histories := sorted(chosen, key=lambda each: self._rank(each.node))):
+            return Refused(f"{nothing}, because {_explain_no_runs(command)}")
         problems, last = histories[0].problems, min(command.last, int(self._clock.now().wall))
         if problems and self._state.configured and (self._state.shared or not self._state.is_open):
             return Refused(f"{nothing}, because {problems[0]}", temporary=True)
@@ -89,14 +98,67 @@ class Dismissing:
         for history in histories:
             judged += recall(history, self._undone.get(command.job).get(history.node, ())).judge(command.first, last)
             if undone := tuple(each for each in judged if each.standing is Standing.NOT_DONE):
+                if referral := self._refer_to(history.node):
+                    return Refused(f"{nothing}, because {referral}")
                 return UndoneWork(undone, history.node, [f"the history is incomplete: {each}" for each in problems])
-        return Refused(f"{nothing}, because {explain_nothing_undone(command.job, judged)}{self._point_to_leader()}")
+        why = explain_nothing_undone(command.job, judged)
+        if (incident := self._judge(job, None).incident) is not None and incident.key.scheduled_at is None:
+            why += f"; to close the job's incident, use `cronstable dismiss {shlex.quote(job.name)} --reason WHY`"
+        return Refused(f"{nothing}, because {why}{self._point_to_leader()}")
 
-    def _select(self, histories: Sequence[JobHistory]) -> list[JobHistory]:
-        """Return this node's history, and then those of the nodes that cannot take the command themselves."""
-        others = {each.name for each in self._runs.list_members() if each.status == "up"} - {self._current.node}
-        chosen = (each for each in histories if each.node not in others)
-        return sorted(chosen, key=lambda each: each.node not in (None, self._current.node))
+    async def _check(self, command: DismissOccurrences) -> Job | NoSuchJob | Refused:
+        """Return the job of a valid command, once the other nodes' runs are read."""
+        await self._versions.wait_current()
+        if (job := self._versions.find_job(command.job)) is None:
+            return NoSuchJob(command.job)
+        if problem := _check_command(command):
+            return Refused(problem, invalid=True)
+        await self._runs.refresh()
+        return job
+
+    def _judge(self, job: Job, node: str | None) -> JobState:
+        needs_time = self._undone.is_counted(job.name) or bool(self._current.config.rules.list_blocked(job.name))
+        return self._runs.get_job(job, node).judge(needs_time=needs_time, holds=job.options.only_if_last_succeeded)
+
+    async def _close_incident(self, command: DismissOccurrences, by: str) -> CommandOutcome:
+        """The row is added even if the history shows no incident, because the alert of a stuck run has no row."""
+        if not isinstance(job := await self._check(command), Job):
+            return job
+        nodes = self._runs.get_job(job).nodes
+        if command.node not in (None, self._current.node, *nodes):
+            return Refused(f"nothing is dismissed, because {_explain_no_runs(command)}")
+        failing = [name for name in nodes if self._judge(job, name).incident is not None]
+        node = command.node if command.node in nodes else min(failing, key=self._rank, default=None)
+        if referral := self._refer_to(node):
+            return Refused(f"nothing is dismissed, because {referral}")
+        incident, last = self._judge(job, node).incident, self._runs.get_job(job, node).last
+        if incident is None and (advice := self._point_to_leader()):
+            return Refused(f"nothing is dismissed, because no incident is known{advice}")
+        warnings = []
+        if not command.dry_run:
+            newest = incident if last is None or (incident and incident.order > last.run.order) else last.run
+            self._journal.add_row(make_closing_row(job.name, newest, node, by, command.reason, self._clock.now().wall))
+            warnings += await self._wait_stored()
+        if self._undone.list_for_alert(job.name):
+            warnings.append("occurrences are still not done, and need a repair or a dismissal; see `cronstable audit`")
+        return Done(None if incident is None else judge_row(incident).text, message="; ".join(warnings) or None)
+
+    async def _wait_stored(self) -> list[str]:
+        if await self._history.wait_stored(STORE_TIMEOUT):
+            return []
+        return ["the state store has not confirmed the dismissal, so a restart may lose it"]
+
+    def _rank(self, node: str | None) -> tuple[bool, bool]:
+        """Sort this node first, and then those that cannot take the command themselves."""
+        return node not in (None, self._current.node), self._refer_to(node) is not None
+
+    def _refer_to(self, node: str | None) -> str | None:
+        """Return where to send the command, if the runs are those of another node that is up."""
+        found = (each for each in self._runs.list_members() if each.name == node and each.status == "up")
+        if node == self._current.node or (member := next(found, None)) is None:
+            return None
+        url = f" (--url {member.address})" if (member.address or "").startswith(("http://", "https://")) else ""
+        return f"only {node} can do that for its own runs; send the command to {node}{url}"
 
     def _point_to_leader(self) -> str:
         leader = self._calls.find_name() if self._runs.get_coverage().source == "none" else None
@@ -104,9 +166,7 @@ class Dismissing:
 
     async def _settle(self, command: DismissOccurrences, children: Sequence[str]) -> Sequence[str]:
         """Wait until the new rows are stored and judged. Return warnings."""
-        warnings = []
-        if not await self._history.wait_stored(STORE_TIMEOUT):
-            warnings.append("the state store has not confirmed the dismissal, so a restart may lose it")
+        warnings = await self._wait_stored()
         await self._undone.read([command.job, *children], command.first)
         left = [name for name in children if self._has_undone(name, command)]
         if left:
@@ -115,3 +175,23 @@ class Dismissing:
 
     def _has_undone(self, job: str, command: DismissOccurrences) -> bool:
         return any(each.first <= command.last and command.first <= each.last for each in self._undone.list_own(job))
+
+
+def _check_command(command: DismissOccurrences) -> str | None:
+    """Return what is wrong with a command, or None."""
+    reason, needs_reason = command.reason, not (command.dry_run or command.succeeded)
+    if command.incident and (command.first or command.last or command.succeeded):
+        return "the dismissal of an incident has no time, and confirms nothing"
+    if command.succeeded and command.first != command.last:
+        return "a confirmation is for one scheduled time, not for a range"
+    if not (command.incident or 0 < command.first <= command.last):
+        return "the range must begin after 1970, and must not end before it begins"
+    if len(reason) > MAX_REASON or (needs_reason and not reason.strip()):
+        return f"a dismissal needs a reason of 1 to {MAX_REASON} characters"
+    return None
+
+
+def _explain_no_runs(command: DismissOccurrences) -> str:
+    if command.node is None:
+        return "the job does not run on this node"
+    return f"this node knows of no runs that {command.node[:MAX_LABEL]} makes for itself; send the command to that node"

@@ -113,6 +113,8 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """Request a read if a row of any node can change what is undone. An ordinary success cannot."""
         job, at = record.key.job, record.key.nominal_time
         if at is None:
+            if record.kind is RowKind.DISMISSAL:
+                self.request(job, int(record.finished_at))
             return
         if record.kind is RowKind.DISMISSAL or (job in self.counted and self._is_trouble(record)):
             self.request(job, at)

@@ -246,7 +246,9 @@ def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
     if not isinstance(outcome, Done):
         return f"refused: {outcome.reason if isinstance(outcome, Refused) else 'there is no such job'}"
     detail = None
-    if outcome.detail is not None:
+    if isinstance(command, DismissOccurrences) and command.incident:
+        detail = "closed the incident"
+    elif outcome.detail is not None:
         unit = "run" if isinstance(command, CancelRun) else "job"
         count = f"{outcome.detail} {unit}{'' if outcome.detail == 1 else 's'}"
         detail = f"run {outcome.detail}" if isinstance(command, StartRun) else count

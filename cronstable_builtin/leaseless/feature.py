@@ -80,7 +80,7 @@ class LeaselessFeature:
             feed=view.peer_feed,
         )
         view.replica.observers.append(self._former_owners)
-        other_owners = OtherOwners(
+        self._other_owners = OtherOwners(
             state=core.state_client, gate=core.gate, replica=view.replica, retries=core.retries, alerts=core.alerts
         )
         self._lost_work = LostWork(
@@ -93,7 +93,7 @@ class LeaselessFeature:
             notices=view.stop_notices,
             open=self._open_work,
             former_owners=self._former_owners,
-            other_owners=other_owners,
+            other_owners=self._other_owners,
             history_reader=core.history_reader,
             downtime=core.downtime,
             interruptions=core.interruptions,
@@ -121,4 +121,5 @@ class LeaselessFeature:
     @feature_hook
     def set_advisers(self, advisers: Advisers) -> None:
         advisers.occurrences = self._rollout
+        advisers.results = self._other_owners
         advisers.overlap = self._former_owners

@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from attrs import define
 
+from cronstable.engine.advisers import ResultAdviser
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
+from cronstable.model.job import Job
+from cronstable.model.runs import RunRecord
 from cronstable.system.concurrency import for_each
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.leaseless.rules.fates import is_given_up
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class OtherOwners:
+class OtherOwners(ResultAdviser):
     """A watch on the other nodes' rows, for the jobs that have a retry or an alert on this node.
 
     It ends a retry that another node has reported as lost, and the alert of a job that has succeeded elsewhere. An
-    alert that stayed open would keep this node from reporting the job's next loss.
+    alert that stayed open would keep this node from reporting the job's next loss. The gate gets the other nodes'
+    rows from here.
     """
 
     _state: StateClient
@@ -31,6 +37,11 @@ class OtherOwners:
     def __attrs_post_init__(self) -> None:
         self._version = 0
         self._watched: set[str] = set()
+
+    def list_rows(self, job: Job) -> Sequence[RunRecord]:
+        if self._state.shared:
+            return ()
+        return [row for row in self._replica.table.list_rows(job.name) if row.node != self._replica.node]
 
     async def follow(self) -> None:
         """Look at the jobs that have gained a retry or an alert, and at those whose rows have changed."""

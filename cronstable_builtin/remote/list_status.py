@@ -44,6 +44,7 @@ from cronstable_builtin.remote.waiting import (
     format_pools,
     format_retry,
     format_waiting,
+    name_outcome,
 )
 
 Row = Mapping[str, Json]
@@ -241,10 +242,8 @@ def _get_state(entry: Row) -> str:
     """Return the label for the STATE column of a job."""
     last = entry.get("last_run")
     if (health := entry.get("health")) in _TROUBLE:
-        is_failure = _get_shown_run(entry).get("outcome") == "failure"
-        return (
-            _WORDS.get(str(health), str(health)) if health != "failing" else "failed" if is_failure else "interrupted"
-        )
+        outcome = name_outcome(_get_shown_run(entry))
+        return _OUTCOME_STATES.get(outcome, outcome) if health == "failing" else _WORDS.get(str(health), str(health))
     if entry.get("running") or entry.get("running_on"):
         return "running"
     if entry.get("enabled") is False:
@@ -260,9 +259,8 @@ def _get_state(entry: Row) -> str:
     if not isinstance(last, dict):
         return "not known here" if entry.get("runs_note") else "no run yet"
     # A later success may have been for other parameters or an older time.
-    outcome = "failure" if entry.get("failing") and last.get("outcome") == "success" else str(last.get("outcome"))
-    if outcome == "unknown" and str(last.get("fail_reason")).startswith("interrupted"):
-        return "interrupted"
+    is_hidden = not health and entry.get("failing") and last.get("outcome") == "success"
+    outcome = "failure" if is_hidden else name_outcome(last)
     if is_missed(str(last.get("skip_reason"))):
         return "skipped" if health else "missed"
     return _OUTCOME_STATES.get(outcome, outcome)

@@ -1,4 +1,4 @@
-"""Records an operator's word that an occurrence with an unknown result has succeeded, and starts its children."""
+"""Records an operator's word that the work of an occurrence is done, and starts its children."""
 
 from __future__ import annotations
 
@@ -50,9 +50,9 @@ class Confirming:
             if not isinstance(found := await self._dismissing.find_undone(command), UndoneWork):
                 return found
             series, warnings = found.series[0], [*found.warnings]
-            if not series.may_have_run:
+            if (root := series.blocked_by) is not None:
                 subject = f"{command.job} for {format_scheduled_at(series.first)}"
-                return Refused(f"nothing is confirmed, because the result of {subject} is known ({series.text})")
+                return Refused(f"nothing is confirmed, because {subject} waits for {root.job}; repair or confirm that")
             children, reruns = self._current.config.rules.list_blocked(command.job), tuple[Rerun, ...]()
             if command.dry_run:
                 return Done(dismissed=(series,), blocked=children, message="; ".join(warnings) or None)

@@ -41,7 +41,7 @@ _WITHOUT_ELECTION: Final = (
 _WITHOUT_SHARED_STORE: Final = (
     _Limit(
         lambda job: job.options.only_if_last_succeeded,
-        "`onlyIfLastSucceeded` sees only the runs of one node, so a new leader runs the job after a failure",
+        "`onlyIfLastSucceeded` sees only the runs that a node has heard of, so a new leader may miss a failure",
     ),
     _Limit(
         lambda job: job.options.on_missed is not OnMissed.SKIP,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
@@ -17,11 +17,16 @@ from cronstable.election.manager import ClusterManager
 from cronstable.election.rules.gate import NO_ELECTION, decide, has_job_moved
 from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_state import (
+    judge_job,
+)
+from cronstable.model.runs import RunRecord, merge_rows
 
 
 class Checks(Struct, frozen=True):
@@ -122,9 +127,15 @@ class Gate:
 
         A new job key that can prevent a start gets its check here. Every path to a start calls this method.
         """
-        if not CHECKS[attempt.cause].conditions:
+        job = attempt.job
+        if not (CHECKS[attempt.cause].conditions and job.options.only_if_last_succeeded):
             return None
-        return self._history.check_last_succeeded(attempt.job)
+        if self._history.is_in_doubt(job.name):
+            return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded"}))
+        if (run := self.find_hold(job)) is None:
+            return None
+        evidence = MappingProxyType({"run": run.key.run_id, "outcome": run.outcome.value})
+        return Decision(Verdict.SKIP, Reason.LAST_NOT_SUCCEEDED, evidence)
 
     def check_again(self, attempt: Attempt, *, has_replaced: bool) -> Decision:
         """Repeat the checks right before the spawn, because much may have changed while the attempt waited.
@@ -147,6 +158,16 @@ class Gate:
         return attempt.cause is not Cause.DUE or not self._pauses.covers(attempt.job, attempt.scheduled_at or 0)
 
     # -- jobs ---------------------------------------------------------------------------------------------------------
+
+    def find_hold(self, job: Job) -> RunRecord | None:
+        """Return the run because of which ``onlyIfLastSucceeded`` skips the job."""
+        return judge_job(self.list_rows(job), holds=True).held if job.options.only_if_last_succeeded else None
+
+    def list_rows(self, job: Job) -> Sequence[RunRecord]:
+        """Return the rows that decide the job's state on this node, oldest first."""
+        own = self._history.list_for_state(job.name)
+        others = self._advisers.results.list_rows(job) if self._cluster.elects and not is_every_node(job) else ()
+        return merge_rows(len(own) + len(others), own, others) if others else own
 
     def check_ownership(self, job: Job, due_at: EpochSeconds | None = None) -> Decision:
         """Decide whether the job is enabled, not paused, and this node's to run now."""

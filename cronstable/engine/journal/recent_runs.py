@@ -12,6 +12,9 @@ from cronstable.engine.journal.rules.row_order import is_fresh, order_stored, se
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock
 from cronstable.model.daily_counts import Day
+from cronstable.model.job_state import (
+    select_deciding,
+)
 from cronstable.model.output import discard_output, measure_output
 from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import Outcome, RunRecord, identify_row, merge_rows
@@ -33,6 +36,7 @@ class RecentRuns:
         self._current = current
         self._history: dict[str, tuple[RunRecord, ...]] = {}
         self._last: dict[str, LastRun] = {}
+        self._older: dict[str, list[RunRecord]] = {}  # the rows of a job's state that have left its history
         self._days: dict[str, Day] = {}
         self._counted_since = clock.now()
         self._output_bytes: dict[str, int] = {}
@@ -59,6 +63,10 @@ class RecentRuns:
         if self._days_view is None:
             self._days_view = MappingProxyType(self._days.copy())
         return self._days_view
+
+    def list_for_state(self, job: str) -> Sequence[RunRecord]:
+        """Return the rows from which ``judge_job`` works out a job's state, oldest first."""
+        return (*self._older.get(job, ()), *self._history.get(job, ()))
 
     def combine(self, job: str, stored: Sequence[RunRecord], limit: int) -> tuple[RunRecord, ...]:
         """Return the newest ``limit`` of the job's rows in memory and the ``stored`` ones, oldest first."""
@@ -97,8 +105,7 @@ class RecentRuns:
         job, now = record.key.job, self._clock.now()
         history = self._history.get(job, ())
         if count == record.occurrences and (history[-1].order if history else 0.0) <= record.order <= now.wall:
-            self._history[job] = (*history[1 - HISTORY_LENGTH :], record)
-            self._history_view = None
+            self._set_history(job, (*self._older.get(job, ()), *history, record))
             self._set_last_run(job, update_last_run(self._last.get(job), [record]))
         else:
             self._insert(job, [record])
@@ -126,16 +133,23 @@ class RecentRuns:
         self._limit_output(job)
 
     def _insert(self, job: str, rows: Sequence[RunRecord]) -> None:
-        known = self._list_rows(job)
+        known = (*self._list_rows(job), *self._older.get(job, ()))
         merged = self._combine(job, known, rows, len(known) + len(rows))
-        self._history[job] = merged[-HISTORY_LENGTH:]
-        self._history_view = None
+        self._set_history(job, merged)
         self._set_last_run(job, update_last_run(None, merged))
+
+    def _set_history(self, job: str, rows: tuple[RunRecord, ...]) -> None:
+        self._history[job], self._history_view = rows[-HISTORY_LENGTH:], None
+        deciding = set(map(id, select_deciding(rows))) if len(rows) > HISTORY_LENGTH else ()
+        if older := [discard_output(row) for row in rows[:-HISTORY_LENGTH] if id(row) in deciding]:
+            self._older[job] = older
+        else:
+            self._older.pop(job, None)
 
     def follow_lines(self) -> None:
         """Move the rows and counts of each crontab job that a reload has renamed."""
         lines = self._current.lines
-        rows = {name: self._list_rows(name) for name in lines.moves}
+        rows = {name: (*self._list_rows(name), *self._older.get(name, ())) for name in lines.moves}
         days = {name: self._days.pop(name) for name in lines.moves if name in self._days}
         self.forget(self._history.keys() - lines.moves.keys())
         self._days |= {new: day for name, day in days.items() if (new := lines.moves[name]) is not None}
@@ -150,6 +164,7 @@ class RecentRuns:
             self._total_output_bytes -= self._output_bytes.pop(name, 0)
             del self._history[name]
             self._last.pop(name, None)
+            self._older.pop(name, None)
             if self._days.pop(name, None) is not None:
                 # If the job is added again, its daily counts are complete only from now on.
                 self._counted_since = self._clock.now()

@@ -14,6 +14,7 @@ from typing import Final
 import anyio
 from anyio.abc import TaskGroup
 from attrs import define
+from msgspec.structs import replace
 
 from cronstable.config.current import Current
 from cronstable.engine.advisers import Advisers
@@ -32,7 +33,6 @@ from cronstable.engine.reporting.rules.alerts import (
     add_missed,
     add_recovery,
     confirm,
-    ends_streak,
     note_failed_time,
     parse_policy,
     send_if_due,
@@ -40,10 +40,16 @@ from cronstable.engine.reporting.rules.alerts import (
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
-from cronstable.model.account import JobHistory
 from cronstable.model.clock import Seconds, time_until_next_tick
+from cronstable.model.decision import Reason
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job
+from cronstable.model.job_state import (
+    CLOSING,
+    covers,
+    judge_job,
+    select_deciding,
+)
 from cronstable.model.output import shorten_output
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RowKind, RunRecord, merge_rows
@@ -60,7 +66,6 @@ QUEUE_LIMIT: Final = 50_000
 """The most updates that wait for the store. One outage can fail every job, with a few updates each."""
 SEARCHED_ROWS: Final = (20, 1000)
 """How many history rows are searched for the last success, first and at most."""
-DISMISSALS_KEPT: Final = 8
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -92,7 +97,9 @@ class Alerts(RunObserver):
             current=self._current, state=self._state, reports=self._reports, queue=self._queue, host=self._host
         )
         self._missed: dict[str, list[MissedRow]] = {}  # by incident: the rows of a queued update that has not begun
-        self._dismissals: dict[str, Sequence[RunRecord]] = {}  # by job: the latest rows that a read has found
+        self._dismissals: dict[
+            str, Sequence[RunRecord]
+        ] = {}  # by job: those that a read has found, and that still count
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
@@ -140,54 +147,89 @@ class Alerts(RunObserver):
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         self._pages.note_rows(job, rows)
 
+    def on_recorded(self, record: RunRecord) -> None:
+        """Alert when ``onlyIfLastSucceeded`` holds a job for a run that was not reported, such as a cancelled one."""
+        is_skip = record.skip_reason == Reason.LAST_NOT_SUCCEEDED
+        job = self._gate.jobs.get(record.key.job) if is_skip or record.kind is RowKind.CANCELLED else None
+        if job is None or (policy := _find_policy(job)) is None:
+            return
+        known = self._incidents.known.get(name := self._name_incident(job))
+        if is_skip and (self._active.list_runs(job.name) or (known is not None and known.is_failing)):
+            return
+        # An interruption may only be presumed. It is reported once it is certain.
+        if (held := self._find_hold(job)) is None or held.interrupted:
+            return
+
+        async def change(incident: Incident | None) -> Incident | None:
+            if self._find_hold(job) is None or (incident is not None and incident.is_failing):
+                return incident
+            row, opened = encode_run(held, self._current.node), await self._open(job, incident, held.finished_at)
+            return add_failure(opened, row, policy, self._now(), final=True)
+
+        self._submit(name, change)
+
+    def _find_hold(self, job: Job) -> RunRecord | None:
+        """Return the run that holds the job, unless it belongs to the incident of another node."""
+        held = self._gate.find_hold(job)
+        return None if held is None or (is_every_node(job) and held.node not in (None, self._current.node)) else held
+
+    def _needs_time(self, job: Job) -> bool:
+        return self._advisers.undone.is_counted(job.name) or bool(self._current.config.rules.list_blocked(job.name))
+
     def _is_overtaken(self, job: Job, failure: RunRecord) -> bool:
-        """Return True if a later run has succeeded. The end of an old retry sequence can become known after that."""
-        last = None if is_every_node(job) else self._recent.get_last_runs().get(job.name)
-        if last is None or last.run.outcome is not Outcome.SUCCESS or last.failing:
-            return False
-        is_counted = self._advisers.undone.is_counted(job.name)
-        if is_counted and failure.key.scheduled_at not in (None, last.run.key.nominal_time):
-            return False
-        return failure.finished_at < last.run.finished_at <= self._now()
+        """Return True if a later row has closed a failure. The end of its retries can become known after that."""
+        rows = () if is_every_node(job) else self._gate.list_rows(job)
+        later = [row for row in rows if row.kind in CLOSING and failure.finished_at < row.finished_at <= self._now()]
+        if self._advisers.undone.is_counted(job.name) and failure.key.scheduled_at is not None:
+            later = [row for row in later if row.key.nominal_time == failure.key.scheduled_at]
+        return bool(later) and judge_job([failure, *later], needs_time=self._needs_time(job)).failure is None
 
     async def _add_success(self, job: Job, incident: Incident, success: RunRecord, policy: AlertPolicy) -> Incident:
         """End the streak if the success does. Only that reads the history, and not each success."""
-        is_tracked = self._advisers.undone.is_tracked(job.name)
-        needs_time = is_tracked or bool(self._current.config.rules.list_blocked(job.name))
-        if not ends_streak(incident, success, needs_time=needs_time):
+        is_covered = covers(success, incident.failed_time, needs_time=self._needs_time(job))
+        if not (incident.is_failing and is_covered) or self._find_hold(job) is not None:
             return incident
+        is_tracked = self._advisers.undone.is_tracked(job.name)
         undone = await self._advisers.undone.read_for_alert(job.name, int(incident.since)) if is_tracked else ()
         row = encode_run(success, self._current.node)
         return add_recovery(incident, row, policy, self._now(), has_undone=bool(undone))
 
     def review_undone(self, job: Job, rows: Sequence[RunRecord], *, has_changed: bool) -> None:
         """Close the incidents that a repair or a dismissal has settled. The job's ``rows`` were just read."""
-        dismissals = [row for row in rows if row.kind is RowKind.DISMISSAL]
         known = self._dismissals.get(job.name, ())
-        if is_dismissed := any(row not in known for row in dismissals[-DISMISSALS_KEPT:]):
-            self._dismissals[job.name] = merge_rows(DISMISSALS_KEPT, known, dismissals)
+        found = merge_rows(len(known) + len(rows), known, (row for row in rows if row.kind is RowKind.DISMISSAL))
+        dismissals = select_deciding(found)
+        if is_dismissed := any(row not in known for row in dismissals):
+            self._dismissals[job.name] = dismissals
         if not (rows and (has_changed or is_dismissed)):
             return
+        if is_dismissed and not has_changed and self._find_hold(job) is None:
+            self._pages.note_dismissal(job, dismissals[-1])
         names = (job.name, *self._current.config.rules.list_required([job.name]))
         for each in filter(None, map(self._gate.jobs.get, names)):
             self._close_if_settled(each)
-            if has_changed and (is_dismissed or self._gate.may_start(each)):
+            if has_changed and (is_dismissed or self._gate.may_start(each)) and self._find_hold(each) is None:
                 success = Report("onSuccess", each, rows[-1], self._current.hostname)
                 self._reports.close_incidents(success, FAILURE_EVENTS)
 
     def _close_if_settled(self, job: Job) -> None:
-        """Close the job's incident if nothing is undone, and a success or a dismissal has ended its streak."""
+        """Close the job's incident if a success or a dismissal has ended its streak, and nothing is undone or held."""
         is_store_away = self._state.configured and not self._state.is_open
-        if (policy := _find_policy(job)) is None or is_store_away or self._advisers.undone.list_for_alert(job.name):
+        is_waiting = job.name not in self._dismissals and self._advisers.undone.list_for_alert(job.name)
+        if (policy := _find_policy(job)) is None or is_store_away or is_waiting:
             return
 
         async def change(incident: Incident | None) -> Incident | None:
             if incident is None or not incident.is_open:
                 return incident
-            dismissal = self._find_dismissal(job, incident)
+            if (dismissal := self._find_dismissal(job, incident)) is not None:
+                incident = replace(incident, failed_time=None)
+            elif not incident.waits_for_repair:
+                return incident
+            undone = self._advisers.undone
+            is_left = self._find_hold(job) is not None or undone.list_for_alert(job.name)
             # This node may not have the latest rows yet.
-            is_ended = incident.waits_for_repair or dismissal is not None
-            if not is_ended or await self._advisers.undone.read_for_alert(job.name, int(incident.since)):
+            if is_left or await undone.read_for_alert(job.name, int(incident.since)):
                 return incident
             row = incident.run if dismissal is None else encode_run(dismissal, self._current.node)
             return add_recovery(incident, row, policy, self._now(), has_undone=False)
@@ -195,10 +237,12 @@ class Alerts(RunObserver):
         self._submit(self._name_incident(job), change)
 
     def _find_dismissal(self, job: Job, incident: Incident) -> RunRecord | None:
-        """Return the latest dismissal, if an operator has given up the last failure of the incident's streak."""
+        """Return the latest dismissal that ends the incident's streak."""
         dismissals = self._dismissals.get(job.name, ())
-        failure = decode_run(job.name, incident.run) if dismissals and incident.is_failing else None
-        return dismissals[-1] if failure is not None and JobHistory(job, dismissals).is_dismissed(failure) else None
+        if not (dismissals and incident.is_failing) or (failure := decode_run(job.name, incident.run)) is None:
+            return None
+        later = (row for row in reversed(dismissals) if row.finished_at >= failure.finished_at)
+        return next((row for row in later if covers(row, incident.failed_time)), None)
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
         self.count_missed(job, record, self._recent.count_new(record))

@@ -57,6 +57,12 @@ class InheritedPages:
             self._searched.add(job.name)
             self._queue.submit(f"pages/{job.name}", partial(self._search, report))
 
+    def note_dismissal(self, job: Job, dismissal: RunRecord) -> None:
+        """Close the incident of a failure that an operator has dismissed."""
+        if self._reports.has_pager(job, FAILURE_EVENTS):
+            report = Report("onSuccess", job, dismissal, self._current.hostname)
+            self._queue.submit(f"pages/{job.name}", partial(self._search, report))
+
     async def _search(self, report: Report) -> None:
         job = report.job
         for limit in SEARCHED_ROWS:

@@ -285,7 +285,8 @@ class Reports(RunObserver):
         base = config.sections.get("web", {}).get("publicUrl")
         url = f"{base.rstrip('/')}/#/{name_page(report)}" if isinstance(base, str) and base else None
         is_final = report.event == "onPermanentFailure" or (report.alert is not None and report.event == "onFailure")
-        blocked = config.rules.list_blocked(name) if is_final else ()
+        is_by_hand = report.record.key.nominal_time is None and report.record.key.started_by is not None
+        blocked = config.rules.list_blocked(name) if is_final and not is_by_hand else ()
         return replace(report, url=url, blocked=blocked, node=self._current.node)
 
     def _choose_output(self, message: Message, name: str, section: Mapping[str, Json]) -> Message:

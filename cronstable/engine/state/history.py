@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
-from types import MappingProxyType
 from typing import Any, Final
 
 import anyio
@@ -27,13 +26,12 @@ from cronstable.engine.state.rules.records import (
 )
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Json
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
-from cronstable.model.results import find_latest_result, select_results
-from cronstable.model.runs import Outcome, RunRecord, merge_rows
+from cronstable.model.results import select_results
+from cronstable.model.runs import Outcome, RunRecord, Trigger, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
 
@@ -51,8 +49,15 @@ POLL_INTERVAL: Final[Seconds] = 5.0
 
 
 def _has_success(rows: Sequence[RunRecord]) -> bool:
-    """Return True if no decision needs a row from before these."""
-    return any(row.outcome is Outcome.SUCCESS for row in rows)
+    """Return True if no decision needs a row from before these. A repair may be for a time before a failure."""
+    keys = (row.key for row in rows if row.outcome is Outcome.SUCCESS)
+    return any(
+        not (key.params or key.requested_for or (key.attempt and key.trigger is not Trigger.RETRY)) for key in keys
+    )
+
+
+def _name_stored(row: Mapping[str, Json]) -> str:
+    return str(row.get("runId") or row.get("finishedAt"))
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -93,7 +98,7 @@ class RunHistory:
             keep = max(keep, MAX_HISTORY_ROWS)
         if write := self._state.write(WriteKind.RUN_RECORD, make_stream_name("runs", job), row, keep=keep):
             self._writes.append(write)
-            if record.outcome is not Outcome.SUCCESS:
+            if not _has_success([record]):
                 write.before_trim = partial(self._keep_results, job, keep)
         return write
 
@@ -163,8 +168,8 @@ class RunHistory:
             if (newest := await self._state.newest(make_stream_name("results", job), gaps=gaps)) is None:
                 return None
             copies = decode_as(list[dict[str, Any]], (newest.record or {}).get("rows")) or ()
-            stored = {row.get("runId") for row in rows if isinstance(row.get("runId"), str)}
-            rows = [*(copy for copy in copies if str(copy.get("runId")) not in stored), *rows]
+            stored = set(map(_name_stored, rows))
+            rows = [*(copy for copy in copies if _name_stored(copy) not in stored), *rows]
         return None if rows is None else decode_runs(job, rows, self._clock.now().wall)
 
     # -- runs of other daemons ----------------------------------------------------------------------------------------
@@ -193,23 +198,13 @@ class RunHistory:
 
     # -- onlyIfLastSucceeded ------------------------------------------------------------------------------------------
 
-    def check_last_succeeded(self, job: Job) -> Decision | None:
-        """Return a skip decision if ``onlyIfLastSucceeded`` blocks the job, or else None.
+    def list_for_state(self, job: str) -> Sequence[RunRecord]:
+        """Return the rows in memory that decide a job's state, oldest first."""
+        return self._recent.list_for_state(job)
 
-        A job that has never run is not blocked. If the store does not answer, the history in memory decides, except
-        that ``fail-closed`` blocks the job.
-        """
-        if not job.options.only_if_last_succeeded:
-            return None
-        if self._state.fail_closed and (self._state.error is not None or not self._is_known(job.name)):
-            return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded"}))
-        if (last := self._recent.get_last_runs().get(job.name)) is None or last.run.outcome is Outcome.SUCCESS:
-            return None
-        run = find_latest_result(last, self._recent.get_history().get(job.name, ()))
-        if run.outcome is Outcome.SUCCESS:
-            return None
-        evidence = MappingProxyType({"run": run.key.run_id, "outcome": run.outcome.value})
-        return Decision(Verdict.SKIP, Reason.LAST_NOT_SUCCEEDED, evidence)
+    def is_in_doubt(self, job: str) -> bool:
+        """Return True if the store may have newer rows of the job, and ``fail-closed`` forbids a start without them."""
+        return self._state.fail_closed and (self._state.error is not None or not self._is_known(job))
 
     def _is_known(self, job: str) -> bool:
         read_at = self._read_at.get(job)

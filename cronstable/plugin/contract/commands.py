@@ -96,8 +96,11 @@ class DismissOccurrences:
     The history records the sender and the ``reason``. ``dry_run`` only lists the occurrences.
     If each node runs the job for itself, ``node`` says whose occurrences are meant.
 
-    With ``succeeded``, the sender confirms that one occurrence whose result is unknown has done its work. It then
-    counts as done, and the descendants that were skipped for it start. That needs no ``reason``.
+    With ``succeeded``, the sender confirms that the work of one occurrence is done, by its run or by hand. The
+    descendants that were skipped for it then start. That needs no ``reason``.
+
+    With ``incident``, both times are 0. The command then closes the job's incident, releases a job that
+    ``onlyIfLastSucceeded`` holds, and gives no occurrence up.
     """
 
     job: str
@@ -106,6 +109,7 @@ class DismissOccurrences:
     reason: str
     dry_run: bool = False
     succeeded: bool = field(default=False, repr=False)
+    incident: bool = field(default=False, repr=False)
     node: str | None = field(default=None, repr=False)
 
 
@@ -215,7 +219,7 @@ class Done:
 
     After ``DismissOccurrences``, ``dismissed`` lists the occurrences as they were before, and ``message`` is a warning.
     ``blocked`` names the descendants that need the job. Their skips for these occurrences are given up too. After a
-    confirmation, ``reruns`` lists those that start instead.
+    confirmation, ``reruns`` lists those that start instead. With ``incident``, ``detail`` describes what was open.
     """
 
     detail: str | int | None = None

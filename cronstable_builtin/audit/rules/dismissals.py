@@ -9,39 +9,37 @@ from typing import Final
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import DISMISSED, Series, Standing
-from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import MAX_LABEL, Outcome, RunKey, RunRecord, Trigger
 
 MAX_REASON: Final = 300
 
 
-def check_command(first: EpochSeconds, last: EpochSeconds, reason: str, *, needs_reason: bool) -> str | None:
-    """Return what is wrong with a command, or None."""
-    if not 0 < first <= last:
-        return "the range must begin after 1970, and must not end before it begins"
-    if len(reason) > MAX_REASON or (needs_reason and not reason.strip()):
-        return f"a dismissal needs a reason of 1 to {MAX_REASON} characters"
-    return None
-
-
 def make_row(series: Series, node: str | None, by: str, reason: str, now: float) -> RunRecord:
     """Return the row that dismisses a series. It is a skip of attempt 0, so it replaces the result of no run."""
     key = RunKey("", series.job, series.first, trigger=Trigger.MANUAL, started_by=by[:MAX_LABEL])
-    at, detail = _find_order(series, now), " ".join(reason.split())
+    at, detail = _find_order(series.row, now), " ".join(reason.split())
     row = RunRecord(key, Outcome.SKIPPED, None, None, at, None, None, DISMISSED, node=node, skip_detail=detail)
     return replace(row, skipped_until=series.last, skipped_count=series.count) if series.last > series.first else row
+
+
+def make_closing_row(job: str, last: RunRecord | None, node: str | None, by: str, reason: str, now: float) -> RunRecord:
+    """Return the row that dismisses a job's incident. It has no time, so it gives no occurrence up."""
+    row = make_row(Series(job, Standing.NOT_DONE, DISMISSED, 0, 0, row=last), node, by, reason, now)
+    return replace(row, key=replace(row.key, scheduled_at=None))
 
 
 def make_confirmation(series: Series, node: str | None, by: str, reason: str, now: float, run_id: str) -> RunRecord:
     """Return the row that confirms an occurrence. It is the success of a manual run, which every release counts."""
     key = RunKey(run_id, series.job, None, 0, Trigger.MANUAL, series.first, started_by=by[:MAX_LABEL])
     detail = " ".join(reason.split()) or "its work was checked"
-    return RunRecord(key, Outcome.SUCCESS, None, None, _find_order(series, now), None, node=node, skip_detail=detail)
+    return RunRecord(
+        key, Outcome.SUCCESS, None, None, _find_order(series.row, now), None, node=node, skip_detail=detail
+    )
 
 
-def _find_order(series: Series, now: float) -> float:
+def _find_order(settled: RunRecord | None, now: float) -> float:
     """The new row must sort after the one that it settles, whose node may have a clock that is ahead."""
-    return now if series.row is None else max(now, math.nextafter(series.row.order, math.inf))
+    return now if settled is None else max(now, math.nextafter(settled.order, math.inf))
 
 
 def explain_nothing_undone(job: str, found: Sequence[Series]) -> str:

@@ -14,7 +14,11 @@ from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import ELECTION_SKIPS
-from cronstable.model.results import LastRun, drop_outranked, get_failed_time, outdates, update_last_run
+from cronstable.model.job_state import (
+    judge_job,
+    select_deciding,
+)
+from cronstable.model.results import LastRun, drop_outranked, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, merge_rows
 
 ROWS_KEPT: Final = 20
@@ -40,8 +44,8 @@ def add_rows(
 ) -> NodeRuns:
     """Return ``before`` with ``rows`` and earlier ``failures`` added.
 
-    The latest row of each outcome and the latest missed one are always kept. So are enough successes for the usual
-    duration, because the skips during a slow run would push them out.
+    The latest row of each outcome, the latest missed one and those of the job's state are always kept. So are enough
+    successes for the usual duration, because the skips during a slow run would push them out.
     """
     if len(rows) == 1 and not failures and _is_next_success(before, rows[0], now):
         merged, versions = (*before.rows, *rows), (*before.versions, version)
@@ -65,7 +69,7 @@ def _choose_kept(rows: Sequence[RunRecord], judged: RunRecord | None) -> list[bo
         return [True] * len(rows)
     successes = [row for row in rows if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
     latest = {(row.outcome, row.missed): row for row in rows if row.outcome is not Outcome.SUCCESS}
-    pinned = {*map(id, latest.values()), *map(id, successes), id(judged)}
+    pinned = {*map(id, latest.values()), *map(id, successes), *map(id, select_deciding(rows)), id(judged)}
     return [id(row) in pinned for row in rows[:-ROWS_KEPT]] + [True] * ROWS_KEPT
 
 
@@ -120,9 +124,11 @@ def combine(
     by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
     active = [pair for run_id, pair in by_id.items() if run_id not in ended]
     shown = drop_outranked(rows, active, per_node=per_node)
+    deciding = select_deciding(shown)
     return JobRuns(
         history=tuple(shown[-ROWS_KEPT:]),
-        missed=_find_missed(shown),
+        missed=judge_job(deciding).missed,
+        deciding=deciding,
         last=last,
         running=tuple(sorted(active, key=lambda pair: pair[1].started_at)),
         streak=len(failures),
@@ -130,21 +136,6 @@ def combine(
         last_success=None if success is None else success.finished_at,
         usual_duration=_compute_usual_duration(rows),
     )
-
-
-def _find_missed(rows: Sequence[RunRecord]) -> RunRecord | None:
-    """Return the latest missed row, unless a success is later or is for its last time or a newer one."""
-    missed = next((row for row in reversed(rows) if row.missed), None)
-    if missed is None:
-        return None
-    last = missed.skipped_until or missed.key.scheduled_at or 0
-    for row in rows:
-        # A late run for an older time says nothing about the missed one, unless a wrong clock has dated that.
-        is_older = (row.key.scheduled_at or last) < (missed.key.scheduled_at or 0) <= row.finished_at
-        is_later = (row.order > missed.order and not is_older) or (row.key.nominal_time or 0) >= last
-        if row.outcome is Outcome.SUCCESS and is_later and outdates(row.key, get_failed_time(missed.key)):
-            return None
-    return missed
 
 
 def _compute_usual_duration(rows: Sequence[RunRecord]) -> float | None:
@@ -169,7 +160,12 @@ def combine_per_node(
     failing = [runs for runs in by_node.values() if runs.last is not None and runs.last.failing]
     worst = min(failing, key=lambda runs: runs.failing_since or math.inf, default=whole)
     return replace(
-        worst, history=whole.history, running=whole.running, nodes=by_node, usual_duration=whole.usual_duration
+        worst,
+        history=whole.history,
+        running=whole.running,
+        nodes=by_node,
+        usual_duration=whole.usual_duration,
+        deciding=whole.deciding,
     )
 
 

@@ -31,7 +31,8 @@ YEAR: Final = 365 * DAY
 @click.option("--from", "first", metavar="T", help="The start of a range.")
 @click.option("--to", "last", metavar="T", help="The end of the range, which is included.")
 @click.option("--reason", metavar="TEXT", default="", help="Why the work is given up. The history keeps it.")
-@click.option("--succeeded", is_flag=True, help="Confirm that an interrupted run has done its work.")
+@click.option("--succeeded", is_flag=True, help="Confirm that the work is done, by the run or by hand.")
+@click.option("--node", "place", metavar="NAME", help="For an EveryNode job, the node whose runs are meant.")
 @click.option("--dry-run", is_flag=True, help="List the occurrences, and dismiss nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
@@ -43,6 +44,7 @@ def dismiss_command(
     last: str | None,
     reason: str,
     succeeded: bool,
+    place: str | None,
     dry_run: bool,
     yes: bool,
     as_json: bool,
@@ -52,7 +54,11 @@ def dismiss_command(
     The history records who did so and why. Children that were skipped for these occurrences are given up too. Nothing
     is started, and only --force of another command can still start them. A terminal lists them and asks first.
 
-    With --succeeded, one occurrence whose result is unknown counts as done instead, and its children start.
+    With --succeeded, one occurrence counts as done instead, and its children start. Use it after you have checked an
+    interrupted run, or have finished a failed one by hand.
+
+    Without a time, it closes the job's incident and gives no occurrence up, as after a manual run that has failed.
+    That also releases a job that onlyIfLastSucceeded holds.
 
     T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone.
 
@@ -60,15 +66,22 @@ def dismiss_command(
     cronstable dismiss invoice --scheduled-at 2026-11-27 --reason "billed by hand"
     cronstable dismiss export --from 2026-11-01 --to 2026-11-30 --reason lost
     cronstable dismiss charge --scheduled-at 2026-11-27 --succeeded
+    cronstable dismiss invoice --reason "started by mistake"
 
     Exit code: 0 on success, 1 if the request fails or finds nothing that is not done, 2 for wrong usage.
     """
-    if (when is None) == (first is None) or (first is None) != (last is None):
+    if (when is not None and first is not None) or (first is None) != (last is None):
         raise click.UsageError("give either --scheduled-at, or --from and --to")
     if succeeded and when is None:
         raise click.UsageError("--succeeded needs --scheduled-at")
     if not (reason.strip() or dry_run or succeeded):
         raise click.UsageError("say with --reason why the work is given up")
+    body: dict[str, Json] = {"reason": reason, **({} if place is None else {"node": place})}
+    asks = not (dry_run or yes) and can_ask()
+    if when is None and first is None:
+        response = _close_incident(node, job, body | {"incident": True, "dryRun": dry_run}, asks=asks)
+        _show(response, _format_incident(response), as_json=as_json)
+        return
     entry, now, path = _fetch_job(node, job), read_node_time(node), build_job_path(job, "/dismiss")
     zone = get_job_zone(entry)
     if when is not None and entry.get("removed"):
@@ -77,9 +90,9 @@ def dismiss_command(
         begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
     else:
         begin, end = _parse_range(first or "", last or "", now, zone)
-    body: dict[str, Json] = {"from": format_rfc3339(begin), "to": format_rfc3339(end), "reason": reason}
+    body |= {"from": format_rfc3339(begin), "to": format_rfc3339(end)}
     body |= {"succeeded": True} if succeeded else {}
-    if not (dry_run or yes) and can_ask():
+    if asks:
         plan = node.post(path, body | {"dryRun": True})
         click.echo(_format(plan, zone), err=True)
         if not click.confirm("Confirm?" if succeeded else "Dismiss?", err=True):
@@ -87,10 +100,30 @@ def dismiss_command(
         # A newer occurrence may have failed during the question.
         body["to"] = to_rows(plan.get("dismissed"))[-1].get("last")
     response = node.post(path, body | {"dryRun": dry_run})
+    _show(response, _format(response, zone), as_json=as_json)
+
+
+def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: bool) -> Mapping[str, Json]:
+    path = build_job_path(job, "/dismiss")
+    if asks:
+        click.echo(_format_incident(node.post(path, body | {"dryRun": True})), err=True)
+        if not click.confirm("Dismiss?", err=True):
+            raise click.ClickException("nothing was dismissed")
+    return node.post(path, body)
+
+
+def _format_incident(document: Mapping[str, Json]) -> str:
+    verb, job = "would close" if document.get("dry_run") else "closed", document.get("job")
+    if text := document.get("incident"):
+        return sanitize(f"{verb} the incident of {job} ({text})")
+    return sanitize(f"{job} has no open failure; {verb} any alert that is left from one")
+
+
+def _show(response: Mapping[str, Json], text: str, *, as_json: bool) -> None:
     if as_json:
         show_json(response)
     else:
-        click.echo(_format(response, zone))
+        click.echo(text)
     if warning := response.get("warning"):
         click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
 

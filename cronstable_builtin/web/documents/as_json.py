@@ -26,9 +26,9 @@ from cronstable.api import (
     Pause,
     PeerView,
     QuorumChanged,
-    Reason,
     Reloaded,
     Resources,
+    RowKind,
     RunFinished,
     RunKey,
     RunRecord,
@@ -234,10 +234,11 @@ def describe_job_parts(
 
 def find_last_row(job: Job, rows: Sequence[RunRecord]) -> RunRecord | None:
     """Return a job's newest row. A dismissal counts only if it is about the row before it."""
-    last = next((row for row in reversed(rows) if row.skip_reason != Reason.DISMISSED), None)
-    if last is None or (last is not rows[-1] and JobHistory(job, rows).is_dismissed(last)):
+    last = next((row for row in reversed(rows) if row.kind is not RowKind.DISMISSAL), None)
+    if last is None or last is rows[-1]:
         return rows[-1] if rows else None
-    return last
+    is_untimed = last.outcome is not Outcome.SUCCESS and None in (last.key.scheduled_at, rows[-1].key.scheduled_at)
+    return rows[-1] if is_untimed or JobHistory(job, rows).is_dismissed(last) else last
 
 
 def describe_history(records: Sequence[RunRecord]) -> Json:

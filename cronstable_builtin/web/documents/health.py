@@ -18,10 +18,12 @@ from cronstable.api import (
     Job,
     JobHistory,
     JobRuns,
+    JobState,
     Json,
     Outcome,
     PeerStatus,
     Reason,
+    RowKind,
     RunRecord,
     Series,
     Trigger,
@@ -46,7 +48,7 @@ RECENT: Final = 30.0
 
 
 class JobHealth(Struct, frozen=True):
-    """A job's health. ``incident`` is the row that needs a person. ``note`` says that the job has no node.
+    """A job's health. ``incident`` is the row that needs a person. ``note`` says that the job is held or has no node.
 
     ``undone`` is the job's field of that name.
     """
@@ -79,6 +81,8 @@ class HealthJudge:
         self._retries = find_retries(snapshot, node)
         is_connected = get_coverage(snapshot).source in ("store", "peers")
         self._nodes = [each.name for each in list_members(snapshot) if each.status == "up"] if is_connected else None
+        self._shares_store = get_coverage(snapshot).source == "store"
+        self._required = {name for scopes in snapshot.scopes.values() for scope in scopes for name in scope.required}
         self._stopped = _list_stopped_policies(snapshot)
 
     def judge(self, job: Job) -> JobHealth:
@@ -121,20 +125,37 @@ class HealthJudge:
             waits = [each.since for place, each in waiting if each.pool is not None and node in (None, place)]
             if (stuck := part.find_stuck(waits)) is not None:
                 return JobHealth("stuck", stuck)
-        failure = self._find_failure(job, runs)
+        state = self._judge_state(job, runs)
         if job.name in self._retries or any(run.key.trigger is Trigger.RETRY for _, run in runs.running):
-            return JobHealth("retrying", failure)
-        if failure is not None:
-            return JobHealth("failing", failure)
-        for missed in filter(None, (part.missed for part in runs.nodes.values() or (runs,))):
-            if not self._is_given_up(job, runs, missed):
-                return JobHealth("missed", missed)
+            return JobHealth("retrying", state.failure)
+        if (incident := state.incident) is not None:
+            return JobHealth("missed" if incident is state.missed else "failing", incident, state.note)
         if undone := self._list_undone(job):
             return JobHealth("undone", undone[0][1].row)
         is_due = job.schedule.timed and job.name not in self._snapshot.paused and not runs.running
         if (is_due and job.options.cluster_policy in self._stopped) or self._lacks_parent(job, runs):
             return JobHealth("blocked")
         return None
+
+    def _judge_state(self, job: Job, runs: JobRuns) -> JobState:
+        """Return the worst of the job's states. A job that runs on every node has one on each."""
+        needs_time = job.name in self._required or job.name in self._snapshot.undone
+        holds = job.options.only_if_last_succeeded
+        whole = runs.judge(needs_time=needs_time, holds=holds)
+        if not runs.nodes and whole.incident is None:
+            return whole
+        parts = sorted(runs.nodes.values(), key=lambda part: part.failing_since or math.inf)
+        # With a shared store, the runs of all nodes count for the hold of each.
+        by_node = [part.judge(needs_time=needs_time, holds=holds and not self._shares_store) for part in parts]
+        failures = (each.failure for each in (*by_node, whole) if each.failure)
+        missed = (each.missed for each in by_node or [whole] if each.missed)
+        held = (each.held for each in (*by_node, whole) if each.held)
+        return JobState(
+            next(failures, None),
+            next((row for row in missed if not self._is_given_up(job, runs, row)), None),
+            # The run that has replaced another one may still release the job.
+            next((row for row in held if not (runs.running and row.kind is RowKind.REPLACED)), None),
+        )
 
     def _lacks_parent(self, job: Job, runs: JobRuns) -> bool:
         """Return True if the job's latest occurrence was skipped, and a parent that it needs has no success for it."""
@@ -143,20 +164,12 @@ class HealthJudge:
         names = (name for scope in self._snapshot.scopes.get(job.name, ()) for name in scope.required)
         for parent in filter(None, map(self._snapshot.jobs.get, names)):
             rows = get_job_runs(self._snapshot, parent, self._node).history
-            rows = tuple(row for row in rows if row.skip_reason != Reason.DISMISSED)
+            rows = tuple(row for row in rows if row.kind is not RowKind.DISMISSAL)
             earlier = (row for row in rows if 0 < (row.key.scheduled_at or 0) <= (skip.key.scheduled_at or 0))
             result = max(earlier, key=lambda row: (row.key.scheduled_at, row.order), default=None)
             if result is None or result.outcome is not Outcome.SUCCESS:
                 return not self._is_given_up(job, runs, skip)
         return False
-
-    def _find_failure(self, job: Job, runs: JobRuns) -> RunRecord | None:
-        """Return the last run if it was interrupted, or else the failure that makes the job fail."""
-        for last in filter(None, (part.last for part in (runs, *runs.nodes.values()))):
-            row = last.run if last.run.interrupted else last.judged if last.failing else None
-            if row is not None and not self._is_given_up(job, runs, row):
-                return row
-        return None
 
     def _is_given_up(self, job: Job, runs: JobRuns, row: RunRecord) -> bool:
         """Return True if an operator has dismissed a row's occurrences, or those for which they were skipped."""

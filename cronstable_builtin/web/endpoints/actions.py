@@ -138,6 +138,7 @@ class ActionEndpoints:
                 "dismissed": [*map(_describe_dismissed, done.dismissed)],
                 "blocks": [*done.blocked],
                 **({"started": [*map(_describe_rerun, done.reruns)]} if command.succeeded else {}),
+                **({"incident": done.detail} if done.detail else {}),
                 **_add_warning({}, done),
             }
         )

@@ -80,16 +80,24 @@ def _parse_node(body: dict[str, Json]) -> str | None:
 
 async def parse_dismissal(request: web.Request) -> DismissOccurrences:
     """Return the command that a request describes, or fail with 400."""
-    body = await _read_object(request, ("scheduledAt", "from", "to", "node", "reason", "succeeded", "dryRun"))
+    body = await _read_object(
+        request, ("scheduledAt", "from", "to", "node", "reason", "succeeded", "incident", "dryRun")
+    )
     at, first, last = (_parse_time(key, body.get(key)) for key in ("scheduledAt", "from", "to"))
-    if at is not None and first is last is None:
+    if not isinstance(incident := body.get("incident", False), bool):
+        fail(400, "incident must be true or false")
+    if incident and at is first is last is None:
+        first = last = 0
+    elif at is not None and first is last is None:
         first = last = at
     elif at is not None or first is None or last is None:
         fail(400, "give either scheduledAt, or from and to")
     reason, dry_run, succeeded = body.get("reason", ""), body.get("dryRun", False), body.get("succeeded", False)
     if not (isinstance(reason, str) and isinstance(dry_run, bool) and isinstance(succeeded, bool)):
         fail(400, "reason must be text, and succeeded and dryRun true or false")
-    return DismissOccurrences(request.match_info["name"], first, last, reason, dry_run, succeeded, _parse_node(body))
+    return DismissOccurrences(
+        request.match_info["name"], first, last, reason, dry_run, succeeded, incident, _parse_node(body)
+    )
 
 
 async def _read_object(request: web.Request, keys: Sequence[str]) -> dict[str, Json]:

@@ -132,7 +132,7 @@ def test_a_dismissal_covers_what_is_undone_and_can_be_rerun(shop):
     rerun, reason = ("rerun", "users", "--wait", "--scheduled-at"), ("--reason", "sent by hand")
     shop.breaks("users", 0).touch()
     assert [shop.send(*rerun, night, "--force")[0] for night in NIGHTS[:2]] == [1, 1]
-    for arguments in (reason, RANGE, (*RANGE[:2], *reason), (*RANGE, "--scheduled-at", NIGHTS[0], *reason)):
+    for arguments in ((), RANGE, (*RANGE[:2], *reason), (*RANGE, "--scheduled-at", NIGHTS[0], *reason)):
         assert shop.send("dismiss", "users", *arguments)[0] == 2
     listed = f"1 occurrence of users:\n  {NIGHTS[0].replace('Z', '+00:00')} (failed: exit 1)\n"
     assert f"would dismiss {listed}" in shop.send("dismiss", "users", *RANGE, "--dry-run")[1]
@@ -143,6 +143,7 @@ def test_a_dismissal_covers_what_is_undone_and_can_be_rerun(shop):
     )
     code, said = shop.send("dismiss", "users", *RANGE, *reason)
     assert (code, "nothing is dismissed" in said) == (1, True)
+    assert shop.send("dismiss", "users", *reason)[1].startswith("users has no open failure; closed any alert")
     assert "sent by hand" in shop.send("runs", "users")[1]
     shop.breaks("users", 0).unlink()
     assert "was given up" in shop.send(*rerun, NIGHTS[0])[1]

@@ -402,13 +402,3 @@ async def test_children_without_a_record_follow_a_rerun_but_not_a_confirmation(c
         assert (len(commands), list_successes(fleet)) == (2, ["invoice", "charge", "receipts"] * choice)
         assert ("not started, because they were not skipped for it: charge, receipts" in said) == (not choice)
         assert (await type_in(node, "audit")).code == 1 - choice
-
-
-@virtual
-async def test_a_known_failure_cannot_be_confirmed():
-    async with after_a_failure("alone") as (fleet, node):
-        for job in ("invoice", "charge"):
-            result = await type_in(node, f"dismiss {job} --scheduled-at {NIGHT} --succeeded")
-            assert (result.code, "nothing is confirmed, because the result of" in result.text) == (1, True)
-        assert (await type_in(node, f"dismiss invoice --from {NIGHT} --to {NIGHT} --succeeded")).code == 2
-        assert list_successes(fleet) == []

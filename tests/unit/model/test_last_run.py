@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.results import LastRun, find_latest_result, update_last_run
+from cronstable.model.job_state import judge_job
+from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 
@@ -76,4 +77,4 @@ def test_real_outcome_wins_over_unknown() -> None:
 def test_an_interruption_that_is_noticed_late_gives_way_to_the_runs_after_it(began, others, expected):
     rows = [replace(row(at + 1, how), started_at=None if how is Outcome.SKIPPED else at) for at, how in others]
     rows.append(replace(row(100, Outcome.UNKNOWN), started_at=began, fail_reason="interrupted"))
-    assert find_latest_result(update_last_run(None, rows), rows[-20:]).outcome is expected
+    assert getattr(judge_job(rows, holds=True).held, "outcome", Outcome.SUCCESS) is expected

@@ -10,7 +10,9 @@ from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
-from cronstable.model.results import get_failed_time, outdates
+from cronstable.model.job_state import (
+    add_failed_time,
+)
 from cronstable.model.runs import RunRecord
 
 REPEAT_AFTER: Final[Seconds] = 86_400.0
@@ -52,7 +54,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``run``: the history row of the latest run. ``kind``: the latest message's type, or None before the first.
     ``undelivered``: the reporters that have not confirmed that message. ``messages``: the number of messages so far.
     ``gaps``: the first time, the reason and the count of the latest rows of missed runs, to recognise a repeated one.
-    ``failed_time``: which success ends the streak. See ``outdates``.
+    ``failed_time``: which success ends the streak. See ``covers``.
     ``waits_for_repair``: a success has ended the streak, but occurrences are still undone.
     """
 
@@ -127,23 +129,8 @@ def add_missed(incident: Incident, rows: Iterable[MissedRow], policy: AlertPolic
 
 
 def note_failed_time(incident: Incident, failed: RunRecord) -> Incident:
-    """Have the streak wait for a success that outdates this row, unless it waits for a broader one."""
-    if not outdates(failed.key, incident.failed_time) or _is_for_older_time(failed, incident):
-        return incident
-    return replace(incident, failed_time=failed.skipped_until or get_failed_time(failed.key))
-
-
-def ends_streak(incident: Incident, success: RunRecord, *, needs_time: bool) -> bool:
-    """Return True if a success ends the streak. With ``needs_time``, a failed occurrence needs a run with a time."""
-    if not incident.is_failing or (needs_time and incident.failed_time and success.key.nominal_time is None):
-        return False
-    return outdates(success.key, incident.failed_time) and not _is_for_older_time(success, incident)
-
-
-def _is_for_older_time(row: RunRecord, incident: Incident) -> bool:
-    """A failed time that is later than the row's end comes from a wrong clock, and does not count."""
-    at = row.skipped_until or row.key.scheduled_at
-    return at is not None and at < (incident.failed_time or 0) <= row.finished_at
+    """Have the streak wait for a success that covers this row too."""
+    return replace(incident, failed_time=add_failed_time(incident.failed_time, failed))
 
 
 def add_recovery(

@@ -7,14 +7,20 @@ from collections.abc import Collection, Container, Sequence
 from msgspec import Struct
 
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
-from cronstable.model.results import LastRun, get_failed_time, outdates, update_last_run
+from cronstable.model.job_state import (
+    add_failed_time,
+    covers,
+    get_failed_time,
+    judge_job,
+)
+from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RunRecord
 
 
 class _Page(Struct):
     """``events``: the hooks that have fired. ``is_own``: this node has fired one. ``at``: the wall time of the last.
 
-    ``failed_time`` says which success ends the incident. See ``outdates``.
+    ``failed_time`` says which success ends the incident. See ``covers``.
     """
 
     failed_time: int | None
@@ -43,15 +49,14 @@ class OpenPages:
     def open(self, record: RunRecord, events: Collection[JobEvent], *, is_own: bool) -> None:
         """Note that hooks have fired for a run."""
         page = self._pages.setdefault(record.key.job, _Page(None))
-        if outdates(record.key, page.failed_time):
-            page.failed_time = get_failed_time(record.key)
+        page.failed_time = add_failed_time(page.failed_time, record)
         page.at, page.events = max(page.at, record.finished_at), tuple(dict.fromkeys((*page.events, *events)))
         page.is_own |= is_own
 
     def close(self, success: RunRecord) -> tuple[JobEvent, ...]:
-        """Note a success on this daemon. Return the hooks whose incidents it ends."""
+        """Note a success on this daemon, or a dismissal. Return the hooks whose incidents it ends."""
         page = self._pages.get(success.key.job)
-        if page is None or not outdates(success.key, page.failed_time):
+        if page is None or not covers(success, page.failed_time):
             return ()
         return self._pages.pop(success.key.job).events
 
@@ -61,7 +66,7 @@ class OpenPages:
         The node of a success may not have known of the failure, so the node that has reported it closes it too.
         """
         page = self._pages.get(last.run.key.job)
-        if (failure := _find_failure(last)) is not None:
+        if (failure := judge_job([*filter(None, (last.judged, last.run))]).failure) is not None:
             self.open(failure, FAILURE_EVENTS, is_own=failure.node in (None, node))
         elif page is not None and last.judged is not None and last.judged.finished_at > page.at:
             events = self.close(last.judged)
@@ -70,21 +75,14 @@ class OpenPages:
 
 
 def ends_failure(success: RunRecord, rows: Sequence[RunRecord]) -> bool | None:
-    """Return True if a success has ended a failure among a job's rows, and no other has followed.
+    """Return True if a success or a dismissal has ended a failure among a job's rows, and no other has followed.
 
     Return None if the rows have no result from before the success.
     """
-    others = [row for row in rows if row.key.run_id != success.key.run_id]
-    if _find_failure(update_last_run(None, (row for row in others if row.finished_at > success.finished_at))):
+    others = sorted((row for row in rows if row.key.run_id not in ("", success.key.run_id)), key=lambda row: row.order)
+    if judge_job([row for row in others if row.finished_at > success.finished_at]).failure is not None:
         return False
-    before = update_last_run(None, (row for row in others if row.finished_at <= success.finished_at))
-    if (failure := _find_failure(before)) is not None:
-        return outdates(success.key, get_failed_time(failure.key))
-    return None if before is None or before.judged is None else False
-
-
-def _find_failure(last: LastRun | None) -> RunRecord | None:
-    """Return the run for which a job's failure hooks have fired, unless a success has followed it."""
-    if last is not None and last.run.outcome is Outcome.UNKNOWN:
-        return last.run
-    return last.judged if last is not None and last.failing else None
+    before = [row for row in others if row.finished_at <= success.finished_at]
+    if (failure := judge_job(before).failure) is not None:
+        return covers(success, get_failed_time(failure))
+    return False if any(row.outcome is Outcome.SUCCESS for row in before) else None

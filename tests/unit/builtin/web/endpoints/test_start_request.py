@@ -59,6 +59,8 @@ async def test_a_request_becomes_a_command_or_is_refused(serve, host, make_job, 
         ("dismiss", f'{{"scheduledAt": {ISO}, "from": {ISO}, "to": {ISO}, "reason": "x"}}', None),
         ("dismiss", f'{{"scheduledAt": {ISO}, "reason": 1}}', None),
         ("dismiss", '{"reason": "x"}', None),
+        ("dismiss", '{"reason": "x", "incident": true}', DismissOccurrences("a", 0, 0, "x", incident=True)),
+        ("dismiss", '{"reason": "x", "incident": "no"}', None),
     ],
 )
 async def test_forcing_and_rerunning_take_only_exact_requests(serve, host, make_job, path, body, command):

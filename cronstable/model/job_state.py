@@ -1,0 +1,157 @@
+"""The state of a job: which of its rows still need a person. Health, alerts, pages and the gate all ask here.
+
+There is one rule. A row that went wrong stays open until a later success, confirmation or dismissal ``covers`` it.
+"""
+
+from __future__ import annotations
+
+import math
+import shlex
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.runs import Outcome, RowKind, RunRecord
+
+CLOSING: Final = frozenset({RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.DISMISSAL})
+FAILED: Final = frozenset({RowKind.FAILURE, RowKind.LOST, RowKind.INTERRUPTED, RowKind.UNKNOWN})
+_HOLDING: Final = FAILED | {RowKind.CANCELLED, RowKind.REPLACED}
+_DECIDING: Final = CLOSING | _HOLDING | {RowKind.MISSED}
+REPAIRS_KEPT: Final = 20
+"""How many rows of one kind for ever older times are kept, besides the one for the newest time."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobState:
+    """The rows of a job that no success or dismissal has closed. Of several, each field has that for the newest time.
+
+    ``failure``: a run that has failed, or has no result. ``missed``: a row of missed occurrences.
+    ``held``: the run because of which ``onlyIfLastSucceeded`` skips the job.
+    """
+
+    failure: RunRecord | None = None
+    missed: RunRecord | None = None
+    held: RunRecord | None = None
+
+    @property
+    def incident(self) -> RunRecord | None:
+        """The row that needs a person, or None if the job has recovered."""
+        return self.failure or self.held or self.missed
+
+    @property
+    def note(self) -> str | None:
+        """How to release a held job. It is meant for people, and its wording may change."""
+        return None if self.held is None else f"held by onlyIfLastSucceeded {explain_release(self.held.key.job)}"
+
+
+def explain_release(job: str) -> str:
+    """Return what ends the hold of ``onlyIfLastSucceeded``."""
+    return f"until a rerun or a manual run succeeds, or until `cronstable dismiss {shlex.quote(job)} --reason WHY`"
+
+
+def judge_job(rows: Sequence[RunRecord], *, needs_time: bool = False, holds: bool = False) -> JobState:
+    """Return the state that follows from a job's rows, which are oldest first.
+
+    ``needs_time`` is as in ``covers``. ``holds``: the job has ``onlyIfLastSucceeded``.
+    """
+    rows = _skip_to_recovery(rows)
+    failure = _find_open((row for row in rows if row.kind in FAILED or row.kind in CLOSING), needs_time=needs_time)
+    missed = _find_open(_iter_for_missed(rows), needs_time=needs_time)
+    return JobState(failure, missed, _find_open(_iter_for_hold(rows), needs_time=False) if holds else None)
+
+
+def get_failed_time(failed: RunRecord) -> EpochSeconds | None:
+    """Return the argument of ``covers`` for a row: its last time or 0, or None if it had parameters of its own."""
+    return None if failed.key.params else _get_time(failed) or 0
+
+
+def covers(row: RunRecord, failed_time: EpochSeconds | None, *, needs_time: bool = False) -> bool:
+    """Return True if a row stands for the work of an earlier one: it has no other parameters, and no older time.
+
+    With ``needs_time``, a run without a time covers no occurrence. That is for a job whose occurrences each count, or
+    start other jobs. A dismissal without a time covers everything.
+    """
+    if failed_time is None or row.key.params:
+        return failed_time is None
+    if (at := _get_time(row)) is None:
+        return not (needs_time and failed_time) or row.kind is RowKind.DISMISSAL
+    # A failed time that is later than the row's end comes from a wrong clock.
+    return not at < failed_time <= row.finished_at
+
+
+def add_failed_time(failed_time: EpochSeconds | None, failed: RunRecord) -> EpochSeconds | None:
+    """Return what a success must cover after one more row has gone wrong."""
+    return get_failed_time(failed) if covers(failed, failed_time, needs_time=True) else failed_time
+
+
+def _find_open(rows: Iterable[RunRecord], *, needs_time: bool) -> RunRecord | None:
+    """One row stands for all that are open, because a row that covers it covers the others too."""
+    found = None
+    for row in rows:
+        closes = row.kind in CLOSING
+        if found is None or covers(row, get_failed_time(found), needs_time=needs_time or not closes):
+            found = None if closes else row
+    return found
+
+
+def _iter_for_missed(rows: Sequence[RunRecord]) -> Iterable[RunRecord]:
+    """Leave out a gap that was recorded only after a newer occurrence had succeeded."""
+    done = 0
+    for row in rows:
+        at = _get_time(row)
+        if row.outcome is Outcome.SUCCESS and at is not None and not row.key.params and at <= row.order:
+            done = max(done, at)
+        if row.kind in CLOSING or (row.kind is RowKind.MISSED and (at is None or at > done)):
+            yield row
+
+
+def _iter_for_hold(rows: Sequence[RunRecord]) -> Iterable[RunRecord]:
+    """Leave out an interruption that was noticed only after a newer run had succeeded.
+
+    The dismissal of an occurrence releases no job, because the next occurrence may depend on its work.
+    """
+    began = -math.inf
+    for row in rows:
+        if row.outcome is Outcome.SUCCESS:
+            began = began if row.started_at is None or row.key.params else row.started_at
+            yield row
+        elif row.kind is RowKind.INTERRUPTED and (row.started_at or math.inf) < began <= row.finished_at:
+            continue
+        elif row.kind in _HOLDING or (row.kind is RowKind.DISMISSAL and _get_time(row) is None):
+            yield row
+
+
+def _get_time(row: RunRecord) -> EpochSeconds | None:
+    return row.skipped_until or row.key.nominal_time
+
+
+def _skip_to_recovery(rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
+    """Drop the rows that had ended before an occurrence was due that has then succeeded. It covers them all."""
+    for index in range(len(rows) - 1, 0, -1):
+        row = rows[index]
+        is_whole = row.outcome is Outcome.SUCCESS and not row.key.params
+        if is_whole and rows[index - 1].order < (row.key.scheduled_at or 0):
+            return rows[index:]
+    return rows
+
+
+def select_deciding(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
+    """Return the few rows that give the same state as all ``rows``. A short history keeps them, however old they are.
+
+    They also do so together with the rows of other nodes. So a row is dropped only for a later one that covers it.
+    """
+    if len(rows := _skip_to_recovery(rows)) == 1:
+        return tuple(rows)
+    groups: dict[tuple[RowKind, bool, bool], list[RunRecord]] = {}  # each begins with its latest row
+    for row in reversed(rows):
+        if (kind := row.kind) not in _DECIDING:
+            continue
+        at, successes = _get_time(row), groups.get((RowKind.SUCCESS, True, False))
+        if kind not in CLOSING and successes and covers(successes[-1], get_failed_time(row)):
+            continue
+        group = groups.setdefault((kind, at is not None, bool(row.key.params)), [])
+        if not group or (at or 0) > (_get_time(group[-1]) or 0):
+            group[REPAIRS_KEPT:] = [row]
+    kept = {id(row) for group in groups.values() for row in group}
+    return tuple(row for row in rows if id(row) in kept)
