@@ -108,7 +108,8 @@ def test_six_commands_give_a_cluster_and_one_deploys_an_edit(lab):
     assert "node-c" in site.deploy("--limit node-a -e cronstable_health_timeout=1", fails=True).partition("fatal")[2]
 
     site.write("secrets/database", "wrong\n")
-    assert "password authentication failed" in site.deploy("-e cronstable_health_timeout=5", fails=True)
+    assert "password authentication failed" in site.deploy(fails=True)
+    assert a.sh("cat /etc/cronstable.d/secrets/database") == "change-me\n"
     site.write("secrets/database", "change-me\n")
 
     site.write("secrets/token", "a-new-token-7d41\n")

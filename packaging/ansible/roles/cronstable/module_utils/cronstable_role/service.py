@@ -15,6 +15,21 @@ from typing import Any, TypeVar
 CONFIG = Path("/etc/cronstable.d")
 CURRENT = Path("/opt/cronstable")
 _BEFORE_INSTALLATION = "User=cronstable\nEnvironmentFiles=/etc/default/cronstable (ignore_errors=yes)"
+_OPEN_STORE = f"""
+import asyncio, logging, sys
+from cronstable.api import ConfiguredStore, InvalidSettings, StoreUnavailable
+
+async def main():
+    async with asyncio.timeout(60), ConfiguredStore("{CONFIG}").open(logging.getLogger()):
+        pass
+
+try:
+    asyncio.run(main())
+except InvalidSettings:
+    pass  # The files are valid, so they name no durable store.
+except (StoreUnavailable, TimeoutError) as error:
+    sys.exit("the state store does not work with the new files: " + (str(error) or "no answer"))
+"""
 _Result = TypeVar("_Result")
 
 
@@ -82,11 +97,18 @@ class Service:
         self, *arguments: str | Path, environment: Path = CURRENT, staged: Path | None = None, timeout: int = 300
     ) -> subprocess.CompletedProcess[str]:
         """Run a command of cronstable. For that command, ``staged`` and the daemon's folder change places."""
+        return self._run([environment / "bin/cronstable", *arguments], staged, timeout)
+
+    def open_store(self, environment: Path, staged: Path) -> None:
+        """Log in to the state store of the new files. The daemon's open connections would hide a wrong password."""
+        require(self._run([environment / "bin/python", "-Ic", _OPEN_STORE], staged, 300))
+
+    def _run(self, command: list[str | Path], staged: Path | None, timeout: int) -> subprocess.CompletedProcess[str]:
         settings = [*self._list_settings(), "WorkingDirectory=-/var/lib/cronstable", f"RuntimeMaxSec={timeout}"]
         if staged is not None:
             settings.append(f"BindReadOnlyPaths={staged}:{CONFIG} {CONFIG}:{staged}")
         options = ["--quiet", "--pipe", "--wait", "--collect", *(f"--property={each}" for each in settings)]
-        return call("systemd-run", *options, environment / "bin/cronstable", *arguments)
+        return call("systemd-run", *options, *command)
 
     def fetch_summary(self, *options: str) -> dict[str, Any]:
         """Return the daemon's answer to GET /summary."""

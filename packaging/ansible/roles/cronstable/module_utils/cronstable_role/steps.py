@@ -73,6 +73,8 @@ class Steps:
             job_set_id = require(service.run("--job-set-id", environment=environment, staged=staged)).strip()
             report = [validated.stderr, *_describe_files(deployment, environment)]
             if is_running and deployment.has_changes:
+                if not self._is_check:  # Opening a new store creates it.
+                    service.open_store(environment, staged)
                 diff = service.run("diff", CONFIG, "--config", staged, environment=environment, staged=staged)
                 report += [diff.stdout, diff.stderr.replace(validated.stderr, "")]
         if needs_upgrade:
