@@ -287,7 +287,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     assert "| one\\|two | exit 3 | " in text
     assert text.count("`tick` | pipe") == 2
     # One job recovers, and the page updates on its own.
-    incidents.first.get_by_role("button", name="bad").click()
+    incidents.first.get_by_role("button", name="bad", exact=True).click()
     node.write(jobs=[{"name": "bad", "command": "true", "schedule": "@yearly"}], web={"listen": [node.url]})
     node.signal(signal.SIGHUP)
     expect(page.locator("#main .decisions li")).to_have_count(1)

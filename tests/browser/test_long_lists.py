@@ -9,7 +9,9 @@ RUNS = 105
 
 @pytest.fixture(scope="module")
 def busy(daemons, tmp_path_factory):
-    failing = [{"name": name, "schedule": "@reboot", "command": f"echo {name} broke >&2; exit 1"} for name in FAILING]
+    failing = [
+        {"name": name, "schedule": "@reboot", "command": f"echo code {name[4:]} >&2; exit 1"} for name in FAILING
+    ]
     node = daemons({"name": "often"}, *failing, name="busy", state={"path": str(tmp_path_factory.mktemp("state"))})
     node.wait_until_ready()
     for _ in range(RUNS):
@@ -28,7 +30,7 @@ def test_show_more_adds_incidents_with_their_output_and_moves_the_focus_there(bu
         more.press("Enter")
     expect(more).to_be_hidden()
     assert set(names.all_inner_texts()) == FAILING
-    expect(page.locator(".error-line")).to_have_text([f"{name} broke" for name in names.all_inner_texts()])
+    expect(page.locator(".error-line")).to_have_text([f"code {name[4:]}" for name in names.all_inner_texts()])
     expect(names.nth(40)).to_be_focused()
 
 

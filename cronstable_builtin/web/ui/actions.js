@@ -11,6 +11,7 @@ import {
   askPause,
   askRepeat,
   askRerun,
+  askReruns,
   askRun,
 } from "./dialogs.js";
 import { h, renderButton, renderIcon } from "./dom.js";
@@ -79,28 +80,63 @@ export class JobActions {
 
   /** Repair the first occurrence of an undone series as the node advises. That may repeat an ancestor. */
   async repair({ repair: { action, job, from, node } }) {
-    if (this.#isElsewhere(job, node)) return;
-    if (action === "run") await this.run(job, { scheduled_at: from });
-    else await this.rerun(job, { scheduled_at: from, trigger: "schedule" });
+    if (action !== "run") await this.rerun(job, { scheduled_at: from, trigger: "schedule" }, node ?? null);
+    else if (!this.#isElsewhere(job, node)) await this.run(job, { scheduled_at: from });
   }
 
   /** Repeat the occurrence of the `earlier` run, or else the newest, after showing which occurrences that covers.
    *
    * A run that belongs to no occurrence, or had parameters of its own, is started again as a manual run. */
-  async rerun(name, earlier = null) {
+  async rerun(name, earlier = null, node = this.#findNode(name, earlier)) {
     if (this.#isRefused()) return;
-    if (earlier && (!earlier.scheduled_at || earlier.params)) return this.run(name, earlier);
-    const send = (text, body) => showProgress(text, this.#model.act([name], jobPath(name, "/rerun"), body));
+    const runAgain = () => this.#isElsewhere(name, node) || this.run(name, earlier);
+    if (earlier && (!earlier.scheduled_at || earlier.params)) return runAgain();
+    const send = (text, body) =>
+      showProgress(text, this.#model.act([name], jobPath(name, "/rerun"), { ...body, ...(node && { node }) }));
     const plan = await send(`Looking up ${name}…`, { dryRun: true, scheduledAt: earlier?.scheduled_at });
     const isManual = ["manual", "retry"].includes(earlier?.trigger ?? "manual");
-    if (plan.error?.status === 409 && earlier && isManual) return this.run(name, earlier);
+    if (plan.error?.status === 409 && earlier && isManual) return runAgain();
     if (plan.error) return showFailure(name, plan.error);
     const { occurrences, refusal, repeats: force = false } = plan.response;
     if (refusal && !force) return showToast(`${name}: ${refusal}`, "doubt");
-    if (!(await askRerun(name, plan.response))) return;
-    const { error } = await send(`Rerunning ${name}…`, { scheduledAt: occurrences[0].scheduled_at, force });
+    const body = { scheduledAt: occurrences[0].scheduled_at, force };
+    // A forced rerun can cover more descendants.
+    const exact = force ? await send(`Looking up ${name}…`, { ...body, dryRun: true }) : plan;
+    if (exact.error) return showFailure(name, exact.error);
+    if (!(await askRerun(name, { ...exact.response, repeats: force }))) return;
+    const { error } = await send(`Rerunning ${name}…`, body);
     if (error) showFailure(name, error);
     else showToast(`Rerunning ${name}`);
+  }
+
+  /** Return the node of a run or of the job's incident, if each node runs the job for itself. */
+  #findNode(name, run) {
+    const job = this.#model.jobs.get(name);
+    return (job?.nodes && (run ?? job.incident)?.node) ?? null;
+  }
+
+  /** Repeat the `occurrences` that the node finds safe, after listing them. The selected jobs `others` have none. */
+  async rerunSeveral(occurrences, others) {
+    if (this.#isRefused()) return;
+    const leftOut = others.map((job) => ({ job, reason: "a rerun does not repair it; see its details" }));
+    if (!occurrences.length) return askReruns([], leftOut);
+    const names = occurrences.map(({ job }) => job);
+    const send = (verb, body) => showProgress(`${verb} ${describeJobs(names)}…`, this.#model.act(names, "rerun", body));
+    const plan = await send("Looking up", { occurrences, dryRun: true });
+    if (plan.error) return showFailure(describeJobs(names), plan.error);
+    const { reruns, left_out: refused } = plan.response;
+    if (!(await askReruns(reruns, [...refused, ...leftOut])) || !reruns.length) return;
+    const listed = reruns.map(({ job, node, occurrences: [first] }) => ({
+      job,
+      node,
+      scheduledAt: first.scheduled_at,
+    }));
+    const { response, error } = await send("Rerunning", { occurrences: listed });
+    if (error) return showFailure(describeJobs(names), error);
+    const describe = (items) => describeJobs(items.map(({ job }) => job));
+    if (response.reruns.length) showToast(`Rerunning ${describe(response.reruns)}`);
+    const [first] = response.left_out;
+    if (first) showToast(`Left out ${describe(response.left_out)}. ${first.job}: ${first.reason}`, "doubt");
   }
 
   /** Give up the undone occurrences of `job` from `first` to `last`, after showing them and asking for a reason. */
@@ -140,7 +176,7 @@ export class JobActions {
   /** Return true, and say so, if an occurrence of a job that runs on every node belongs to another node. */
   #isElsewhere(name, node) {
     const isElsewhere = Boolean(node) && node !== this.#getNodeName();
-    if (isElsewhere) showToast(`${name}: this occurrence belongs to ${node}; use the dashboard of that node`, "error");
+    if (isElsewhere) showToast(`${name}: this run belongs to ${node}; use the dashboard of that node`, "error");
     return isElsewhere;
   }
 

@@ -19,15 +19,35 @@ export class Api extends EventTarget {
   // fetch refuses a URL with a password, and the address of the page may have one.
   #base = Object.assign(new URL(".", document.baseURI), { username: "", password: "" });
   #cache = new Map();
+  #deviceKey = `${TOKEN_KEY}:${this.#base.pathname}`; // a proxy may serve several clusters from one origin
 
-  /** The bearer token. It is stored for this tab only and sent to this node only. */
-  get token() {
-    return sessionStorage.getItem(TOKEN_KEY);
+  /** The event `token` says that another tab has changed the remembered token. */
+  constructor() {
+    super();
+    window.addEventListener("storage", ({ key }) => {
+      if (key === this.#deviceKey) this.dispatchEvent(new Event("token"));
+    });
   }
 
-  set token(token) {
-    if (token) sessionStorage.setItem(TOKEN_KEY, token);
-    else sessionStorage.removeItem(TOKEN_KEY);
+  /** The bearer token, or null. It is sent to this node only. */
+  get token() {
+    return sessionStorage.getItem(TOKEN_KEY) ?? localStorage.getItem(this.#deviceKey);
+  }
+
+  get isRemembered() {
+    return localStorage.getItem(this.#deviceKey) !== null;
+  }
+
+  /** Keep a token for this tab, or with `remember` for all tabs until `forgetToken`. */
+  keepToken(token, remember) {
+    this.forgetToken();
+    if (remember) localStorage.setItem(this.#deviceKey, token);
+    else sessionStorage.setItem(TOKEN_KEY, token);
+  }
+
+  forgetToken() {
+    sessionStorage.removeItem(TOKEN_KEY);
+    localStorage.removeItem(this.#deviceKey);
     this.#cache.clear();
   }
 
@@ -127,7 +147,7 @@ export class Api extends EventTarget {
     const problem = await response.json().catch(() => ({}));
     // Behind a proxy with a password, the node asks for a token with 403.
     const status = response.headers.get("WWW-Authenticate")?.startsWith("Bearer") ? 401 : response.status;
-    if (status === 401) this.dispatchEvent(new Event("unauthorized"));
+    if (status === 401 && token === this.token) this.dispatchEvent(new Event("unauthorized"));
     const reason = typeof problem.error === "string" ? problem.error : `status ${response.status}`;
     throw new ApiError(status, reason, problem);
   }

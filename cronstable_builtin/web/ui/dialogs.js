@@ -1,6 +1,6 @@
 // Modal dialogs. The native <dialog> element traps the focus and closes on Escape.
 
-import { h, renderButton, renderHint } from "./dom.js";
+import { h, renderButton, renderHint, renderMessage } from "./dom.js";
 import { capitalize, formatCount, formatOccurrence, isInterrupted, renderTime } from "./format.js";
 import { listRunningNodes } from "./health.js";
 
@@ -9,7 +9,7 @@ const MAX_LISTED_SERIES = 5;
 /** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed.
  *
  * With `cautious`, the focus starts on the `no` button, so that a repeated Enter confirms nothing.
- * `better` is a choice that is recommended over `yes`. It has the `text` of its button, and the `value` to resolve to. */
+ * `better` is a choice that is recommended over `yes`. It has an `icon`, a `text`, and the `value` to resolve to. */
 export function showDialog({ title, body, yes, no = "Cancel", danger, cautious, better, answer = () => true }) {
   return new Promise((resolve) => {
     const previousFocus = document.activeElement;
@@ -31,10 +31,16 @@ export function showDialog({ title, body, yes, no = "Cancel", danger, cautious, 
       result = better.value;
       end();
     };
-    const betterButton = better ? renderButton("again", better.text, choose, { class: "primary" }) : null;
+    const betterButton = better ? renderButton(better.icon, better.text, choose, { class: "primary" }) : null;
     const yesButton = h("button", { type: "submit", class: danger ? "danger" : !better && "primary" }, yes);
     const buttons = h("div", { class: "buttons" }, noButton, betterButton, yesButton);
-    const form = h("form", { on: { submit } }, label, h("div", { class: "dialog-body" }, body), buttons);
+    const form = h(
+      "form",
+      { method: "post", on: { submit } },
+      label,
+      h("div", { class: "dialog-body" }, body),
+      buttons,
+    );
     const dialog = h("dialog", { "aria-labelledby": "dialog-title", on: { close } }, form);
     document.body.append(dialog);
     dialog.showModal();
@@ -64,7 +70,7 @@ export function askRun(job, node, earlier, undone) {
       mustForce ? renderForce("The earlier run was interrupted. It may already have succeeded.") : null,
     ],
     yes: undone ? "Start a new run" : mustForce ? "Run anyway" : "Run",
-    better: undone && { text: "Rerun…", value: "rerun" },
+    better: undone && { icon: "again", text: "Rerun…", value: "rerun" },
     danger: mustForce,
     cautious: !fields.length || Boolean(undone),
     answer: () => ({ ...(scheduledAt && { scheduledAt }), ...(fields.length && { params: params() }) }),
@@ -121,7 +127,7 @@ export function askForce(name, refusal) {
 }
 
 /** Ask whether to repeat the occurrences of a dry run. With `repeats`, the first has or may have succeeded. */
-export function askRerun(name, { occurrences, spared = [], warning, repeats: mustForce }) {
+export function askRerun(name, { node, occurrences, spared = [], warning, repeats: mustForce }) {
   const [first, ...later] = occurrences;
   const describe = ({ job, scheduled_at: at, status, detail, text }) => [
     `${job} for `,
@@ -145,7 +151,44 @@ export function askRerun(name, { occurrences, spared = [], warning, repeats: mus
     mustForce ? renderForce(fact) : null,
   ];
   const yes = mustForce ? "Rerun anyway" : "Rerun";
-  return showDialog({ title: `Rerun ${name}?`, body, yes, danger: mustForce, cautious: true });
+  return showDialog({ title: `Rerun ${nameJob({ job: name, node })}?`, body, yes, danger: mustForce, cautious: true });
+}
+
+/** Ask whether to start the `reruns` of a dry run of POST /rerun. Without any, only say why each is `leftOut`. */
+export function askReruns(reruns, leftOut) {
+  const renderPlan = (plan) => {
+    const [{ scheduled_at: at, status }, ...later] = plan.occurrences;
+    const listJobs = (occurrences) => [...new Set(occurrences.map(({ job }) => job))].join(", ");
+    return h(
+      "li",
+      {},
+      h("b", {}, nameJob(plan)),
+      times.size > 1 && [" for ", renderTime(at, formatOccurrence(at))],
+      status === "pending" && " (its retry)",
+      later.length > 0 && `, then ${listJobs(later)}`,
+      plan.spared && `, but not ${listJobs(plan.spared)}`,
+      plan.warning && h("p", { class: "error" }, `${capitalize(plan.warning)}.`),
+    );
+  };
+  const renderLeftOut = (each) => h("li", {}, h("b", {}, nameJob(each)), ": ", renderMessage(each.reason));
+  const omissions = leftOut.length > 0 && [h("p", {}, "Left out:"), h("ul", {}, leftOut.map(renderLeftOut))];
+  if (!reruns.length) return showDialog({ title: "Nothing can be rerun", body: omissions, yes: "Close", no: null });
+  const times = new Set(reruns.map(({ occurrences }) => occurrences[0].scheduled_at));
+  const [time] = times;
+  return showDialog({
+    title: `Rerun ${formatCount(reruns.length, "job")}?`,
+    body: [
+      times.size === 1 && h("p", {}, "For ", renderTime(time, formatOccurrence(time)), ":"),
+      h("ul", {}, reruns.map(renderPlan)),
+      omissions,
+    ],
+    yes: "Rerun",
+    cautious: true,
+  });
+}
+
+function nameJob({ job, node }) {
+  return node ? `${job} on ${node}` : job;
 }
 
 /** Ask why the occurrences of a dry run are given up. `who` is the user's label. Resolves to the reason, or to null. */
@@ -181,7 +224,11 @@ export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning
     title: `Has ${name} succeeded?`,
     body: [
       h("p", {}, renderTime(first, formatOccurrence(first)), ` (${text})`),
-      h("p", {}, `Confirm only if you have checked its work. It then counts as done${who ? `, in the name of ${who}` : ""}.`),
+      h(
+        "p",
+        {},
+        `Confirm only if you have checked its work. It then counts as done${who ? `, in the name of ${who}` : ""}.`,
+      ),
       blocks.length ? h("p", {}, `What was skipped for it then starts: ${blocks.join(", ")}.`) : null,
       warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
       h("label", { for: "confirm-reason" }, "What you have checked (optional)"),
@@ -246,34 +293,6 @@ export function askPause(name) {
       durationSeconds: Number(length.value),
       ...(note.value.trim() ? { note: note.value.trim() } : {}),
     }),
-  });
-}
-
-/** Ask for a token. Resolves to null if dismissed. `refused` is true if the last token was wrong. */
-export function askToken(node, refused) {
-  const token = h("input", {
-    id: "token",
-    type: "password",
-    autofocus: true,
-    required: true,
-    autocomplete: "off",
-    "aria-describedby": "token-help",
-  });
-  return showDialog({
-    title: "This node requires a token",
-    body: [
-      refused ? h("p", { class: "error", role: "alert" }, "That token was not accepted.") : null,
-      h("label", { for: "token" }, `Token for ${node}`),
-      token,
-      h(
-        "p",
-        { id: "token-help", class: "dim" },
-        "Enter a token from web.authToken or web.authTokens. It is kept in this tab only, and sent to this node only.",
-      ),
-    ],
-    yes: "Sign in",
-    no: "Not now",
-    answer: () => token.value.trim() || null,
   });
 }
 

@@ -47,7 +47,7 @@ export function setText(element, text) {
 
 /** Replace the children of `parent`. Unchanged ones stay, so that they keep their selection and focus. */
 export function updateChildren(parent, children) {
-  const listStops = (element) => [...element.querySelectorAll("a, button, [tabindex]")];
+  const listStops = (element) => [...element.querySelectorAll("a, button, input, [tabindex]")];
   children.forEach((child, index) => {
     const old = parent.children[index];
     if (!old) parent.append(child);

@@ -3,7 +3,7 @@
 import { jobPath } from "./api.js";
 import { OccurrenceCard } from "./audit/occurrence.js";
 import { renderResources } from "./charts.js";
-import { h, renderButton, renderDim, renderHint, setChildren, setText, updateTree } from "./dom.js";
+import { h, renderButton, renderDim, renderHint, renderLink, setChildren, setText, updateTree } from "./dom.js";
 import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize, formatCount, formatExit } from "./format.js";
 import { canCancel, describeProgress, describeWait, getRunState, getState } from "./health.js";
@@ -41,7 +41,7 @@ export class Drawer {
   #remoteChanged = false;
   #showsAllRelatives = false;
 
-  /** `actions` holds the callbacks run, rerun, repair, dismiss, confirm, cancel, pause, resume, show and close. */
+  /** `actions` holds the callbacks that act on jobs and change the address. */
   constructor(element, model, api, actions) {
     this.#element = element;
     this.#model = model;
@@ -81,8 +81,10 @@ export class Drawer {
     this.slot = h("div", { class: "slot" });
     this.panel = this.#createPanel();
     const close = renderButton("close", "Close", () => this.#actions.close(), { iconOnly: true, quiet: true });
+    this.others = renderLink("", () => this.#actions.navigate("incidents"), { class: "name others", hidden: true });
     const title = h("div", { class: "title" }, h("h2", { tabindex: "-1" }, name), this.state, close);
-    setChildren(this.#element, h("header", {}, title, this.summary, this.buttons), this.tabs, this.slot, this.panel);
+    const header = h("header", {}, title, this.summary, this.others, this.buttons);
+    setChildren(this.#element, header, this.tabs, this.slot, this.panel);
     this.#createCard();
     this.refresh();
     this.#loadTab();
@@ -159,6 +161,9 @@ export class Drawer {
       describeNodes(job),
     ];
     setText(this.summary, parts.filter(Boolean).join(" · "));
+    const incidents = job.incident || job.undone ? this.#model.incidents.length : 0;
+    this.others.hidden = incidents < 2;
+    setText(this.others, `Show all ${incidents} incidents`);
     if (this.#tab === "flow") this.#drawFlow(job);
     if (this.#remoteChanged) this.#log?.followRun(job.running_on?.at(-1).run_id ?? job.last_run?.run_id);
   }

@@ -6,14 +6,15 @@ import { Api } from "./api.js";
 import { RunsView } from "./audit/runs.js";
 import { TimelineView } from "./audit/timeline.js";
 import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
-import { askToken, showKeys } from "./dialogs.js";
+import { showKeys } from "./dialogs.js";
 import { h, renderButton, renderIcon, renderMessage, setChildren, setText } from "./dom.js";
 import { Drawer } from "./drawer.js";
 import { FleetView } from "./fleet.js";
 import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTime, useUtc } from "./format.js";
-import { IncidentsView } from "./incidents.js";
+import { IncidentsView } from "./incidents/view.js";
 import { Model } from "./model.js";
 import { PlanningView } from "./planning.js";
+import { askToken } from "./sign-in.js";
 import { JobsView } from "./table.js";
 
 const THEMES = ["auto", "light", "dark"];
@@ -28,6 +29,7 @@ const actions = {
   open: (name, tab) => show(name, tab),
   run: (name) => commands.run(name),
   rerun: (name, earlier) => commands.rerun(name, earlier),
+  rerunSeveral: (occurrences, others) => commands.rerunSeveral(occurrences, others),
   repair: (series) => commands.repair(series),
   dismiss: (series) => commands.dismiss(series),
   confirm: (occurrence) => commands.confirm(occurrence),
@@ -272,16 +274,21 @@ function drawAccess() {
   const { caller } = model;
   getElement("access").hidden = !caller || (!caller.authenticated && caller.allScopes);
   if (caller) setText(getElement("access"), caller.authenticated ? caller.label : "sign in");
-  getElement("access").title = caller?.authenticated ? "change the token" : "enter a token";
+  getElement("access").title = caller?.authenticated ? "sign out, or change the token" : "enter a token";
 }
 
 async function promptForToken(refused) {
   if (asking) return;
   asking = true;
-  const token = await askToken(location.host, refused);
+  const signedInAs = api.token === null ? null : model.caller?.label;
+  const answer = await askToken(location.host, { refused, signedInAs, isRemembered: api.isRemembered });
   asking = false;
-  if (token) {
-    api.token = token;
+  if (answer === "sign out") {
+    api.forgetToken();
+    location.reload(); // drops all that the token has shown
+  } else if (answer) {
+    api.keepToken(answer.token, answer.remember);
+    drawer.close(); // its requests may have been refused
     await begin();
   } else if (model.locked) {
     drawer.close();
@@ -293,7 +300,7 @@ async function promptForToken(refused) {
 }
 
 async function begin() {
-  if (current === null) route();
+  route();
   await model.start();
 }
 
@@ -302,7 +309,7 @@ async function begin() {
 model.addEventListener("change", ({ detail: { change, payload } }) => {
   if (change === "locked") {
     const refused = api.token !== null;
-    api.token = null;
+    api.forgetToken();
     promptForToken(refused);
     return;
   }
@@ -348,6 +355,7 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
+api.addEventListener("token", () => location.reload());
 window.addEventListener("popstate", route);
 window.addEventListener("hashchange", route);
 document.addEventListener("visibilitychange", () => (document.hidden ? model.sleep() : model.wake()));
@@ -387,5 +395,4 @@ setInterval(() => {
   drawer.tick();
   views[current]?.tick?.();
 }, 1000);
-route();
 begin();

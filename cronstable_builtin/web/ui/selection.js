@@ -1,4 +1,4 @@
-// The selected jobs, and the bar that pauses or resumes them together.
+// The selected jobs, and the bar that acts on them together.
 
 import { h, renderButton, setText } from "./dom.js";
 import { formatCount } from "./format.js";
@@ -9,14 +9,14 @@ export class Selection {
   #onChange;
   #count = h("b", { role: "status" });
 
-  constructor(actions, onChange) {
+  /** Each of the `commands` is an icon, a label, and a function that takes the names. */
+  constructor(commands, onChange) {
     this.#onChange = onChange;
     this.bar = h(
       "div",
       { class: "selection", role: "group", "aria-label": "Selected jobs", hidden: true },
       this.#count,
-      renderButton("paused", "Pause…", () => actions.pause(...this.#names)),
-      renderButton("ok", "Resume", () => actions.resume(...this.#names)),
+      commands.map(([icon, text, act]) => renderButton(icon, text, () => act(...this.#names))),
       renderButton(null, "Select all", () => this.#set(this.#shown), { quiet: true }),
       renderButton(null, "Clear", () => this.#set([]), { quiet: true }),
     );

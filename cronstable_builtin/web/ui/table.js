@@ -84,7 +84,11 @@ export class JobsView {
   constructor(model, actions) {
     this.#model = model;
     this.#actions = actions;
-    this.#selection = new Selection(actions, () => this.#rows.draw());
+    const commands = [
+      ["paused", "Pause…", actions.pause],
+      ["ok", "Resume", actions.resume],
+    ];
+    this.#selection = new Selection(commands, () => this.#rows.draw());
   }
 
   /** Take the filter, search and order from the address. Unknown values give the defaults. */

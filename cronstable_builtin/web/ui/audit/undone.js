@@ -74,20 +74,22 @@ export function renderSeries(series, model, actions, { withName = false, withCom
   );
 }
 
-/** Return the buttons of a series, or a link to the node that has to get their commands. */
+/** Return the buttons of a series. Only a rerun reaches another node, so a link stands for the rest. */
 function renderRepairs(series, model, actions) {
   const { action, confirm, job, from, node, address } = series.repair;
-  if (node && node !== model.summary?.node_name) {
-    const text = `Repair it on ${node}`;
-    return /^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text);
-  }
   const guard = { "aria-disabled": model.refused && "true", title: model.refused };
   const verb = series.count > 1 ? "Rerun the first" : "Rerun";
   // Only a person's check can choose between a confirmation and a rerun, so neither is the primary button.
   const look = confirm ? guard : { ...guard, class: "primary" };
+  const rerun = action !== "dismiss" && renderButton("again", verb, () => actions.repair(series), look);
+  if (node && node !== model.summary?.node_name) {
+    const text = `${action === "rerun" ? "Dismiss" : "Repair"} it on ${node}`;
+    const link = /^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text);
+    return [action === "rerun" && rerun, link];
+  }
   return [
     confirm && renderButton("ok", "It succeeded…", () => actions.confirm({ job, at: from, node }), guard),
-    action !== "dismiss" && renderButton("again", verb, () => actions.repair(series), look),
+    rerun,
     renderButton(null, "Dismiss…", () => actions.dismiss({ ...series, node }), guard),
   ].filter(Boolean);
 }
