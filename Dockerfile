@@ -28,6 +28,11 @@ RUN set -eu; \
 
 FROM ${PYTHON_IMAGE}
 COPY --from=build /opt/cronstable /opt/cronstable
+RUN if /opt/cronstable/bin/python -c 'import cronstable_ssh' 2>/dev/null && ! command -v ssh; then \
+      apt-get update \
+   && apt-get install -y --no-install-recommends openssh-client \
+   && rm -rf /var/lib/apt/lists/*; \
+    fi
 # A new volume takes the owner of its mount point. /certs is for gossip certificates.
 RUN groupadd --gid 10001 cronstable \
  && useradd --uid 10001 --gid 10001 --home-dir /var/lib/cronstable cronstable \

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Build two file systems from Debian 13's packages, which stand in for images of a registry. Needs root.
 # python.tar stands in for python:3.13-slim. servers.tar also has PostgreSQL 17 and etcd.
+# The engine reaches no mirror, so the folder apt is a repository with what the Dockerfile installs.
 # Usage: build_stand_ins.sh FOLDER, after .ci/install-docker FOLDER.
 set -euo pipefail
 
 cd "$1"
-[ ! -e servers.tar ] || exit 0
+[ ! -e servers.tar ] || [ ! -e apt ] || exit 0
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C PATH="$PATH:/usr/sbin"
 # The tests ask the examples' nodes with curl.
-apt-get install -y -qq --no-install-recommends curl debootstrap >/dev/null
+apt-get install -y -qq --no-install-recommends apt-utils curl debootstrap >/dev/null
 
 # The mounts and processes of the installation end with these namespaces.
 isolated() { unshare --mount --pid --fork --mount-proc "$@"; }
@@ -19,10 +20,15 @@ pack() {
 }
 
 echo "building the stand-in images, which takes some minutes"
-rm -rf root
+rm -rf root apt servers.tar
 isolated debootstrap --variant=minbase --include=ca-certificates,netbase,python-is-python3,python3-venv,tzdata \
   trixie root "$(cat mirror)" >/dev/null
 pack python.tar
+
+isolated chroot root apt-get install -y -qq --no-install-recommends --download-only openssh-client
+mkdir apt
+mv root/var/cache/apt/archives/*.deb apt
+(cd apt && apt-ftparchive packages . >Packages)
 
 # This file keeps the packages from starting their servers.
 printf '#!/bin/sh\nexit 101\n' | install /dev/stdin root/usr/sbin/policy-rc.d

@@ -31,7 +31,11 @@ fi
 exec postgres -D /data/db -h '*'
 """
 IMAGES = {
-    "python:3.13-slim": f"FROM python\n{PATH}\nCOPY wheels /wheels\nENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels",
+    "python:3.13-slim": f"""FROM python\n{PATH}
+        COPY wheels /wheels
+        COPY apt /srv/apt
+        RUN echo 'deb [trusted=yes] file:/srv/apt ./' >/etc/apt/sources.list
+        ENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels""",
     "quay.io/coreos/etcd:v3.5.21": f"FROM servers\n{PATH}",
     "postgres:17": f"""FROM servers\n{PATH}
         COPY postgres /start
@@ -65,6 +69,7 @@ def docker():
         docker.require_compose()
         context = docker.folder / "context"
         shutil.copytree(wheels, context / "wheels")
+        shutil.copytree(Path(STAND_INS, "apt"), context / "apt")
         (context / "postgres").write_text(POSTGRES)
         with open_shell(docker, context) as shell:
             shell.run(*(f"docker import {STAND_INS}/{name}.tar {name}" for name in ("python", "servers")))
@@ -127,6 +132,18 @@ def test_the_hint_for_a_missing_plugin_builds_an_image_that_has_it(shell, tmp_pa
     (command,) = re.findall(r"docker build .*", shell.run(f"! {validate}"))
     assert "PLUGINS=gossip " in command
     shell.run(command, validate)
+    shell.run("docker run --rm --entrypoint sh cronstable -c '! command -v ssh'")
+
+
+def test_the_image_with_the_ssh_plugin_has_a_client_that_its_user_can_run(shell, tmp_path):
+    job = {"name": "a", "schedule": "@manual", "ssh": {"hosts": ["127.0.0.1"], "command": "true"}}
+    (tmp_path / "jobs.yaml").write_text(json.dumps({"jobs": [job], "web": {"listen": ["http://127.0.0.1:8080"]}}))
+    shell.run(
+        "docker build -t cronstable --build-arg PLUGINS=ssh .",
+        'docker run -d --name cron --network none -v "$PWD/jobs.yaml:/etc/cronstable.d/jobs.yaml" cronstable',
+        "docker exec cron cronstable health --wait 60",
+    )
+    assert "127.0.0.1: Connection refused" in shell.run("! docker exec cron cronstable run a --wait")
 
 
 @pytest.mark.parametrize("path", sorted(REPO.glob("example/*/docker-compose.yml")), ids=lambda path: path.parent.name)
