@@ -39,7 +39,9 @@ class Recipe:
         self._page = f"docs/recipes/{name}.md"
         last = datetime.now(UTC).replace(minute=0, second=0) - timedelta(hours=12)
         self._schedule = f'schedule: "0 {last.hour} * * *"'
-        self.last_night, self.night_before = (f"{last - timedelta(days=days):%FT%TZ}" for days in (0, 1))
+        self.last_night, self.night_before, self.third_night = (
+            f"{last - timedelta(days=days):%FT%TZ}" for days in (0, 1, 2)
+        )
         replacements = {
             "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
             "*:8080": "127.0.0.1:${PORT}",
@@ -48,6 +50,7 @@ class Recipe:
             'echo "exporting $CRONSTABLE_SCHEDULED_AT"': f"{home}/node-a/opt/export 2>&1",
         }
         dates = dict.fromkeys(("2026-11-27T03:00:00Z", "2026-11-27T02:30:00Z"), self.night_before)
+        dates["2026-11-26T03:00:00Z"] = self.third_night
         pages = ["docs/install/production.md", "docs/install/by-hand.md"]
         production = self._production = Reader(shell, home, ports, replacements, pages)
         self.reader = Reader(shell, home, ports, replacements | dates, [self._page])
@@ -144,6 +147,11 @@ def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path)
         for night in (recipe.last_night, recipe.night_before)
         for program in ("make-invoices", "charge-cards", "send-receipts")
     ]
+
+    (tmp_path / "broken-charge-cards").touch()
+    recipe.fail_night("invoice", recipe.third_night)
+    recipe.reader.follow("Repair a failed night", 2)
+    wait_until(lambda: f"send-receipts {recipe.third_night}" in (tmp_path / "work").read_text(), 60, "the receipts")
     assert not recipe.reader.unused
 
 
