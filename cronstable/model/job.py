@@ -154,6 +154,11 @@ class JobOptions:
         return bool(self._read("onlyIfLastSucceeded"))
 
     @property
+    def success_exit_codes(self) -> frozenset[int]:
+        """The exit codes that are no failure: 0, and those of ``successExitCodes``."""
+        return frozenset({0, *self._read("successExitCodes")})
+
+    @property
     def on_lease_lost(self) -> OnLeaseLost:
         """What to do with a run if its node may have lost leadership."""
         return OnLeaseLost(self._read("onLeaseLost"))
@@ -310,12 +315,13 @@ _optional_text = partial(_define, ["string", "null"])
 _number = partial(_define, "number")
 _integer = partial(_define, "integer")
 _seconds = partial(_define, "number", format=SECONDS_FORMAT)
+_exit_codes = partial(_define, "array", items={"type": "integer", "minimum": 0, "maximum": 255}, maxItems=256)
 
 
 _FAILS_WHEN: Final = (
     ("producesStdout", "produces_stdout", "Fail if output was captured on stdout."),
     ("producesStderr", "produces_stderr", "Fail if output was captured on stderr."),
-    ("nonzeroReturn", "nonzero_return", "Fail if the exit status is not 0."),
+    ("nonzeroReturn", "nonzero_return", "Fail if the exit code is not 0 or in `successExitCodes`."),
     ("always", "always", "Fail whenever the command exits."),
 )
 FAILS_WHEN_FIELDS: Final[Mapping[str, str]] = MappingProxyType({key: name for key, name, _ in _FAILS_WHEN})
@@ -555,6 +561,13 @@ _RUNS: Final = (
         ),
     ),
     JobKey(
+        "successExitCodes",
+        InId.UNLESS_DEFAULT,
+        _exit_codes("Exit codes that count like 0. The other conditions of `failsWhen` still apply.", [24]),
+        default=[],
+        overridable=True,
+    ),
+    JobKey(
         "onFailure.retry",
         InId.SPECIAL,
         _mapping(
@@ -566,6 +579,7 @@ _RUNS: Final = (
             maximumDelay=_seconds("The longest delay. By default, 5m.", 300, exclusiveMinimum=0),
             backoffMultiplier=_number("Each delay is this many times the last. By default, 2.", 2, exclusiveMinimum=0),
             jitter=_number("Shorten each delay at random by up to this fraction.", 0.2, minimum=0, maximum=1),
+            exceptExitCodes=_exit_codes("A failure with one of these exit codes is permanent at once.", [2]),
         ),
     ),
     JobKey(

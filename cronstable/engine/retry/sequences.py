@@ -118,7 +118,7 @@ class RetrySequences:
     def fail(self, name: str, record: RunRecord) -> None:
         """Plan the attempt that follows the failed run ``record``, or end the sequence if none is left."""
         self._failures[name] = fit_into_queue(record, self._failures.values())
-        self.apply(name, Failed(record.key, record.retry_after or 0.0))
+        self.apply(name, Failed(record.key, record.retry_after or 0.0, record.exit_code))
 
     def forget_failure(self, name: str) -> None:
         """Forget the last failed run, so that the end of the sequence does not report it."""

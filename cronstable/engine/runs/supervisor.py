@@ -106,7 +106,7 @@ class RunSupervisor:
         # A log store captures stdout too, which must fail no job.
         judged = ({"stderr"} if self._options.is_stdout_implied else {"stdout", "stderr"}) - {self._only_notice}
         produced = [stream for stream, capture in self._captures.items() if capture.produced and stream in judged]
-        reason = end.failure or find_fail_reason(self._options.fails_when, end.exit_code, produced, detail)
+        reason = end.failure or find_fail_reason(self._options, end.exit_code, produced, detail)
         outcome = Outcome.SUCCESS if reason is None else Outcome.FAILURE
         return RunVerdict(outcome, end.exit_code, reason, end.retry_after)
 

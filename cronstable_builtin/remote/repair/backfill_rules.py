@@ -148,7 +148,9 @@ class SeenRuns:
         No node shows a retry during its handover. In a cluster, the retry is therefore awaited until it is overdue.
         """
         run = self._latest.get(at)
-        if run is None or run.row.get("outcome") != "failure" or not self._policy.allows(run.attempt + 1):
+        if run is None or run.row.get("outcome") != "failure":
+            return False
+        if not self._policy.follows(run.attempt, run.row.get("exit_code")):
             return False
         if self.is_paused or self._scheduled_start > run.finished_at:
             return False

@@ -364,3 +364,27 @@ def test_every_installed_timer_is_imported_or_explained(folder, tmp_path):
     assert [name for name in timers - imported if f"{name}.timer is left out" not in remarks] == []
     # Only root may run a job as another user.
     assert [error for error in list_errors(text, tmp_path) if "root" not in error] == []
+
+
+def test_success_codes_are_merged_and_a_signal_is_named(convert):
+    lines = "".join(f"SuccessExitStatus={value}\n" for value in ("9", "", "24 TEMPFAIL 0", "24 SIGKILL"))
+    jobs, (remark,) = convert(service=SERVICE + lines)
+    assert jobs == [{**JOB, "successExitCodes": [24, 75]}]
+    assert "SuccessExitStatus=SIGKILL is lost" in remark
+
+
+@pytest.mark.parametrize(
+    ("key", "code", "result"),
+    [
+        ("ExecStart", 24, (0, "last\n")),
+        ("ExecStart", 23, (23, "")),
+        ("ExecCondition", 24, (0, "last\n")),
+        ("ExecCondition", 23, (0, "")),
+        ("ExecCondition", 255, (255, "")),
+    ],
+)
+def test_a_success_code_does_not_skip_the_later_commands(convert, key, code, result):
+    service = f"[Service]\nType=oneshot\nSuccessExitStatus=1 24\n{key}=sh -c 'exit {code}'\nExecStart=echo last\n"
+    (job,), _ = convert(service=service)
+    done = subprocess.run(job["command"], shell=True, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == result

@@ -38,6 +38,7 @@ PROPERTIES = {
     "on_missed": ("onMissed", OnMissed.SKIP, "run-all", OnMissed.RUN_ALL),
     "starting_deadline": ("startingDeadlineSeconds", None, 60, 60.0),
     "catch_up_jitter": ("catchupJitterSeconds", 0.0, 5, 5.0),
+    "success_exit_codes": ("successExitCodes", frozenset({0}), [24], frozenset({0, 24})),
     "only_if_last_succeeded": ("onlyIfLastSucceeded", False, True, True),
     "on_lease_lost": ("onLeaseLost", OnLeaseLost.CONTINUE, "kill", OnLeaseLost.KILL),
     "rerun_unfinished": ("onUnfinishedClaim", False, "rerun", True),

@@ -110,6 +110,8 @@ CHANGES: dict[str, Job] = {
     "timezone": job(timezone="Europe/Berlin"),
     "utc": job(utc=False),
     "enabled": job(enabled=False),
+    "successExitCodes": job(raw={"successExitCodes": [24]}),
+    "exceptExitCodes": job(raw={"onFailure": {"retry": {"maximumRetries": 0, "exceptExitCodes": [2]}}}),
     "onlyIfLastSucceeded": job(raw={"onlyIfLastSucceeded": True}),
     "failsWhen": job(fails_when=FailsWhen(always=True)),
     "onFailure": job(raw={"onFailure": {"report": {"shell": {"command": "x"}}}}),

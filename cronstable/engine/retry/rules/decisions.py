@@ -121,7 +121,9 @@ def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -
     Return None unless the run has certainly failed, has a scheduled time and has a retry left.
     """
     key, ended = failed.key, round_to_microseconds(failed.finished_at)
-    if failed.outcome is not Outcome.FAILURE or key.scheduled_at is None or not policy.allows(key.attempt + 1):
+    if failed.outcome is not Outcome.FAILURE or key.scheduled_at is None:
+        return None
+    if not policy.follows(key.attempt, failed.exit_code):
         return None
     due, summary = ended + policy.compute_delay(key.attempt + 1, key.run_id), FailedRun.from_record(failed, node)
     times = round_to_microseconds(due), ended

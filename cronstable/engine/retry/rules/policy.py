@@ -26,6 +26,11 @@ class RetryPolicy(Struct, frozen=True):
     longest: Seconds = 300.0
     multiplier: float = 2.0
     jitter: float = 0.0
+    except_exit_codes: tuple[int, ...] = ()
+
+    def follows(self, attempt: int, exit_code: object) -> bool:
+        """Return True if a retry follows when ``attempt`` fails with this exit code."""
+        return self.allows(attempt + 1) and exit_code not in self.except_exit_codes
 
     def allows(self, attempt: int) -> bool:
         """Return True if ``attempt`` is within the retry limit. The first retry is attempt 1."""
@@ -78,4 +83,5 @@ def read_retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
         float(numbers["maximumDelay"]),
         float(numbers["backoffMultiplier"]),
         float(numbers.get("jitter", NO_RETRIES.jitter)),
+        tuple(numbers.get("exceptExitCodes", ())),
     )

@@ -107,6 +107,7 @@ class Failed(Struct, frozen=True):
 
     key: RunKey
     retry_after: Seconds = 0.0
+    exit_code: int | None = None
 
 
 class Succeeded(Struct, frozen=True):
@@ -228,7 +229,7 @@ def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple
             return (_resume(event, now) if sequence is None else sequence), Nothing()
         case AlreadyClaimed():
             if sequence is not None and sequence.waiting is None and not sequence.members:
-                return _arm_next(sequence, now, 0.0)
+                return _arm_next(sequence, now, 0.0, None)
             return sequence, Nothing()
         case SequenceEnded():
             return None, Nothing()
@@ -258,12 +259,14 @@ def _fail(sequence: RetrySequence | None, event: Failed, now: float) -> tuple[Re
     if sequence is None or key.run_id not in sequence.members:
         return sequence, GiveUp()
     left = replace(sequence, members=sequence.members - {key.run_id})
-    return (left, Nothing()) if left.waiting is not None else _arm_next(left, now, event.retry_after)
+    return (left, Nothing()) if left.waiting is not None else _arm_next(left, now, event.retry_after, event.exit_code)
 
 
-def _arm_next(sequence: RetrySequence, now: float, at_least: Seconds) -> tuple[RetrySequence | None, Action]:
+def _arm_next(
+    sequence: RetrySequence, now: float, at_least: Seconds, exit_code: int | None
+) -> tuple[RetrySequence | None, Action]:
     attempt = sequence.attempt + 1
-    if not sequence.policy.allows(attempt):
+    if not sequence.policy.follows(sequence.attempt, exit_code):
         return None, GiveUp()
     delay = max(sequence.policy.compute_delay(attempt, sequence.first.run_id), min(at_least, sequence.policy.longest))
     wait = RetryWait(attempt, now + delay, delay)

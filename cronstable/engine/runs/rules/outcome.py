@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.model.clock import Seconds
-from cronstable.model.job import FailsWhen, Job
+from cronstable.model.job import Job, JobOptions
 from cronstable.model.open_run import needs_repeat
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
 
@@ -15,22 +15,25 @@ STOP_EXIT_CODES: Final = frozenset({-2, -15, 128 + 2, 128 + 15})
 """The exit codes of a process that SIGINT or SIGTERM has ended, and of a shell whose command they have ended."""
 
 
-def find_fail_reason(rule: FailsWhen, exit_code: int, streams: Container[str], detail: str | None = None) -> str | None:
+def find_fail_reason(
+    options: JobOptions, exit_code: int, streams: Container[str], detail: str | None = None
+) -> str | None:
     """Return the first ``failsWhen`` rule that matches as a failure reason, or None if the run succeeded.
 
     ``streams`` names the captured streams to which the run wrote a line, even if that line was discarded.
     ``detail`` describes a failed launch or a timeout. It is added to the reason and always makes the run a failure.
     """
-    reason = _match_rules(rule, exit_code, streams)
+    reason = _match_rules(options, exit_code, streams)
     if detail is None:
         return reason
     return detail if reason is None else f"{reason} ({detail})"
 
 
-def _match_rules(rule: FailsWhen, exit_code: int, streams: Container[str]) -> str | None:
+def _match_rules(options: JobOptions, exit_code: int, streams: Container[str]) -> str | None:
+    rule = options.fails_when
     if rule.always:
         return "failsWhen=always"
-    if rule.nonzero_return and exit_code != 0:
+    if rule.nonzero_return and exit_code not in options.success_exit_codes:
         return f"failsWhen=nonzeroReturn and retcode={exit_code}"
     if rule.produces_stdout and "stdout" in streams:
         return "failsWhen=producesStdout and stdout is not empty"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
@@ -35,15 +35,20 @@ class _Command:
     def literal_words(self) -> list[str]:
         return self.words if ":" in self.prefixes else [word.replace("$$", "$") for word in self.words]
 
-    def format_for_shell(self) -> str:
+    def format_for_shell(self, success_codes: Sequence[int]) -> str:
         text = " ".join(map(_quote, self.words)) if self.has_variables else shlex.join(self.literal_words)
         if "-" in self.prefixes:
             return f"{text} || true"
+        if success_codes:
+            text += " || accept $?"
         # A condition that fails skips the run without a failure, except with 255.
-        return f"{text} || exit $(($? == 255))" if self.key == "ExecCondition" else text
+        code = "$? == 255 ? 255 : 0" if 1 in success_codes else "$? == 255"
+        return f"{text} || exit $(({code}))" if self.key == "ExecCondition" else text
 
 
-def convert_commands(service: Unit, environment: Mapping[str, str], *, has_user: bool) -> Json:
+def convert_commands(
+    service: Unit, environment: Mapping[str, str], success_codes: Sequence[int], *, has_user: bool
+) -> Json:
     """Return a list of words, or a shell script if one program with fixed arguments is not enough."""
     quoted = {name for name, value in environment.items() if re.search(r"""["'\\]""", value)}
     commands = [command for key in _KEYS for command in _read(service, key, quoted, has_user=has_user)]
@@ -56,7 +61,12 @@ def convert_commands(service: Unit, environment: Mapping[str, str], *, has_user:
     if len(commands) == 1 and umask is None and not first.has_variables and "-" not in first.prefixes:
         return [*first.literal_words]
     # -e ends the script at a failure, and -f keeps a * in a variable as it is.
-    lines = ["set -ef", *([f"umask {umask.value}"] if umask else []), *(each.format_for_shell() for each in commands)]
+    lines = ["set -ef", *([f"umask {umask.value}"] if umask else [])]
+    *earlier, last = commands
+    if success_codes and earlier:
+        # Such a code must not end the script, because the run would succeed without the later commands.
+        lines.append(f"accept() {{ case $1 in {'|'.join(map(str, success_codes))}) ;; *) return $1 ;; esac; }}")
+    lines += [*(each.format_for_shell(success_codes) for each in earlier), last.format_for_shell(())]
     return "\n".join(lines) + "\n"
 
 

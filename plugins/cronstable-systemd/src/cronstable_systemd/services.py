@@ -14,6 +14,7 @@ from typing import Final
 from cronstable.api import Json, read_text_file
 from cronstable_systemd.commands import convert_commands
 from cronstable_systemd.env_files import parse_env_file
+from cronstable_systemd.exit_codes import read_success_codes
 from cronstable_systemd.schedules import convert_timer
 from cronstable_systemd.units import NotConvertible, Setting, Unit
 from cronstable_systemd.values import expand, parse_span, split_words
@@ -37,7 +38,6 @@ _LOSSES: Final = {
     r"Restart\w*": "{} is lost; `onFailure.retry` repeats a failed run",
     r"OnFailure|OnSuccess": "{} is lost; use `alert` or `after`",
     r"Standard\w+": "{} is lost; redirect the stream in the command",
-    r"SuccessExitStatus": "{} is lost, so every exit code but 0 is a failure",
     r".*": "not carried over: {}",
 }
 _PRIORITIES: Final = ((15, "idle"), (1, "below-normal"), (0, "normal"), (-7, "above-normal"), (-99, "high"))
@@ -55,7 +55,10 @@ def convert(timer: Unit, service: Unit) -> dict[str, Json]:
     path = _choose_env_file(service)
     from_file = {} if path is None else _read_env_file(service, *path, has_environment=bool(environment))
     has_user = "user" in account and service.user is None
-    job |= timing | {"command": convert_commands(service, environment | from_file, has_user=has_user)} | account
+    codes = read_success_codes(service)
+    job |= timing | {"command": convert_commands(service, environment | from_file, codes, has_user=has_user)} | account
+    if codes:
+        job["successExitCodes"] = [*codes]
     if path is not None:
         job["env_file"] = path[1]
     # In systemd the file wins, and in a job `environment` does.

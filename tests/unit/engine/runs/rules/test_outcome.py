@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cronstable.engine.runs.rules.outcome import describe_timeout, find_fail_reason
-from cronstable.model.job import FailsWhen
+from cronstable.model.job import FailsWhen, JobOptions
 
 DEFAULT = FailsWhen()
 NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return=False)
@@ -29,14 +29,24 @@ NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return
 def test_the_first_rule_that_matches_names_the_reason(
     rule: FailsWhen, code: int, produced: list[str], expected: str | None
 ) -> None:
-    assert find_fail_reason(rule, code, produced) == expected
+    assert find_fail_reason(JobOptions(fails_when=rule), code, produced) == expected
 
 
 def test_a_detail_follows_the_rule_in_parentheses() -> None:
-    assert find_fail_reason(DEFAULT, -100, [], describe_timeout(2.0)) == (
+    assert find_fail_reason(JobOptions(fails_when=DEFAULT), -100, [], describe_timeout(2.0)) == (
         "failsWhen=nonzeroReturn and retcode=-100 (executionTimeout of 2 s expired)"
     )
 
 
 def test_launch_failure_fails_under_every_rule() -> None:
-    assert find_fail_reason(NOTHING, 127, [], "launch failed: no such user") == "launch failed: no such user"
+    assert (
+        find_fail_reason(JobOptions(fails_when=NOTHING), 127, [], "launch failed: no such user")
+        == "launch failed: no such user"
+    )
+
+
+def test_a_success_code_excuses_only_the_code() -> None:
+    options = JobOptions(raw={"successExitCodes": [24, 127]})
+    assert find_fail_reason(options, 24, []) is None
+    assert find_fail_reason(options, 24, ["stderr"]) == "failsWhen=producesStderr and stderr is not empty"
+    assert find_fail_reason(options, 127, [], "launch failed") == "launch failed"
