@@ -32,23 +32,24 @@ kubernetesJob.fromFile kubernetesJob.image kubernetesJob.kubeconfig kubernetesJo
 kubernetesJob.serviceAccountName kubernetesJob.startTimeout kubernetesJob.ttlSecondsAfterFinished maxLineLength
 memoryLimit monitor.fail monitor.log monitor.method monitor.start monitor.success monitor.url.fromEnvVar
 monitor.url.fromFile monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
-onFailure.retry.backoffMultiplier onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay
-onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onUnfinishedClaim onlyIfLastSucceeded params.*.choices
-params.*.default params.*.description params.*.secret pool priority redactArchivedSecrets report.apprise.maskSecrets
-report.apprise.timeout report.apprise.url.fromEnvVar report.apprise.url.fromFile report.mail.from report.mail.html
-report.mail.maskSecrets report.mail.password.fromEnvVar report.mail.password.fromFile report.mail.smtpHost
-report.mail.smtpPort report.mail.starttls report.mail.subject report.mail.tls report.mail.to report.mail.username
-report.mail.validate_certs report.sentry.dsn.fromEnvVar report.sentry.dsn.fromFile report.sentry.environment
-report.sentry.fingerprint report.sentry.level report.sentry.maskSecrets report.sentry.maxStringLength
-report.shell.command report.shell.maskSecrets report.shell.shell report.shell.timeout report.webhook.contentType
-report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile report.webhook.maskSecrets report.webhook.method
-report.webhook.signature.header report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromFile
-report.webhook.timeout report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.at
-schedule.cron schedule.dayMatch schedule.dayOfMonth schedule.dayOfWeek schedule.every schedule.from schedule.hour
-schedule.minute schedule.month schedule.second schedule.until schedule.year shell sla.lateAfterSeconds
-sla.maxRuntimeSeconds sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds ssh.command ssh.configFile ssh.hosts
-ssh.lostAfter startingDeadlineSeconds statsd.host
-statsd.port statsd.prefix streamPrefix timezone user utc workingDirectory
+onFailure.retry.backoffMultiplier onFailure.retry.exceptExitCodes onFailure.retry.initialDelay onFailure.retry.jitter
+onFailure.retry.maximumDelay onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onUnfinishedClaim
+onlyIfLastSucceeded params.*.choices params.*.default params.*.description params.*.secret pool priority
+redactArchivedSecrets report.apprise.maskSecrets report.apprise.timeout report.apprise.url.fromEnvVar
+report.apprise.url.fromFile report.mail.from report.mail.html report.mail.maskSecrets report.mail.password.fromEnvVar
+report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort report.mail.starttls report.mail.subject
+report.mail.tls report.mail.to report.mail.username report.mail.validate_certs report.sentry.dsn.fromEnvVar
+report.sentry.dsn.fromFile report.sentry.environment report.sentry.fingerprint report.sentry.level
+report.sentry.maskSecrets report.sentry.maxStringLength report.shell.command report.shell.maskSecrets
+report.shell.shell report.shell.timeout report.webhook.contentType report.webhook.headers.*.fromEnvVar
+report.webhook.headers.*.fromFile report.webhook.maskSecrets report.webhook.method report.webhook.signature.header
+report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromFile report.webhook.timeout
+report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.at schedule.cron
+schedule.dayMatch schedule.dayOfMonth schedule.dayOfWeek schedule.every schedule.from schedule.hour schedule.minute
+schedule.month schedule.second schedule.until schedule.year shell sla.lateAfterSeconds sla.maxRuntimeSeconds
+sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds ssh.command ssh.configFile ssh.hosts ssh.lostAfter
+startingDeadlineSeconds statsd.host statsd.port statsd.prefix streamPrefix successExitCodes timezone user utc
+workingDirectory
 """
 HIDDEN: Final = """
 celery.broker.value celery.resultBackend.value celery.tls.key docker.tls.key environment http.body http.headers.*
