@@ -29,6 +29,8 @@ def find(now, *arguments, known_zone=None, **options):
         (NIGHTLY, "02:00:00", "02:00:00"),
         (NIGHTLY, "01:59:59.9", "02:00:00"),
         (NIGHTLY, "01:59:00", "02:00:00"),
+        (NIGHTLY, "01:50:00", "02:00:00"),
+        ("0 * * * *", "01:55:00", "02:00:00"),
         (NIGHTLY, "02:10:00", "02:00:00"),
         ("* * * * *", "02:00:29.9", "02:00:00"),
         ("* * * * *", "02:00:30", "02:00:00"),
@@ -44,7 +46,7 @@ def test_a_call_stands_for_the_latest_time_that_is_due(schedule, now, expected):
     assert format_time(find(f"2027-01-05T{now}Z", schedule).at) == f"2027-01-05T{expected}Z"
 
 
-@pytest.mark.parametrize("now", ["01:49:59", "01:58:59", "02:10:01", "02:15:00", "03:00:00", "14:00:00"])
+@pytest.mark.parametrize("now", ["01:49:59", "02:10:01", "02:15:00", "03:00:00", "14:00:00"])
 def test_a_call_far_from_any_time_is_refused(now):
     with pytest.raises(CallRefused, match=r"not within 600 s after a time of '0 2 \* \* \*' in UTC.*2027-01-05T02:00"):
         find(f"2027-01-05T{now}Z")
@@ -104,6 +106,14 @@ def test_clock_changes_neither_drop_nor_repeat_a_fixed_time(schedule, now, expec
 def test_a_call_an_hour_late_is_refused_on_the_day_after_a_clock_change():
     with pytest.raises(CallRefused):
         find("2027-03-29T03:30+02:00", "30 2 * * *", timezone="Europe/Berlin")
+
+
+def test_the_tolerance_narrows_but_never_widens_how_early_a_call_may_be():
+    for at in (None, "2027-01-05T02:00"):
+        assert format_time(find("2027-01-05T01:51Z", at=at, tolerance="12h").at) == "2027-01-05T02:00:00Z"
+        for now, tolerance in (("01:49", "12h"), ("01:55", "2m")):
+            with pytest.raises(CallRefused):
+                find(f"2027-01-05T{now}Z", at=at, tolerance=tolerance)
 
 
 def test_a_named_time_is_in_the_zone_unless_it_has_an_offset():

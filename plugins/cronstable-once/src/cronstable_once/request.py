@@ -36,7 +36,7 @@ class Request(Struct, frozen=True):
         ``known_zone`` is the zone of the job's latest call. It decides if several zones fit.
         """
         if self.scheduled_at is not None:
-            return check_occurrence(self.schedules, self.scheduled_at, now)
+            return check_occurrence(self.schedules, self.scheduled_at, now, self.tolerance)
         return choose_occurrence(self.schedules, now, self.tolerance, known_zone)
 
 

@@ -15,9 +15,11 @@ from cronstable_once.causes import guess_cause, suggest_seven_columns
 DEFAULT_TOLERANCE: Final[Seconds] = 600.0
 """This is less than the smallest difference between two time zones, which is 15 minutes."""
 MAX_SKEW: Final[Seconds] = 60.0
-"""How far the clocks of a scheduler and its call may differ. No call may be earlier than this."""
+"""How far the clocks of a scheduler and its call may differ."""
 SKEW_SHARE: Final = 0.1
-"""A call may be early by only this share of the interval. Otherwise it is a late call for the time before."""
+"""Skew explains only this share of the interval. An earlier call may be a late one for the time before."""
+MAX_EARLY: Final[Seconds] = 600.0
+"""How early a call may be if it cannot be a late one. A larger tolerance does not raise this."""
 
 
 class CallRefused(Exception):
@@ -70,15 +72,16 @@ def choose_occurrence(
     """
     ranked = sorted(schedules, key=lambda schedule: str(schedule.zone) != known_zone)
     matches = [(at, schedule) for schedule in ranked if (at := _match_time(schedule, now, tolerance)) is not None]
+    matches = matches or [(at, each) for each in ranked if (at := _match_early(each, now, tolerance)) is not None]
     if not matches:
         raise CallRefused(_explain_mismatch(schedules, now, tolerance))
     chosen = next((at for at, _ in matches if now - at <= MAX_SKEW), matches[0][0])
     return locate([schedule for at, schedule in matches if at == chosen], chosen)
 
 
-def check_occurrence(schedules: Sequence[Schedule], at: int, now: float) -> Occurrence:
+def check_occurrence(schedules: Sequence[Schedule], at: int, now: float, tolerance: Seconds) -> Occurrence:
     """Return the occurrence that the caller has named. Raise ``CallRefused`` if it is not scheduled or not yet due."""
-    if at > now + MAX_SKEW:
+    if at > now + max(MAX_SKEW, min(MAX_EARLY, tolerance)):
         raise CallRefused(
             f"{format_time(at)} is in the future, and starting it now would skip it then; call again when it is due"
         )
@@ -109,6 +112,15 @@ def _match_time(schedule: Schedule, now: float, tolerance: Seconds) -> int | Non
     if before is not None and now - before <= tolerance + _measure_clock_change(schedule.zone, before, now):
         return before
     return None
+
+
+def _match_early(schedule: Schedule, now: float, tolerance: Seconds) -> int | None:
+    """Return the next time if it is near, unless a call just past the tolerance of the last time would be as near."""
+    before, after = schedule.prev_before(math.floor(now) + 1), schedule.next_after(math.floor(now))
+    limit = min(MAX_EARLY, tolerance)
+    if after is None or after - now > limit:
+        return None
+    return after if before is None or after - before > tolerance + limit else None
 
 
 def _explain_mismatch(schedules: Sequence[Schedule], now: float, tolerance: Seconds) -> str:
