@@ -12,6 +12,7 @@ from typing import BinaryIO
 import click
 from msgspec.structs import replace
 
+from cronstable.cli.imported_names import choose_names
 from cronstable.config.crontabs.reader import AT_EACH_START, SWITCH_ON, CronLine, CrontabReader
 from cronstable.config.shell_text import uses_relative_path
 from cronstable.config.zones import find_zone
@@ -76,7 +77,7 @@ def crontab_command(file: BinaryIO, system: bool) -> int:
         entries.append(entry)
     # YAML is UTF-8 in any locale.
     at_each_start = reader.switches.get(AT_EACH_START, (0, ""))[1].lower() in SWITCH_ON
-    click.echo(format_yaml(entries, at_each_start=at_each_start).encode(), nl=False)
+    click.echo(format_yaml(entries, file=getattr(file, "name", ""), at_each_start=at_each_start).encode(), nl=False)
     return 1 if failed else 0
 
 
@@ -91,20 +92,19 @@ def _read_entries(reader: CrontabReader, text: str) -> Iterator[CronLine]:
         yield replace(entry, when=f"@every {every[1]}", delay=None) if every else entry
 
 
-def format_yaml(entries: list[CronLine], *, at_each_start: bool = False) -> str:
+def format_yaml(entries: list[CronLine], *, file: str = "", at_each_start: bool = False) -> str:
     """Format crontab entries as a complete YAML configuration."""
     if not entries:
         return "jobs: []\n"
-    names = {entry.name: 1 for entry in entries if entry.name is not None}
     mailto: str | None = None
     lines = ["jobs:\n"]
-    for entry in entries:
+    for entry, name in zip(entries, choose_names(entries, file), strict=True):
         if entry.mailto != mailto:
             mailto = entry.mailto
             if mailto:
                 shown = mailto if mailto.isprintable() else _quote(mailto)
                 lines.append(f"  # MAILTO={shown}: cron mailed all output there; see onFailure.report.mail\n")
-        lines += _format_job(entry, entry.name or _choose_name(entry, names))
+        lines += _format_job(entry, name)
         if at_each_start and entry.when.lower() == "@reboot":
             lines.append("    atEachStart: true\n")
     # In a system crontab, the home directory depends on the user and is known only on the target host.
@@ -140,19 +140,6 @@ def _format_job(entry: CronLine, name: str) -> Iterator[str]:
 def _quote_literal(value: str) -> str:
     """Quote a value and escape ``$``, which cron treats literally and cronstable would expand."""
     return _quote(value.replace("$", "$$"))
-
-
-def _choose_name(entry: CronLine, taken: dict[str, int]) -> str:
-    """Name a job after its program. Add a number if the name is in ``taken``, which keeps each name's last number."""
-    words = re.sub(r"^\{ ", "", entry.command).split()
-    program = next((word for word in words if "=" not in word), "job").rpartition("/")[2]
-    base = re.sub(r"[^A-Za-z0-9._-]+", "-", program).strip("-.") or "job"
-    name = base
-    while name in taken:
-        taken[base] += 1
-        name = f"{base}-{taken[base]}"
-    taken[name] = 1
-    return name
 
 
 def _quote(text: str) -> str:
