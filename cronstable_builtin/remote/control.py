@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
-from http import HTTPStatus
 from typing import Final
 
 import click
@@ -17,8 +17,9 @@ from cronstable.cron.lengths import parse_length
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path
-from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
+from cronstable_builtin.remote.pause_effects import list_effects
 from cronstable_builtin.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
 
 POLL_INTERVAL: Final[Seconds] = 0.5
@@ -55,7 +56,8 @@ def pause_command(
     """Skip the scheduled runs of each JOB for a while, in the whole cluster.
 
     JOB is a name, or a pattern with * and ?. A paused job can still be started manually. In a cluster, the command
-    waits for the leader's confirmation, and says so if there is none.
+    waits for the leader's confirmation, and says so if there is none. Skipped times are not caught up, so a warning
+    names those of a job with `onMissed: run-all`.
 
     A pause lasts one hour by default and at most 30 days. T is in the job's time zone, and 23:00 means the next 23:00.
     For several jobs, give T an offset, as in 23:00Z.
@@ -79,11 +81,13 @@ def pause_command(
         body["until"] = moment.astimezone(UTC).isoformat()
         local = f" ({moment.astimezone(moment.tzinfo):%a %H:%M %Z})" if is_local else ""
     response = node.post("/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
-    paused = response.get("paused")
-    end = format_time(paused.get("until")) if isinstance(paused, dict) else ""
+    paused = next(iter(to_rows([response.get("paused")])), {})
+    end = format_time(paused.get("until")) if paused else ""
     _print(response, as_json, f"paused {_name_jobs(jobs, response)}{f' until {end}{local}' if end else ''}")
-    if not (selection or as_json) and (children := _list_descendants(node, jobs[0])):
-        click.echo(f"cronstable: the pause also affects the jobs that come after it: {', '.join(children)}", err=True)
+    if not as_json:
+        with suppress(NodeError):  # A token may be allowed to pause jobs, but not to view them.
+            for text in list_effects(node, jobs or ["*"], paused):
+                click.echo(f"cronstable: {sanitize(text)}", err=True)
     return int(strict and response.get("confirmed") is False)
 
 
@@ -114,38 +118,10 @@ def _select(node: NodeClient, jobs: Sequence[str], is_all: bool) -> dict[str, Js
         raise click.UsageError("give either JOB or --all" if is_all else "Missing argument 'JOB', or --all.")
     if is_all:
         return {"all": True}
-    patterns = [job for job in jobs if _is_pattern(node, job)]
+    patterns = [job for job in jobs if is_pattern(node, job)]
     if len(jobs) == 1 and not patterns:
         return {}
     return {"jobs": [job for job in jobs if job not in patterns], "patterns": [*patterns]}
-
-
-def _list_descendants(node: NodeClient, job: str) -> list[str]:
-    """Return the jobs that come after ``job``, or nothing if the token may not view them."""
-    try:
-        entries = node.get_rows("/jobs")
-    except NodeError:
-        return []
-    children: dict[str, list[str]] = {}
-    for row in entries:
-        for parent in parents if isinstance(parents := row.get("parents"), list) else ():
-            children.setdefault(str(parent), []).append(str(row.get("name")))
-    found = [job]
-    for name in found:
-        found += children.pop(name, [])
-    return [sanitize(name) for name in dict.fromkeys(found[1:])]
-
-
-def _is_pattern(node: NodeClient, text: str) -> bool:
-    """Return True if ``text`` has a wildcard, and no job has exactly that name."""
-    if set(text).isdisjoint("*?["):
-        return False
-    try:
-        node.get(build_job_path(text))
-    except ErrorResponse as error:
-        # A token may be allowed to pause jobs, but not to view them.
-        return error.status == HTTPStatus.NOT_FOUND or "*" in text
-    return False
 
 
 def _name_jobs(jobs: Sequence[str], response: dict[str, Json]) -> str:

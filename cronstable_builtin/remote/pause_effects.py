@@ -1,0 +1,79 @@
+"""Says what else a pause does: which jobs come after the paused one, and which needed occurrences it skips."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from typing import Final
+
+from cronstable.model.job import Json, OnMissed
+from cronstable.model.printable import format_count
+from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
+from cronstable_builtin.remote.node_options import build_query
+from cronstable_builtin.remote.start_options import read_time
+
+MAX_JOBS_NAMED: Final = 20
+MAX_TIMES_NAMED: Final = 10
+
+
+def list_effects(node: NodeClient, patterns: Sequence[str], pause: Mapping[str, Json]) -> Iterator[str]:
+    """Yield the notes on a ``pause`` of the jobs that match the ``patterns``."""
+    entries = {str(row.get("name")): row for row in node.get_rows("/jobs")}
+    parents, children = dict[str, list[str]](), dict[str, list[str]]()
+    for name, row in entries.items():
+        for parent in map(str, names) if isinstance(names := row.get("parents"), list) else ():
+            parents.setdefault(name, []).append(parent)
+            children.setdefault(parent, []).append(name)
+    globs = [each for each in patterns if each not in entries]
+    paused = [name for name in entries if name in patterns or any(fnmatchcase(name, each) for each in globs)]
+    affected = _follow(paused, children)
+    if others := ", ".join(affected[len(paused) :]):
+        yield f"the pause also affects the jobs that come after {'it' if len(paused) == 1 else 'them'}: {others}"
+    length = (read_time(pause.get("until")) or 0) - (read_time(pause.get("since")) or 0)
+    soon = [name for name in affected if _may_be_due(entries[name], length)]
+    needing_each = set(_follow(_select_run_all(node, _follow(soon, parents)), children))
+    due = {name: None for name in soon if name in needing_each}
+    firsts = [name for name in due if due.keys().isdisjoint(parents.get(name, ()))]
+    for name in firsts[:MAX_JOBS_NAMED]:
+        yield from _warn_of_skips(node, name, pause, is_paused=name in paused, has_children=name in children)
+    if len(firsts) > MAX_JOBS_NAMED:
+        more = format_count(len(firsts) - MAX_JOBS_NAMED, "more job")
+        yield f"warning: the same goes for up to {more}; `cronstable audit` will list their times as left out"
+
+
+def _follow(names: Iterable[str], links: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return the names, and then all that the links lead to."""
+    found = dict.fromkeys(names)
+    for name in (queue := list(found)):
+        queue += (new := [each for each in links.get(name, ()) if each not in found])
+        found |= dict.fromkeys(new)
+    return list(found)
+
+
+def _select_run_all(node: NodeClient, names: Sequence[str]) -> Iterator[str]:
+    is_few = len(names) <= MAX_JOBS_NAMED
+    for path in [build_job_path(name, "/definition") for name in names] if is_few else ["/definitions"]:
+        for row in to_rows(node.get(path).get("jobs")):
+            if any(keys.get("onMissed") == OnMissed.RUN_ALL for keys in to_rows([row.get("keys")])):
+                yield str(row.get("name"))
+
+
+def _may_be_due(entry: Mapping[str, Json], within: float) -> bool:
+    wait = entry.get("scheduled_in")
+    return bool(entry.get("enabled")) and not (isinstance(wait, int | float) and wait > within)
+
+
+def _warn_of_skips(
+    node: NodeClient, job: str, pause: Mapping[str, Json], *, is_paused: bool, has_children: bool
+) -> Iterator[str]:
+    """Yield a warning if the job is due during the pause. Unless it ``is_paused``, its rules decide whether it runs."""
+    query = build_query(job=job, after=str(pause.get("since")), count=str(MAX_TIMES_NAMED + 1))
+    coming, end = to_rows(node.get(f"/schedule/preview{query}").get("next")), read_time(pause.get("until")) or 0
+    if times := [str(each.get("local")) for each in coming if (read_time(each.get("at")) or 0) < end]:
+        is_cut = len(times) > MAX_TIMES_NAMED
+        named = f"all from {times[0]} until it ends" if is_cut else ", ".join(times)
+        span = ["--from", times[0], "--to", str(pause.get("until")) if is_cut else times[-1]]
+        command = shlex.join(["cronstable", "backfill", job, *span, *(["--with-children"] if has_children else [])])
+        skips = f"the pause {'skips' if is_paused else 'can skip'} {named}"
+        yield f"warning: {job} needs each occurrence, but {skips}; to catch that up afterwards, use `{command}`"
