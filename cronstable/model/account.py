@@ -135,6 +135,7 @@ class JobHistory:
     ``former``: the job before its last edit, with the same rows. It judges the times up to its ``in_force_until``.
     Without a later version, a finite ``in_force_until`` says that the job was removed.
     ``needs_each``: the job or an ancestor has ``onMissed: run-all``, so that no occurrence makes up for another.
+    ``added_at``: when the job was added. ``joined_at``: when it became a step of its chain. 0 stands for unknown.
     """
 
     job: Job
@@ -151,6 +152,8 @@ class JobHistory:
     former: JobHistory | None = field(default=None, repr=False)
     in_force_until: float = field(default=math.inf, repr=False)
     needs_each: bool = field(default=False, repr=False)
+    added_at: EpochSeconds = field(default=0, repr=False)
+    joined_at: EpochSeconds = field(default=0, repr=False)
 
     @property
     def is_removed(self) -> bool:
@@ -447,6 +450,11 @@ def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:
     return replace(
         skipped, left_out_with=next((each for each in ancestors if each.standing is Standing.LEFT_OUT), None)
     )
+
+
+def has_joined_later(at: EpochSeconds, *, joined_at: EpochSeconds, ancestor_added_at: EpochSeconds) -> bool:
+    """Return True if a job has joined an older ancestor's chain after a time. Another job may have done its work."""
+    return at <= joined_at and ancestor_added_at < joined_at
 
 
 def is_dropped(row: RunRecord) -> bool:

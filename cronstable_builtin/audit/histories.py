@@ -26,7 +26,7 @@ from cronstable.model.cluster_runs import Member
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
 from cronstable.model.results import is_done
-from cronstable.model.runs import merge_rows
+from cronstable.model.runs import RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange
 from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
@@ -206,7 +206,9 @@ class ClusterHistories:
 
     async def _parse_part(self, job: Job, node: str, part: HistoryPart) -> ReachedRows:
         await anyio.lowlevel.checkpoint()  # The rows of many jobs at once would delay the start of runs.
-        rows = [row for data in part.rows if (row := decode_run(job.name, data)) is not None]
+        rows: Sequence[RunRecord] = [row for data in part.rows if (row := decode_run(job.name, data)) is not None]
+        if job.options.from_crontab:  # The peer may have another line under this name.
+            rows = self._current.lines.group(job.name, rows).get(job.name, ())
         complete_after = -math.inf if part.complete_after is None else part.complete_after
         if not part.schedule and (former := self._versions.index.list_former(job.name)):
             complete_after = former[-1].until or 0  # The peer does not know this name, but may have run the job.
@@ -247,12 +249,13 @@ class ClusterHistories:
         if not sources and self._state.shared:
             sources = [replace(found[self._replica.node], due_after=None)]
         problems = [*reading.problems, *(each.problem for each in sources if each.problem)]
-        first = min((each for each in sources if each.due_after is not None), key=_get_due_after, default=None)
+        first = _find_first_source(sources)
         due_after = math.inf if first is None else _get_due_after(first)
         if first is None and node is not None and job.options.on_nodes and job.options.enabled:
             # The node has left, and may not have seen the last edit.
             due_after = max(share.after, self._versions.index.get_start(job.name) or math.inf)
         active = dict(self._list_active(job, node, reading, {row.key.run_id for row in own}))
+        added_at, joined_at = self._versions.index.find_beginnings(job.name)
         return JobHistory(
             job,
             own,
@@ -265,6 +268,8 @@ class ClusterHistories:
             origin=_name_origin(job, first),
             problems=tuple(dict.fromkeys(problems)),
             needs_each=job.name in self._versions.counted,
+            added_at=added_at,
+            joined_at=joined_at,
         )
 
     def _add_versions(self, history: JobHistory, share: NodeShare, reading: _Reading, links: list[_Link]) -> JobHistory:
@@ -340,6 +345,14 @@ async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> list
     raise ValueError("its answer does not end")
 
 
+def _find_first_source(sources: Sequence[ReachedRows]) -> ReachedRows | None:
+    """Return the node that has had the job's schedule for longest, unless it has only missed the job's removal."""
+    scheduling = [each for each in sources if each.due_after is not None]
+    removals = (at for each in scheduling if (at := each.edited_at) and at + 1 < _get_due_after(each))
+    removed_at = min(removals, default=-math.inf)
+    return min((each for each in scheduling if _get_due_after(each) >= removed_at), key=_get_due_after, default=None)
+
+
 def _get_due_after(history: ReachedRows) -> EpochSeconds:
     return history.due_after or 0
 
@@ -360,7 +373,8 @@ def _link(history: JobHistory, former: JobHistory | None, names: Sequence[str], 
 
 
 def _find_first_need(link: _Link, since: EpochSeconds) -> EpochSeconds | None:
-    """Return the first time for which a job needs its parents: for a skip, or for a repair after an edit."""
+    """Return the first time for which a job needs its parents: for a skip, a miss, or a repair after an edit."""
     child, edited = link.child, -math.inf if link.child.former is None else link.child.former.in_force_until
-    rows = (row for row in child.rows if row.skip_reason in RULED_OUT or (since <= edited and not is_done(row)))
+    undone = (row for row in child.rows if not is_done(row))
+    rows = (row for row in undone if row.skip_reason in RULED_OUT or row.missed or since <= edited)
     return min((at for row in rows if (at := row.key.scheduled_at) and at <= child.in_force_until), default=None)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -27,6 +26,7 @@ from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
+from cronstable_builtin.audit.rules.rollouts import ROLLOUT_TIME
 from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
@@ -37,8 +37,6 @@ LATE_ROWS: Final = 3
 ROWS_ON_THE_LOOP: Final = 100
 """More rows are parsed in a thread, so that they do not delay the start of jobs."""
 PARSE_TIMEOUT: Final[Seconds] = 20.0
-ROLLOUT_TIME: Final = 3600
-"""The seconds that a new job may take to reach the leader."""
 ANSWER_TIME: Final[Seconds] = 1.0
 """After this time, an answer to a peer takes no further job."""
 
@@ -89,6 +87,8 @@ class OwnHistory:
         former = self._versions.index.list_former(job.name)
         edited_at = former[-1].until if former else None
         oldest = self._find_oldest(job, stored if len(stored) >= min(limit, self._kept) else [*earlier, *stored])
+        if oldest >= since and (count := len(stored) + LATE_ROWS) < limit:  # The whole stream has been read.
+            oldest = min(oldest, self._versions.index.find_untrimmed(job.name, count) or math.inf)
         if self._state.is_lasting:
             return ReachedRows(rows, oldest, due_after, edited_at=edited_at)
         is_volatile = self._due.is_original(job.name)
@@ -106,7 +106,9 @@ class OwnHistory:
             oldest = own[-ROWS_KEPT].order if len(own) >= ROWS_KEPT else -math.inf
             # The memory and garbage collection drop the rows of a name that is no longer in use.
             dropped = (each.until or 0 for each in former if each.former_name or job.name not in self._current.jobs)
-            return max([oldest, *dropped])
+            grace = 0.0 if (policy := self._state.policy) is None else policy.gc_grace or math.inf
+            is_line = any(each.line for each in former)  # The rows of the next line may have pushed its own out.
+            return max([oldest, *(at for at in dropped if is_line or at + grace <= self._clock.now().wall)])
         start = former[0].since if former else self._versions.index.get_start(job.name)
         schedule, first = (self._versions.make_job(former[0]) if former else job).schedule, stored[0].key
         if start and first.scheduled_at == schedule.next_after(start) and not (first.attempt or first.started_by):
@@ -117,20 +119,29 @@ class OwnHistory:
         self, job: Job, since: EpochSeconds, limit: int
     ) -> tuple[Sequence[RunRecord] | None, Sequence[RunRecord]]:
         """Return the stored rows under the job's name, and those under its former names. The first may be None."""
-        index, found = self._versions.index, []
-        names = (each.former_name for each in index.list_former(job.name) if (each.until or 0) + ROLLOUT_TIME >= since)
-        for name in dict.fromkeys((job.name, *filter(None, names))):
-            if (rows := await self._read_stored(replace(job, name=name), since, limit)) is None:
+        index, lines, found = self._versions.index, self._current.lines, []
+        former = index.list_former(job.name)
+        for name in dict.fromkeys((job.name, *(each.stored_name for each in former))):
+            if (rows := await self._read_stored(job, name, since, limit)) is None:
                 return None, ()
-            found.append(index.select_rows(job.name, name, self._current.lines.group(name, rows).get(name, ())))
-        return found[0], [row for rows in found[1:] for row in rows]
+            found.append(index.select_rows(job.name, name, lines.group(name, rows).get(name, ())))
+        # The rows of a removed line lie among those of the other lines that have had its numbers.
+        recent = (each for each in former if (each.until or 0) + ROLLOUT_TIME >= since)
+        keys = {each.line for each in recent if each.line and job.name not in self._current.jobs}
+        for name in sorted({name for name, _ in keys} - {job.name}):
+            if (rows := await self._read_stored(job, name, since, limit)) is None:
+                return None, ()
+            found.append([row for row in rows if (name, lines.stamp(row).line_key) in keys])
+        return found[0], sorted((row for rows in found[1:] for row in rows), key=lambda row: row.order)
 
-    async def _read_stored(self, job: Job, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
+    async def _read_stored(self, job: Job, name: str, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
+        """Read the rows of a name back to ``since``. Those of a loaded line are collected from all its numbers."""
+        read = self._history.read_stored if job.name == name and name in self._current.lines.keys else self._read_newest
         now = self._clock.now().wall
         expected = count_occurrences(job.schedule, since - 1, int(now)) if since and job.schedule.timed else limit
         count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
-        first_due = job.schedule.next_after(max(since - 1, self._versions.index.get_start(job.name) or 0))
-        while (rows := await self._read_newest(job.name, count)) is not None:
+        first_due = job.schedule.next_after(max(since - 1, self._versions.index.get_start(name) or 0))
+        while (rows := await read(name, count)) is not None:
             # A damaged row is left out, so a read that is a little short may not have reached the first.
             if len(rows) < count - LATE_ROWS or count >= limit or _reaches_back(rows, since, first_due):
                 return rows
@@ -138,8 +149,6 @@ class OwnHistory:
         return None
 
     async def _read_newest(self, name: str, count: int) -> Sequence[RunRecord] | None:
-        if name in self._current.lines.keys:
-            return await self._history.read_stored(name, count)
         if (found := await self._state.read(make_stream_name("runs", name), limit=count)) is None:
             return None
         parse = partial(decode_runs, name, found, self._clock.now().wall)
@@ -156,7 +165,8 @@ class OwnHistory:
     def _find_start(self, job: Job) -> EpochSeconds:
         """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
         changes = self._current.lines.history.get(job.name, ())[1:]
-        return max([self._snapshots.find_start(job), *(int(at) for at, _ in changes)])
+        own = max([self._snapshots.find_start(job), *(int(at) for at, _ in changes)])
+        return self._versions.correct_start(job, own)
 
     async def answer(self, request: AskHistory) -> HistoryPage:
         """Return the rows of the first jobs that a peer asks for, as many as fit into a message."""

@@ -8,24 +8,31 @@ from typing import Final
 
 import anyio
 from attrs import define
+from msgspec import to_builtins
+from msgspec.structs import replace
 
 from cronstable.config.current import Current
 from cronstable.config.zones import find_zone
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
-from cronstable.model.clock import Clock, Seconds
+from cronstable.engine.state.write_queue import Write
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job
+from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.audit.rules.rollouts import Arrival, find_arrival, find_deadline, list_edited
 from cronstable_builtin.audit.rules.undone import list_counted
 from cronstable_builtin.audit.rules.versions import (
     JobVersion,
+    StoredVersions,
     VersionIndex,
     apply_edit,
-    decode_versions,
     describe_jobs,
-    encode_versions,
+    follow_lines,
 )
 
 STREAM: Final = "roster/versions"
@@ -36,9 +43,9 @@ MAX_SKEW: Final[Seconds] = 60.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class JobVersions:
-    """Adds each edit to the stored versions. In a shared store only the leader does, because its jobs are in force.
+    """Adds each edit to the stored versions.
 
-    Any other node adds its own configuration to the stored versions in memory.
+    ``index`` always ends with this node's own jobs. If they do not count for the cluster, they are only in memory.
     """
 
     _current: Current
@@ -53,9 +60,13 @@ class JobVersions:
         """The jobs that need each occurrence, also removed ones."""
         self.watchers: list[Callable[[], None]] = []
         """The functions to call when ``counted`` may have changed."""
-        self._stored: Sequence[JobVersion] = ()
-        self._is_read = False
-        self._own_generation: int | None = None  # the store in which no other node has written since the last read
+        self._stored = StoredVersions([])
+        self._generation: int | None = None  # of the store that was read last
+        self._writes: Sequence[Write | None] = ()
+        self._loaded_at: float | None = None
+        self._arrival: Arrival | None = None
+        self._is_confirmed = False  # this node was reloaded while it led, and ``_arrival`` does not show that yet
+        self._deadline: float | None = None  # the wall time at which this follower stores its edit
         self._indexed: Sequence[JobVersion] = ()
         self._indexed_jobs: Mapping[str, Job] | None = None
         self._lock = anyio.Lock()
@@ -64,23 +75,31 @@ class JobVersions:
     @property
     def is_read(self) -> bool:
         """False until the state store has answered for the first time."""
-        return self._is_read or not self._state.configured
+        return self._generation is not None or not self._state.configured
 
     def load(self) -> None:
         """Follow a new configuration."""
+        self._is_confirmed |= self._loaded_at is not None and self._is_leader()
+        self._loaded_at = self._clock.now().wall
         self._count()
         self._woken.set()
 
     def follow_leader(self) -> None:
         """Read the versions again, because another node may have led meanwhile."""
         if self._state.shared:
-            self._own_generation = None
             self._woken.set()
 
     def find_job(self, name: str) -> Job | None:
         """Return a configured job, or a stand-in for a removed one."""
         former = self.index.list_former(name)
         return self._gate.configured.get(name) or (self.make_job(former[-1]) if former else None)
+
+    def correct_start(self, job: Job, own: EpochSeconds) -> EpochSeconds:
+        """Return since when the cluster has had the job's schedule. ``own`` is the time that this node would name."""
+        if not self._is_common or is_every_node(job) or (since := self.index.get_start(job.name)) is None:
+            return own
+        was_removed = any(each.until != since for each in self.index.list_former(job.name)[-1:])
+        return since + 1 if was_removed else min(own, since + 1)
 
     def make_job(self, version: JobVersion) -> Job:
         """Return the job that a former version stands for."""
@@ -89,7 +108,7 @@ class JobVersions:
     async def run(self) -> None:
         """Store each edit, until cancelled."""
         while True:
-            await self._woken.wait()
+            await self._woken.wait(self._deadline and max(RETRY_DELAY, self._deadline - self._clock.now().wall))
             self._woken.clear()
             if not await self.refresh():
                 await self._clock.sleep(RETRY_DELAY)
@@ -110,23 +129,60 @@ class JobVersions:
     async def refresh(self) -> bool:
         """Bring ``index`` and the store up to date. Return False if the store must be tried again."""
         async with self._lock:
-            if not self._is_writer():
-                self._own_generation = None
-            is_own = not self._state.configured or self._own_generation == self._state.generation
-            is_known = is_own or await self._read()
-            if self._indexed_jobs is self._gate.configured and self._indexed == self._stored:
+            self._deadline, is_known = None, await self._read()
+            if self._indexed_jobs is self._gate.configured and self._indexed == self._stored.versions:
                 return is_known
             jobs, now = self._gate.configured, self._clock.now().wall
-            loaded = describe_jobs(jobs, self._current.config.rules, self.counted)
+            kept = 0 if (policy := self._state.policy) is None else policy.max_runs_per_job or MAX_HISTORY_ROWS
+            limits = dict.fromkeys(self.counted, kept)
+            loaded = describe_jobs(jobs, self._current.config.rules, limits, self._current.lines.keys)
             # The occurrence of this second may belong to the new version already.
-            versions = apply_edit(self._stored, loaded, jobs, int(now) - 1)
-            self.index, self._indexed, self._indexed_jobs = VersionIndex(versions, now + MAX_SKEW), versions, jobs
-            is_done = is_known and (not self._is_writer() or self._write(versions, now))
+            versions = self._apply(loaded, int(now) - 1)
+            record = self._choose_record(loaded, versions, now) if is_known else None
+            self._indexed, self._indexed_jobs = versions if record is None else record.versions, jobs
+            self.index = VersionIndex(self._indexed, now + MAX_SKEW)
+            is_done = is_known and (record is None or self._write(record))
         before = self.counted
         self._count()
         for watcher in self.watchers if self.counted != before else ():
             watcher()
         return is_done
+
+    def _apply(self, loaded: Mapping[str, JobVersion], at: EpochSeconds) -> list[JobVersion]:
+        jobs = self._gate.configured
+        return apply_edit([*follow_lines(self._stored.versions, self._current.lines.find_job, jobs)], loaded, jobs, at)
+
+    def _choose_record(
+        self, loaded: Mapping[str, JobVersion], versions: Sequence[JobVersion], now: float
+    ) -> StoredVersions | None:
+        """Return the record to store, or None if this node's jobs do not count for the cluster, or not yet."""
+        if not self._is_common:
+            return StoredVersions(versions, now)
+        stored, arrival = self._stored, self._note_arrival(loaded, now)
+        if not (edited := list_edited(stored.versions, versions)):
+            return StoredVersions(versions, now, stored.edited_at) if self._is_leader() else None
+        if arrival.at < stored.edited_at <= now + MAX_SKEW:
+            return None
+        if self._is_leader():
+            return StoredVersions(versions, now, arrival.at)
+        if not arrival.is_edit:
+            return None
+        since = int(max(arrival.at, stored.at))
+        if now <= (deadline := find_deadline([*filter(None, map(self._gate.configured.get, edited))], since)):
+            self._deadline = deadline + 1
+            return None
+        return StoredVersions(self._apply(loaded, since - 1), now, arrival.at)
+
+    def _note_arrival(self, loaded: Mapping[str, JobVersion], now: float) -> Arrival:
+        """Return since when this node has had its jobs, and store that for its next daemon."""
+        arrival = find_arrival(self._arrival, loaded, loaded_at := self._loaded_at or now)
+        if self._is_confirmed:
+            at = max(loaded_at, min(self._stored.edited_at, now + MAX_SKEW))
+            arrival, self._is_confirmed = replace(arrival, at=at), False
+        if arrival != self._arrival:
+            self._arrival = arrival
+            self._state.write(WriteKind.MANIFEST, self._own_stream, to_builtins(arrival), keep=1)
+        return arrival
 
     def _count(self) -> None:
         jobs = self._gate.configured
@@ -134,32 +190,43 @@ class JobVersions:
         self.counted = dict.fromkeys([*list_counted(jobs, self._current.config.rules), *removed])
 
     @property
-    def _elects(self) -> bool:
-        """The cluster manager knows this only once it has started the election."""
-        return (cluster := self._current.config.cluster) is not None and cluster.elect_leader
+    def _is_common(self) -> bool:
+        """True if the nodes of an election share the record. The cluster manager knows that only after its start."""
+        return self._state.shared and (cluster := self._current.config.cluster) is not None and cluster.elect_leader
 
-    def _is_writer(self) -> bool:
-        if not (self._state.shared and self._elects):
-            return True
+    @property
+    def _own_stream(self) -> str:
+        return make_stream_name(STREAM, self._current.node)
+
+    def _is_leader(self) -> bool:
         with suppress(Exception):  # The gate logs the failure of a plugin's view.
             return (view := self._cluster.view()) is not None and view.leader == self._current.node
         return False
 
     def _list_streams(self) -> list[str]:
         """Without an election, daemons in one store may have different jobs. A new one continues the common stream."""
-        has_own = self._state.shared and not self._elects
-        return [make_stream_name(STREAM, self._current.node), STREAM] if has_own else [STREAM]
+        return [self._own_stream, STREAM] if self._state.shared and not self._is_common else [STREAM]
 
     async def _read(self) -> bool:
+        """Read the record, unless this node has the newest. Return False if the store does not answer."""
+        generation, is_writing = self._state.generation, any(each and not each.over.is_set() for each in self._writes)
+        if not self._state.configured or (self._generation == generation and (is_writing or not self._is_common)):
+            return True
+        if self._is_common and self._generation != generation:
+            if (own := await self._state.newest(self._own_stream, gaps=True)) is None:
+                return False
+            self._arrival, self._indexed_jobs = decode_as(Arrival, own.record), None
+        if (stored := await self._read_versions()) is not None:
+            self._stored, self._generation = stored, generation
+        return stored is not None
+
+    async def _read_versions(self) -> StoredVersions | None:
         for stream in self._list_streams():
             if (newest := await self._state.newest(stream, gaps=True)) is None:
-                return False
-            if (versions := decode_versions(newest.record)) is not None:
-                break
-        if versions is None and (versions := await self._list_unrecorded()) is None:
-            return False
-        self._stored, self._is_read = versions, True
-        return True
+                return None
+            if (stored := decode_as(StoredVersions, newest.record)) is not None:
+                return stored
+        return None if (versions := await self._list_unrecorded()) is None else StoredVersions(versions)
 
     async def _list_unrecorded(self) -> list[JobVersion] | None:
         """Return a version for each job that has rows, and that was removed before any version was stored."""
@@ -170,13 +237,11 @@ class JobVersions:
         names = (stream.removeprefix("runs/") for stream in streams)
         return [JobVersion(name) for name in names if name not in self._gate.configured and not name.startswith("~")]
 
-    def _write(self, versions: Sequence[JobVersion], now: float) -> bool:
-        if self._state.configured and versions != self._stored:
-            record = encode_versions(versions, now)
-            writes = [
-                self._state.write(WriteKind.MANIFEST, each, record, keep=RECORDS_KEPT) for each in self._list_streams()
-            ]
-            if not all(writes):
-                return False
-        self._stored, self._own_generation = versions, self._state.generation
-        return True
+    def _write(self, record: StoredVersions) -> bool:
+        if record.versions == self._stored.versions:
+            return True
+        data, streams = to_builtins(record), self._list_streams() if self._state.configured else ()
+        self._writes = [self._state.write(WriteKind.MANIFEST, each, data, keep=RECORDS_KEPT) for each in streams]
+        if all(self._writes):
+            self._stored = record
+        return all(self._writes)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from msgspec import Struct
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.model.account import DISMISSED, Series, Standing
+from cronstable.model.account import DISMISSED, JobHistory, Series, Standing, has_joined_later
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
@@ -23,6 +23,7 @@ class PlannedRerun(Struct, frozen=True):
     job: Job
     rerun: Rerun
     series: Series | None
+    has_joined_later: bool = False
 
     @property
     def is_dismissed(self) -> bool:
@@ -80,6 +81,16 @@ def add_standing(rerun: Rerun, series: Series) -> Rerun:
     return replace(rerun, standing=series.standing, text=series.text)
 
 
+def mark_if_newer(planned: PlannedRerun, history: JobHistory, root: JobHistory) -> PlannedRerun:
+    """Mark a descendant that was not yet in the chain of ``root``, unless it has succeeded or is in progress."""
+    rerun = planned.rerun
+    is_newer = has_joined_later(rerun.scheduled_at, joined_at=history.joined_at, ancestor_added_at=root.added_at)
+    if not is_newer or history is root or rerun.status in (OccurrenceStatus.SUCCESS, OccurrenceStatus.PENDING):
+        return planned
+    rerun = replace(rerun, detail=rerun.detail or "the job has joined the chain later")
+    return PlannedRerun(planned.job, rerun, planned.series, has_joined_later=True)
+
+
 def split_spared(
     planned: Sequence[PlannedRerun],
     parents: Mapping[ParentOccurrence, Sequence[ParentOccurrence]],
@@ -91,7 +102,8 @@ def split_spared(
 
     A dismissal of a descendant always stands. ``force`` repeats one that has or may have succeeded, except if the first
     needs that force itself for being in doubt. A child that follows any end of its parent, such as a clean-up, follows
-    the repeated one too. A descendant that would only be skipped again is spared.
+    the repeated one too. A descendant that would only be skipped again is spared. One that has joined the chain later
+    counts like one that may have succeeded, because another job may have done its work.
 
     If the first has succeeded, only ``force`` can repeat it, so its successful descendants are never spared. A client
     that follows a rerun with dry runs therefore finds them in the same list to the end.
@@ -106,7 +118,7 @@ def split_spared(
         has_own_dismissal = each.series is not None and each.series.cause == DISMISSED
         is_given_up = has_own_dismissal or (each.is_dismissed and not root.is_dismissed)
         is_blocked = status is OccurrenceStatus.SKIPPED and not without_result.isdisjoint(own)
-        may_have_run = status is OccurrenceStatus.INTERRUPTED and each.is_in_doubt
+        may_have_run = each.has_joined_later or (status is OccurrenceStatus.INTERRUPTED and each.is_in_doubt)
         if is_given_up or is_blocked or (may_have_run and not repeats_all):
             without_result.add(each.key)
         follows = repeats_successes or any(parent in repeated and parent[0] not in required for parent in own)

@@ -42,6 +42,7 @@ from cronstable_builtin.repairs.planned_reruns import (
     choose_status,
     explain_refusal,
     list_roots,
+    mark_if_newer,
     split_spared,
 )
 from cronstable_builtin.repairs.repairs import Repairs
@@ -165,6 +166,7 @@ class Rerunning:
             return RerunPlan(refusal="nothing is rerun, because the state store does not answer", is_temporary=True)
         if is_claimed and self._claims.open_log is None:
             raise OSError("the leader has changed")
+        planned = [mark_if_newer(each, histories[each.job.name], histories[job.name]) for each in planned]
         repeated, spared = split_spared(planned, found, self._current.config.rules, force=request.force)
         return self._check(repeated, spared, force=request.force)
 

@@ -122,6 +122,10 @@ class CrontabLines:
                 return found
         return None if name in self.keys else name
 
+    def has_had_another(self, name: str, at: float) -> bool:
+        """Return True if a name stood for another line at a wall time."""
+        return self.find_job(name, self.find_key(name, at)) != name
+
     def list_former_names(self, job: str) -> Sequence[str]:
         """Return the other names under which records of a job may be stored."""
         if self._former_names is None:
@@ -132,10 +136,14 @@ class CrontabLines:
         return self._former_names.get(job, ())
 
     def stamp(self, row: RunRecord) -> RunRecord:
-        """Return a history row with the line key of the command that it is about."""
+        """Return a history row with the line key of the command that it is about.
+
+        An operator names the line that has the name now, even for an earlier time.
+        """
         if row.line_key is not None or row.key.job not in self.history:
             return row
-        at = row.key.scheduled_at if row.outcome is Outcome.SKIPPED else row.started_at
+        is_scheduled_skip = row.outcome is Outcome.SKIPPED and row.key.started_by is None
+        at = row.key.scheduled_at if is_scheduled_skip else row.started_at
         return replace(row, line_key=self.find_key(row.key.job, row.finished_at if at is None else at))
 
     def group(self, name: str, rows: Sequence[RunRecord]) -> Mapping[str, Sequence[RunRecord]]:

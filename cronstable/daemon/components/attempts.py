@@ -167,10 +167,12 @@ def build_lookups(parts: Components) -> None:
         snapshots=parts.job_set_snapshots,
         downtime=parts.downtime,
         catch_up=parts.catch_up,
+        history=parts.run_history,
         history_reader=parts.history_reader,
         journal=parts.journal,
     )
     parts.status_lookups = StatusLookups(
+        current=parts.current,
         admissions=parts.admissions,
         claims=parts.local_claims,
         gate=parts.gate,

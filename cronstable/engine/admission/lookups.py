@@ -11,6 +11,7 @@ import anyio
 from attrs import define
 from msgspec import Struct
 
+from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
 from cronstable.engine.claims.local import LocalClaims
@@ -78,6 +79,7 @@ class OccurrenceEnd(Struct, frozen=True):
 class StatusLookups:
     """Gives each wanted occurrence its final status."""
 
+    _current: Current
     _admissions: Admissions
     _claims: LocalClaims
     _gate: Gate
@@ -221,6 +223,8 @@ class StatusLookups:
         """Return how the last attempt of an occurrence has ended, by its ``rows``, this node's memory and the log."""
         log = self._claims.open_log
         known = self._statuses.results.get(job.name, at), None if log is None else log.find_skip(job.name, at)
+        if self._current.lines.has_had_another(job.name, at):
+            known = None, None  # Both go by name, while the rows follow a line of a crontab.
         result = max(filter(None, (*known, read_result(rows, at))), key=lambda each: each.rank, default=None)
         last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
         row = find_result(rows, at)

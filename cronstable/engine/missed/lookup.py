@@ -15,7 +15,7 @@ from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.history import MAX_SEARCHED_ROWS
+from cronstable.engine.state.history import MAX_SEARCHED_ROWS, RunHistory
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
@@ -35,6 +35,7 @@ class OccurrenceLookup:
     _snapshots: JobSetSnapshots
     _downtime: Downtime
     _catch_up: CatchUp
+    _history: RunHistory
     _history_reader: HistoryReader
     _journal: Journal
 
@@ -60,7 +61,7 @@ class OccurrenceLookup:
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
         stored: Sequence[RunRecord] | None = ()
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS, MAX_HISTORY_ROWS) if self._state.configured else ():
-            stored = await self._history_reader.read_rows(job, limit)
+            stored = await self._history.read_stored(job.name, limit)
             if stored is None or len(stored) < limit or not is_thorough or stored[0].finished_at < at:
                 break
         if stored is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Callable, Container, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, tzinfo
 from types import MappingProxyType
 from typing import Final
@@ -17,9 +17,8 @@ from cronstable.cron.exclusions import NamedCalendar
 from cronstable.cron.expression import Schedule
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule, read_schedule
-from cronstable.model.job import ClusterPolicy, Job, JobOptions, Json
+from cronstable.model.job import ClusterPolicy, Job, JobOptions
 from cronstable.model.job_rules import JobRules
 from cronstable.model.runs import RunRecord
 
@@ -28,6 +27,8 @@ MAX_FORMER_VERSIONS: Final = 20
 """The most former versions of one job. The oldest that is kept also judges the rows before it."""
 MAX_JOBS: Final = 10_000
 MAX_BYTES: Final = 900 * 1024
+WORK_KEYS: Final = ("command", "workingDirectory", "user", "onNodes", "environment", "env_file", "params")
+"""The keys that ``_identify_work`` covers, besides the section of a runner. Of ``params``, only the defaults count."""
 _NO_SCHEDULE: Final = Schedule.parse("@manual", job_name="", zone=UTC)
 
 
@@ -36,6 +37,8 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
 
     ``job`` and ``parents`` are today's names. ``former_name`` is the one under which the rows were stored, if another.
     ``work`` identifies the command. ``nodes`` is None unless each node runs the job, and then has its ``onNodes``.
+    ``line`` is the name and the line key that a line of a crontab had.
+    ``rows_kept`` is the lowest limit that the history of a job with ``needs_each`` has had, or else 0.
     """
 
     job: str
@@ -48,6 +51,8 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
     nodes: tuple[str, ...] | None = None
     is_disabled: bool = False
     former_name: str = ""
+    line: tuple[str, str] | None = None
+    rows_kept: int = 0
 
     @property
     def stored_name(self) -> str:
@@ -61,29 +66,32 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
             cluster_policy=ClusterPolicy.LEADER if self.nodes is None else ClusterPolicy.EVERY_NODE,
             raw=MappingProxyType({"onNodes": [*(self.nodes or ())]}),
         )
-        found = read_schedule(self.schedule, Job(self.stored_name, "", _NO_SCHEDULE, options), find_zone)
+        name = self.stored_name if self.line is None else self.line[0]
+        found = read_schedule(self.schedule, Job(name, "", _NO_SCHEDULE, options), find_zone)
         schedule, names = found or (_NO_SCHEDULE, [])
         used = [each for each in calendars if each.name in names]
         return Job(self.job, "", schedule.with_calendars(used) if len(used) == len(names) else _NO_SCHEDULE, options)
 
 
-def describe_jobs(jobs: Mapping[str, Job], rules: JobRules, counted: Container[str]) -> dict[str, JobVersion]:
-    """Return the versions of up to ``MAX_JOBS`` jobs. The ``counted`` ones come first."""
+def describe_jobs(
+    jobs: Mapping[str, Job], rules: JobRules, counted: Mapping[str, int], line_keys: Mapping[str, str]
+) -> dict[str, JobVersion]:
+    """Return the versions of up to ``MAX_JOBS`` jobs. The ``counted`` ones come first, each with its limit of rows."""
     chosen = sorted(jobs.values(), key=lambda job: job.name not in counted)[:MAX_JOBS]
-    return {job.name: _describe_job(job, rules, needs_each=job.name in counted) for job in chosen}
+    return {job.name: _describe_job(job, rules, counted, line_keys.get(job.name)) for job in chosen}
 
 
-def _describe_job(job: Job, rules: JobRules, *, needs_each: bool) -> JobVersion:
-    if job.options.from_crontab:
-        return JobVersion(job.name)  # The name may pass to another line, which is no edit of one job.
+def _describe_job(job: Job, rules: JobRules, counted: Mapping[str, int], line_key: str | None) -> JobVersion:
     return JobVersion(
         job.name,
         schedule=identify_schedule(job),
-        work=_identify_work(job),
-        needs_each=needs_each,
+        work="" if line_key else _identify_work(job),
+        needs_each=job.name in counted,
         parents=tuple(dict.fromkeys(name for scope in rules.scopes.get(job.name, ()) for name in scope.required)),
         nodes=job.options.on_nodes if is_every_node(job) else None,
         is_disabled=not job.options.enabled,
+        line=(job.name, line_key) if line_key else None,
+        rows_kept=counted.get(job.name, 0),
     )
 
 
@@ -96,62 +104,52 @@ def _identify_work(job: Job) -> str:
     return hashlib.blake2b(text.encode("ascii"), digest_size=3).hexdigest()
 
 
+def follow_lines(
+    known: Iterable[JobVersion], find_owner: Callable[[str, str], str | None], names: Container[str]
+) -> Iterator[JobVersion]:
+    """Give each version of a crontab's line to the job that owns its rows now. ``names`` has all configured jobs.
+
+    If its command is gone, ``FILE:LINE`` becomes the removed job ``FILE:LINE@HASH``, because another line may get that
+    number. Release 2.5 stored only the name of a line. That version is dropped, so that an upgrade is no edit.
+    """
+    for each in known:
+        if each.line is None:
+            if each.schedule or each.until is not None or each.job not in names:
+                yield each
+        elif (owner := find_owner(*each.line)) is not None and owner in names:
+            yield replace(each, job=owner)
+        else:
+            suffix = f"@{each.line[1][:6]}" if ":" in each.job else ""
+            yield replace(each, job=each.job.removesuffix(suffix) + suffix)
+
+
 def apply_edit(
     known: Sequence[JobVersion], loaded: Mapping[str, JobVersion], names: Container[str], at: EpochSeconds
 ) -> list[JobVersion]:
     """Return the versions after the ``loaded`` jobs have come into force. ``names`` has all configured jobs."""
-    before = {each.job: each for each in known if each.until is None}
-    gone = [each for each in before.values() if each.job not in names]
-    renames = _find_renames(gone, [each for each in loaded.values() if each.job not in before], before, loaded)
+    before = {each.job: each.work for each in known if each.until is None}
+    gone = {job: work for job, work in before.items() if job not in names}
+    renames = find_renames(gone, {job: each.work for job, each in loaded.items() if job not in before})
     versions, added = [], dict(loaded)
     for old in (_rename(each, renames) for each in known):
         if old.until is not None:
             versions += [old] if old.until > at - KEPT_SECONDS else []
         elif (new := loaded.get(old.job)) is None:
             versions += [] if old.job in names else [replace(old, until=at)]
-        elif replace(new, since=old.since, work=old.work) == old:
-            versions.append(replace(added.pop(old.job), since=old.since))
+        elif replace(new, since=old.since, work=old.work, rows_kept=old.rows_kept) == old:
+            versions.append(replace(added.pop(old.job), since=old.since, rows_kept=min(old.rows_kept, new.rows_kept)))
         else:
             versions.append(replace(old, until=at))
     return _shorten([*versions, *(replace(each, since=at) for each in added.values())])
 
 
-def _find_renames(
-    gone: Sequence[JobVersion],
-    added: Sequence[JobVersion],
-    before: Mapping[str, JobVersion],
-    after: Mapping[str, JobVersion],
-) -> dict[str, str]:
-    """Return the new name of each job for which exactly one was added with the same command, or the same children."""
-    if not (gone and added):
-        return {}
-    renames = _pair({each.job: each.work for each in gone}, {each.job: each.work for each in added})
-    old_children, new_children = _list_children(before), _list_children(after)
-    while True:
-        taken = set(renames.values())
-        old = {
-            each.job: frozenset(renames.get(child, child) for child in old_children.get(each.job, ()))
-            for each in gone
-            if each.job not in renames
-        }
-        new = {each.job: frozenset(new_children.get(each.job, ())) for each in added if each.job not in taken}
-        if not (found := _pair(old, new)):
-            return renames
-        renames |= found
+def find_renames(gone: Mapping[str, Hashable], added: Mapping[str, Hashable]) -> dict[str, str]:
+    """Return the new name of each job that is gone, if only it and one added job do the same work.
 
-
-def _pair(old: Mapping[str, Hashable], new: Mapping[str, Hashable]) -> dict[str, str]:
-    """Return the names that have the same key, unless that key is empty or another name has it too."""
-    counts, by_key = Counter([*old.values(), *new.values()]), {key: name for name, key in new.items()}
-    return {name: by_key[key] for name, key in old.items() if key and key in by_key and counts[key] == 2}
-
-
-def _list_children(versions: Mapping[str, JobVersion]) -> dict[str, list[str]]:
-    children: dict[str, list[str]] = {}
-    for each in versions.values():
-        for parent in each.parents:
-            children.setdefault(parent, []).append(each.job)
-    return children
+    Both arguments identify the work of each job, unless the value is empty.
+    """
+    counts, by_work = Counter([*gone.values(), *added.values()]), {work: name for name, work in added.items()}
+    return {name: by_work[work] for name, work in gone.items() if work and work in by_work and counts[work] == 2}
 
 
 def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
@@ -167,44 +165,64 @@ def _shorten(versions: Sequence[JobVersion]) -> list[JobVersion]:
     ranked = sorted(versions, key=lambda each: (not each.needs_each, each.until is not None, -(each.until or 0)))
     kept, counts, room = [], Counter[str](), MAX_BYTES
     for each in ranked:
-        counts[each.job] += each.until is not None
-        if counts[each.job] <= MAX_FORMER_VERSIONS:
+        # Each new command in a line leaves a removed job, so those share one limit.
+        counts[name := each.job if each.line is None else each.line[0]] += each.until is not None
+        if counts[name] <= MAX_FORMER_VERSIONS:
             room -= len(json.dumps(to_builtins(each)))
             kept += [each] if room >= 0 else []
     return kept
 
 
-class _StoredVersions(Struct):
-    versions: list[JobVersion]
+class StoredVersions(Struct, frozen=True, rename="camel"):
+    """The stored record, which was written ``at`` a wall time.
 
+    ``arrived_at``: when the node that stored the last edit had got it. Release 2.5 leaves that out.
+    """
 
-def encode_versions(versions: Sequence[JobVersion], now: float) -> Mapping[str, Json]:
-    """Return the stored record."""
-    return {"at": now, "versions": to_builtins(versions)}
+    versions: Sequence[JobVersion]
+    at: float = 0.0
+    arrived_at: float | None = None
 
-
-def decode_versions(record: Mapping[str, Json] | None) -> list[JobVersion] | None:
-    """Parse a stored record. Return None if it is missing or damaged."""
-    return None if (found := decode_as(_StoredVersions, record)) is None else found.versions
+    @property
+    def edited_at(self) -> float:
+        """The time after which a node must have got its jobs for them to count as an edit."""
+        return self.at if self.arrived_at is None else self.arrived_at
 
 
 class VersionIndex:
     """The versions by job. One that ends after ``now`` was dated by a wrong clock, and is left out."""
 
     def __init__(self, versions: Iterable[JobVersion], now: float) -> None:
-        self._starts: dict[str, EpochSeconds] = {}
+        self._present: dict[str, JobVersion] = {}
         self._former: dict[str, list[JobVersion]] = {}
         self._by_stream: dict[str, list[JobVersion]] = {}
         for each in sorted(versions, key=lambda each: (each.until is None, each.until or 0)):
             if each.until is None:
-                self._starts[each.job] = each.since
+                self._present[each.job] = each
             elif each.until <= now:
                 self._former.setdefault(each.job, []).append(each)
                 self._by_stream.setdefault(each.stored_name, []).append(each)
 
     def get_start(self, job: str) -> EpochSeconds | None:
         """Return since when the job has had its present version."""
-        return self._starts.get(job)
+        return self._present[job].since if job in self._present else None
+
+    def find_untrimmed(self, job: str, rows: int) -> EpochSeconds | None:
+        """Return since when a history with only so many ``rows`` cannot have been trimmed, if that is known."""
+        since = None
+        for each in filter(None, (self._present.get(job), *reversed(self.list_former(job)))):
+            if rows >= each.rows_kept or each.until != since or each.former_name:
+                break
+            since = each.since
+        return since
+
+    def find_beginnings(self, job: str) -> tuple[EpochSeconds, EpochSeconds]:
+        """Return when the job was added, and when it first was an enabled step of a chain. 0 stands for unknown."""
+        if (present := self._present.get(job)) is None:
+            return 0, 0
+        versions = [*self.list_former(job), present]
+        steps = (each for each in versions if not each.is_disabled and (each.parents or not present.parents))
+        return versions[0].since, next(steps, present).since
 
     def list_former(self, job: str) -> Sequence[JobVersion]:
         """Return a job's former versions, oldest first."""
@@ -217,7 +235,7 @@ class VersionIndex:
     def select_rows(self, job: str, stream: str, rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
         """Return the rows of a stream that belong to ``job``. After a rename, a new job may have got the old name."""
         versions = self._by_stream.get(stream, ())
-        last_owner = stream if stream in self._starts or not versions else versions[-1].job
+        last_owner = stream if stream in self._present or not versions else versions[-1].job
         if last_owner == job and all(each.job == job for each in versions):
             return rows
 

@@ -226,7 +226,8 @@ def _format_times(row: Row) -> str:
 def _format_command(command: Json, repair: Row, options: Mapping[str, str]) -> str:
     """Return the line of a command, with the options that reach the node of the ``repair``."""
     words = shlex.split(str(command))
-    if not repair.get("here"):
+    is_passed_on = words[1:2] == ["rerun"] and "--node" in words and not repair.get("address")
+    if not (repair.get("here") or is_passed_on):
         address = {} if repair.get("address") else {"--url": f"URL-OF-{repair['node']}"}
         options = address | {name: value for name, value in options.items() if name == "--token-file"}
     end = words.index("--") if "--" in words else len(words)

@@ -88,7 +88,8 @@ def backfill_command(
     range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
 
     The audit says which times were due, and which are done. Without --force, a time is left out if it was dismissed,
-    may have succeeded, or has a parent that has not succeeded. No run starts on a drained node.
+    may have succeeded, or has a parent that has not succeeded. So is a time before a child joined the chain. No run
+    starts on a drained node.
 
     \b
     cronstable backfill export --from 2026-11-01 --to 2026-11-30 --dry-run
@@ -103,10 +104,10 @@ def backfill_command(
         raise click.UsageError("no job follows a run with parameters of its own; leave out -p or --with-children")
     span = _parse_range(entry, (first, last), timer.now())
     planner, options = Planner(node, timer.now(), force=force), _Options(parallel, dry_run, keep_going, force)
-    times = _list_times(planner.open_account(job), span, choose_shown_zone(entry))
+    times = _list_times(account := planner.open_account(job), span, choose_shown_zone(entry))
     history = planner.read(job, tuple(sorted(params.items())))
     codes = [_fill(node, planner, history, times, options, timer, is_named=True)]
-    for child, due in planner.list_descendants(job, times) if times and not has_own_params else ():
+    for child, due in planner.list_descendants(job, times, account.added_at) if times and not has_own_params else ():
         if INTERRUPTED in codes or (with_children and STOPPED in codes):
             break
         if with_children and len(due) <= MAX_OCCURRENCES:
@@ -136,9 +137,8 @@ def _fill(
     todo, horizon = left.todo, find_horizon(rows, kept)
     if not options.force and (unknown := sorted({*left.too_old, *(at for at in todo if at <= horizon)})):
         raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None, zone))
-    _note(
-        f"{job}: {_count(len(times) - len(left.covered))} in the range, {left.succeeded} succeeded, {left.count} left"
-    )
+    due = len(times) - len(left.covered) - len(left.before_joining)
+    _note(f"{job}: {_count(due)} in the range, {left.succeeded} succeeded, {left.count} left")
     _explain_left_out(left, zone, can_force=not options.force)
     code = FAILED if left.count > len(todo) and not options.dry_run else OK
     if not todo:
@@ -173,6 +173,11 @@ def _explain_left_out(left: Left, zone: tzinfo | None, *, can_force: bool) -> No
         _warn(
             f"{_name_times(left.covered, zone)} left out, because the job was due at other times then, "
             "under an earlier schedule or zone; --force runs them"
+        )
+    if left.before_joining:
+        _warn(
+            f"{_name_times(left.before_joining, zone)} left out, because the job has joined the chain later, and "
+            "another may have done its work; to run that, name the job or use --force"
         )
     if left.dismissed:
         _warn(f"{_name_times(left.dismissed, zone)} left out as dismissed; to run that, name the job and use --force")

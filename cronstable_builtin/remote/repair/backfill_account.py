@@ -43,6 +43,8 @@ class Account:
         self._node, self._job, self._now = node, job, int(now)
         self._page: list[tuple[EpochSeconds, Judged]] = []
         self._page_span = (0, -1)
+        self.added_at = self.joined_at = 0
+        """Those of ``JobHistory``, after a ``fetch``."""
 
     def fetch(self, first: EpochSeconds, last: EpochSeconds, limit: int) -> dict[EpochSeconds, Judged]:
         """Return the oldest ``limit`` times of a range. If several nodes run the job, the best standing counts."""
@@ -57,6 +59,7 @@ class Account:
                 raise NodeError(
                     f"{self._node.label} is too old for this command; upgrade it, or use its own `cronstable`"
                 )
+            self.added_at, self.joined_at = (int(read_time(entry.get(key)) or 0) for key in ("added_at", "joined_at"))
             for row in to_rows(entry["occurrences"]):
                 at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, row)
                 if judged is not None and _RANKS[judged.standing] <= _RANKS[found.get(at, judged).standing]:

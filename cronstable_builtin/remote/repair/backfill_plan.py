@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
 from typing import Final, TypeAlias
@@ -11,7 +12,7 @@ from msgspec import Struct
 
 from cronstable.cli.terminal import sanitize
 from cronstable.engine.retry.rules.policy import read_retry_policy
-from cronstable.model.account import NO_HISTORY, Standing
+from cronstable.model.account import NO_HISTORY, Standing, has_joined_later
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 from cronstable.model.runs import INTERRUPTED, Outcome, Params
@@ -46,11 +47,13 @@ class Left(Struct):
     ``covered``: the job had another schedule then. ``blocked``: each with a parent that has not succeeded.
     ``doubtful``: they may have succeeded. ``too_old``: those of ``todo`` that are older than the history.
     ``forced``: those of ``todo`` that the daemon starts only by force.
+    ``before_joining``: the job was not yet part of the named job's chain.
     """
 
     succeeded: int = 0
     todo: list[EpochSeconds] = []
     covered: list[EpochSeconds] = []
+    before_joining: list[EpochSeconds] = []
     blocked: dict[EpochSeconds, str] = {}
     doubtful: list[EpochSeconds] = []
     dismissed: list[EpochSeconds] = []
@@ -71,6 +74,7 @@ class Planner:
         self._now = now
         self._force = force
         self._needless: dict[str, set[EpochSeconds]] = {}
+        self._before_joining: dict[str, set[EpochSeconds]] = {}
         self.planned: dict[str, set[EpochSeconds]] = {}
         """The times of each job that count as successes, because a dry run would have run them."""
 
@@ -127,6 +131,8 @@ class Planner:
             is_interrupted, may_have_run = _find_doubt(job, at, judged)
             if _is_done(job, at, judged):
                 left.succeeded += 1
+            elif at in self._before_joining.get(job.name, ()) and not self._force:
+                left.before_joining.append(at)
             elif judged.cause == OTHER_SCHEDULE and not self._force:
                 left.covered.append(at)
             elif is_dismissed and not (self._force and (is_named or not judged.has_own_dismissal)):
@@ -158,10 +164,10 @@ class Planner:
                 unmet = unmet or f"its parent {name} has not {'failed' if when == 'failure' else 'succeeded'}"
         return unmet
 
-    def list_descendants(self, job: str, times: Times) -> Iterator[tuple[str, Times]]:
+    def list_descendants(self, job: str, times: Times, added_at: EpochSeconds) -> Iterator[tuple[str, Times]]:
         """Yield the enabled jobs that come after ``job``, parents first, each with its times that wait for ``times``.
 
-        A list is cut after one more than ``MAX_OCCURRENCES``.
+        ``added_at`` is when ``job`` was added. A list is cut after one more than ``MAX_OCCURRENCES``.
         """
         entries = (each for each in self._node.get_rows("/jobs") if each.get("enabled") is not False)
         parents = {str(each.get("name")): _list_names(each.get("parents")) for each in entries}
@@ -173,7 +179,9 @@ class Planner:
         for name in order:
             if name != job and (own := [spans[parent] for parent in parents.get(name, ()) if parent in spans]):
                 first, last = min(span[0] for span in own), max(span[1] for span in own)
-                if found := self.open_account(name).fetch(first, last, MAX_OCCURRENCES + 1):
+                if found := (account := self.open_account(name)).fetch(first, last, MAX_OCCURRENCES + 1):
+                    is_early = partial(has_joined_later, joined_at=account.joined_at, ancestor_added_at=added_at)
+                    self._before_joining[name] = set(filter(is_early, found))
                     spans[name] = self._find_span(name, found)
                     yield name, found
 

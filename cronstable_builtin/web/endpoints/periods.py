@@ -84,6 +84,7 @@ class PeriodEndpoints:
             fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
         snapshot = await self._context.refresh_runs()
         document = AuditDocument(snapshot, AuditRequest(first, last, cuts, each))
+        document.add_differences(request.query.getall("job", ["*"]))
         await self._read(names, first, MAX_RUNS, document.add)
         is_for_people = cuts is None and each is None
         if is_for_people and "to" not in request.query and first > (year := max(0, last - (MAX_DAYS - 1) * DAY)):
@@ -93,10 +94,9 @@ class PeriodEndpoints:
         return await self._context.respond_from_thread(document.describe)
 
     async def _select_with_removed(self, request: web.Request) -> list[str]:
-        """Return the jobs that the request names. Removed ones are looked up unless it only names configured ones."""
-        snapshot, patterns = self._context.host.snapshot(), request.query.getall("job", ())
-        is_exact = patterns and all(pattern in snapshot.jobs for pattern in patterns)
-        removed = () if is_exact or snapshot.histories is None else await snapshot.histories.list_removed()
+        """Return the jobs that the request names. The look-up of removed ones also reads the other nodes' edits."""
+        snapshot = self._context.host.snapshot()
+        removed = () if snapshot.histories is None else await snapshot.histories.list_removed()
         return _select_jobs(request, dict.fromkeys((*snapshot.jobs, *removed)))
 
     @get("/runs", "List the runs and skips of all jobs", "RunList", 400, 404, 504, query=(*_PERIOD, *_FILTERS))

@@ -166,9 +166,7 @@ async def test_a_job_on_every_node_counts_for_each(setup):
         account = await audit(node)
         counts = {entry["node"]: count(entry) for entry in account["jobs"]}
         assert counts == {"a": {"done": 4, "not_done": 1}, "b": {"done": 5}, "c": {"done": 2}}
-        assert [(each["repair"]["node"], each["repair"]["note"]) for each in account["undone"]] == [
-            ("a", "send it to a")
-        ]
+        assert [(each["repair"]["node"], each["repair"]["note"]) for each in account["undone"]] == [("a", None)]
 
 
 @virtual

@@ -29,7 +29,7 @@ def step(name, when="0 * * * *", work=None, **keys):
 
 
 def chain(first="invoice", when="0 * * * *", second="charge", **keys):
-    return [step(first, when, **keys), step(second, first), step("receipts", second)]
+    return [step(first, when, **{"work": "invoice", **keys}), step(second, first, "charge"), step("receipts", second)]
 
 
 @asynccontextmanager

@@ -48,8 +48,8 @@ async def test_short_lived_pods_delete_all_names_of_a_former_one(state, election
             assert find_names(fleet) == names
             await run_pod(fleet, f"pod-{number}", 11)
         assert not find_names(fleet)
-        # A pod with the same jobs has no new version of them to store.
-        written_by_each = names - {"catchup/job/unlisted/old-pod", "roster/versions/old-pod"}
+        # A pod with the same jobs has no new version of them to store. In an election, it stores when it got them.
+        written_by_each = names - {"catchup/job/unlisted/old-pod", *(() if election else ["roster/versions/old-pod"])}
         assert find_names(fleet, "pod-1") == {name.replace("old-pod", "pod-1") for name in written_by_each}
 
 

@@ -1,5 +1,6 @@
 """What the rows of a job say about the occurrences of a period."""
 
+import math
 import random
 from dataclasses import replace
 from datetime import datetime
@@ -9,7 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from cronstable.api import JobHistory, Outcome, RunKey, RunRecord, Schedule, Standing, Trigger
-from cronstable.model.decision import REASON_KINDS, ReasonKind
+from cronstable.model.decision import REASON_KINDS, Reason, ReasonKind
 from cronstable.model.results import find_result, is_done
 from tests.daemons import make_job
 
@@ -87,6 +88,42 @@ def test_the_standing_of_one_occurrence(rows, standing, cause):
 )
 def test_an_unknown_fate_is_owed_unless_it_begins_a_new_history(earlier, keys, standing):
     assert judge(JobHistory(JOB, [*earlier, skip("fate-unknown")], **keys)) == [(standing, "fate-unknown", AT, AT, 1)]
+
+
+@pytest.mark.parametrize(
+    ("row", "node", "standing"),
+    [
+        (skip(Reason.CONCURRENCY_FORBID), None, "not_done"),
+        (skip(Reason.LAST_NOT_SUCCEEDED), None, "not_done"),
+        (skip(Reason.DISABLED), None, "not_done"),
+        (run("cancelled", fail_reason="replaced"), None, "not_done"),
+        (skip(Reason.SLOT_HELD), None, "not_done"),
+        (skip(Reason.SLOT_HELD), "a", "left_out"),
+        (skip(Reason.PAUSED), None, "left_out"),
+        (skip(Reason.DISMISSED), None, "left_out"),
+    ],
+)
+def test_a_job_that_needs_each_occurrence_owes_the_skips_that_no_person_chose(row, node, standing):
+    found = [judge(JobHistory(JOB, [row], node, needs_each=needs_each))[0][0] for needs_each in (True, False)]
+    assert found == [standing, "left_out"]
+
+
+@pytest.mark.parametrize(
+    ("former", "due_after", "rows", "times"),
+    [
+        pytest.param({}, 130, [], [60, 120, 150, 210], id="moved"),
+        pytest.param({}, 200, [], [60, 120, 210], id="removed and restored"),
+        pytest.param({"due_after": math.inf}, 130, [], [150, 210], id="enabled"),
+        pytest.param({}, math.inf, [], [60, 120], id="disabled"),
+        pytest.param({}, 0, [], [60, 120, 150, 210], id="this node had the edit first"),
+        pytest.param({}, 130, [run("success", 180)], [60, 120, 150, 180, 210], id="an old leader ran an old time"),
+        pytest.param({}, 130, [run("success", 90, trigger="manual")], [60, 120, 150, 210], id="a manual run"),
+    ],
+)
+def test_each_version_says_which_times_of_its_period_were_due(former, due_after, rows, times):
+    old = replace(JobHistory(JOB, rows, due_after=0, due_until=130, in_force_until=130), **former)
+    history = JobHistory(make_job("job", "30 * * * * * *"), rows, due_after=due_after, former=old)
+    assert [each.first for each in history.judge_each(0, 239, 10)] == times
 
 
 def test_a_skip_is_left_out_on_purpose_only_if_its_reason_was_asked_for():

@@ -6,20 +6,22 @@ import math
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from itertools import groupby
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from graphlib import CycleError, TopologicalSorter
+from itertools import groupby, product
 from typing import Final
 
 from msgspec import Struct
 
 from cronstable.api import HostSnapshot, JobHistory, Json, Member, Outcome, Reason, RunRecord, Series, Standing
 from cronstable_builtin.web.documents.account.occurrences import describe_occurrences
-from cronstable_builtin.web.documents.account.repairs import RepairAdvisor
+from cronstable_builtin.web.documents.account.repairs import RepairAdvisor, has_started
 from cronstable_builtin.web.documents.as_json import describe_miss, format_time, name_zone
 from cronstable_builtin.web.documents.cluster_runs import list_members
 
 SERIES_PER_JOB: Final = 20
 _RANKS: Final = {standing: rank for rank, standing in enumerate(Standing)}
-_WITHOUT_RESULT: Final = ("no-record", Reason.FATE_UNKNOWN)
 _BEGINNINGS: Final = {
     "trimmed": "no older rows are kept",
     "new": "the job is new",
@@ -76,6 +78,14 @@ class AuditDocument:
                 self._left_out += _describe_left_out(history, found)
                 self._jobs.append(self._describe_job(history, found))
 
+    def add_differences(self, patterns: Sequence[str]) -> None:
+        """Name each node that may define one of the selected jobs otherwise, because this node may lack an edit."""
+        for each in self._snapshot.different_jobs if self._snapshot.election_configured else ():
+            pairs = product((*each.only_here, *each.only_there, *each.different), patterns)
+            if not each.is_complete or any(name == pattern or fnmatchcase(name, pattern) for name, pattern in pairs):
+                text = each.describe(self._snapshot.node_name)
+                self._problems[f"{text}; give them the same before a repair"] = None
+
     def add_older(self, since: int, histories: Sequence[JobHistory]) -> None:
         """Find what is not done between ``since`` and the period. The repair of a failure may be among lost rows."""
         for history in histories:
@@ -106,6 +116,8 @@ class AuditDocument:
             entry["cells"] = _describe_cells(history.judge(request.first, request.last, request.cuts), request.cuts)
         if request.each is not None:
             entry["occurrences"] = describe_occurrences(history, request.first, request.last, request.each)
+            entry["added_at"] = format_time(history.added_at or None)
+            entry["joined_at"] = format_time(history.joined_at or None)
         return entry
 
     def _add_undone(self, history: JobHistory, undone: Sequence[Series]) -> None:
@@ -149,14 +161,14 @@ class AuditDocument:
         found = (each for each in self._blocked.get(series.job, ()) if node in (None, each[1]))
         return [*{child: None for root, _, child in found if root.first <= series.last and series.first <= root.last}]
 
-    def _share_forced_repairs(self) -> None:
-        """Give a child without a result the repair of its parent, which runs it too. Its own would run it again."""
+    def _share_repairs(self) -> None:
+        """Give a child that has not started the repair of its parent, which runs it too."""
         by_job: dict[tuple[str, str | None], list[tuple[Series, dict[str, Json]]]] = {}
         for series, node, entry in self._undone:
             by_job.setdefault((series.job, node), []).append((series, entry))
 
         def find_repair(series: Series, node: str | None, entry: dict[str, Json], seen: frozenset[str]) -> Json:
-            scopes = self._snapshot.scopes.get(series.job, ()) if series.cause in _WITHOUT_RESULT else ()
+            scopes = () if series.blocked_by or has_started(series) else self._snapshot.scopes.get(series.job, ())
             for name in (name for scope in scopes for name in scope.required if name not in seen):
                 for parent, own in by_job.get((name, node), ()):
                     following = self._snapshot.jobs[name].schedule.next_after(parent.last) or math.inf
@@ -167,12 +179,23 @@ class AuditDocument:
         for series, node, entry in self._undone:
             entry["repair"] = find_repair(series, node, entry, frozenset())
 
+    def _rank_jobs(self) -> dict[str, int]:
+        """Return a number for each job of a chain that is higher than those of its parents."""
+        scopes = self._snapshot.scopes
+        parents = {name: [parent for scope in own for parent in scope.parents] for name, own in scopes.items()}
+        ranks: dict[str, int] = {}
+        with suppress(CycleError):  # Only a third party's rule can have one.
+            for name in TopologicalSorter(parents).static_order():
+                ranks[name] = max((ranks[parent] + 1 for parent in parents.get(name, ())), default=0)
+        return ranks
+
     def describe(self) -> Json:
         """Return the body of the response."""
         undone: list[Json] = []
-        self._share_forced_repairs()
+        self._share_repairs()
+        ranks = self._rank_jobs()
         for series, node, entry in sorted(
-            self._undone, key=lambda each: (each[0].first, each[0].blocked_by is not None)
+            self._undone, key=lambda each: (each[0].first, each[0].blocked_by is not None, ranks.get(each[0].job, 0))
         ):
             error = self.errors.get(str(entry["run_id"]))
             undone.append({**entry, "blocks": self._list_blocked(series, node), **({"error": error} if error else {})})

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, Job, JobHistory, Json, Series, Topology, hrw_owner
+from cronstable.api import HostSnapshot, Job, JobHistory, Json, Series, Standing, Topology, hrw_owner
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, list_members
 
@@ -23,6 +23,13 @@ class _Repair(Struct, frozen=True):
     options: list[str]
     last: int
     count: int = 1
+
+
+class _Obstacle(Struct, frozen=True):
+    """The ``reason`` why no command can start a job, and the ``remedy``."""
+
+    reason: str
+    remedy: str
 
 
 class RepairAdvisor:
@@ -45,14 +52,18 @@ class RepairAdvisor:
             series = series.blocked_by
             history = _find_ancestor(history, series.job)
         job, node = history.job, self._choose_node(history)
-        if obstacle := self._find_obstacle(history, node):
+        if obstacle := self._find_obstacle(history, series, node):
             span = _name_span(job, series.first, series.last)
-            repair = _Repair("dismiss", [*span, "--reason", obstacle], series.last, series.count)
+            repair = _Repair("dismiss", [*span, "--reason", obstacle.reason], series.last, series.count)
             node = node if node in self._present else None
         else:
             repair = self._choose_backfill(history, series) or self._choose_start(history, series)
         address = None if node is None else self._addresses.get(node)
         where = [] if address is None else ["--url", address]
+        # A command may be pasted on any node. The daemon passes a rerun on to the node that it names.
+        owners = {"rerun": node, "dismiss": history.node}
+        named = {action: ["--node", name] for action, name in owners.items() if name is not None}
+        needs_url = address is None and repair.action != "rerun"
         fields: dict[str, Json] = {
             "action": repair.action,
             "job": job.name,
@@ -62,12 +73,14 @@ class RepairAdvisor:
             "node": node,
             "here": node in (None, self._snapshot.node_name),
             "address": address,
-            "command": _format_command(repair.action, job, [*repair.options, *where]),
-            "note": self._explain(history, series, repair, obstacle, None if address else node),
+            "command": _format_command(repair.action, job, [*repair.options, *named.get(repair.action, ()), *where]),
+            "note": self._explain(history, series, repair, obstacle, node if needs_url else None),
         }
         if series.may_have_run and not obstacle:
             span = _name_span(job, series.first, series.first)
-            fields["confirm"] = _format_command("dismiss", job, [*span, "--succeeded", *where])
+            fields["confirm"] = _format_command(
+                "dismiss", job, [*span, "--succeeded", *named.get("dismiss", ()), *where]
+            )
         return fields
 
     def _choose_node(self, history: JobHistory) -> str | None:
@@ -82,25 +95,39 @@ class RepairAdvisor:
     def _can_run(self, job: Job, node: str) -> bool:
         return node in self._present and job.options.runs_on(node)
 
-    def _find_obstacle(self, history: JobHistory, node: str | None) -> str | None:
-        """Return why no command can start the job, or None."""
+    def _find_obstacle(self, history: JobHistory, series: Series, node: str | None) -> _Obstacle | None:
+        """Return why no command can start the job, or None. Only a person knows whether a new parent owes that time."""
+        if any(history.job.name in each.only_there for each in self._snapshot.different_jobs):
+            return _Obstacle(f"{self._snapshot.node_name} lacks the job", "deploy it to all nodes")
         if history.is_removed:
-            return "the job was removed"
-        return None if node is None or self._can_run(history.job, node) else f"{node} has left"
+            return _Obstacle("the job was removed", "restore the job")
+        if node is not None and not self._can_run(history.job, node):
+            return _Obstacle(f"{node} has left", "start that node or give the job another")
+        if (new := ", ".join(_list_new_parents(history, series))) and not self._was_ready(history, series):
+            return _Obstacle("a parent was added later", f"start {new} for that time with `run --scheduled-at`")
+        return None
+
+    def _was_ready(self, history: JobHistory, series: Series) -> bool:
+        """Return True if the parents that the job needed for the series' first occurrence are known to be done."""
+        is_child = any(scope.required for scope in self._snapshot.scopes.get(history.job.name, ()))
+        if not is_child or has_started(series) or history.added_at < series.first <= history.joined_at:
+            return True
+        found = [_judge_parent(parent, series.first) for parent in history.get_version(series.first).parents]
+        return bool(found) and all(each is not None and each.standing is Standing.DONE for each in found)
 
     def _choose_start(self, history: JobHistory, series: Series) -> _Repair:
         """Return the command for the first occurrence of a series.
 
         A pause holds back a rerun, but not a manual run, and so does a parent that the job did not have then. A rerun
         that finds no row must be forced, and would then also repeat a success. So a manual run is safer, unless
-        children must follow.
+        children must follow. A manual run does not wait for the parents, so those must be done.
         """
         name, is_hidden = history.job.name, self._is_hidden_from_rerun(history, series)
         if (
             name in self._snapshot.paused
-            or _has_new_parent(history, series)
+            or _list_new_parents(history, series)
             or (is_hidden and name not in self._parents)
-        ):
+        ) and self._was_ready(history, series):
             action, needs_force = "run", series.cause == "interrupted"
         else:
             action, needs_force = "rerun", series.may_have_run or is_hidden
@@ -110,12 +137,9 @@ class RepairAdvisor:
     def _is_hidden_from_rerun(self, history: JobHistory, series: Series) -> bool:
         """Return True if the node that repeats the occurrence would not find its row.
 
-        The row may be under the former name of a crontab's line. Another node's row counts only if all peers answer,
-        or if the snapshot lists its occurrence as not done.
+        Another node's row counts only if all peers answer, or if the snapshot lists its occurrence as not done.
         """
         rows, view = history.rows, self._snapshot.cluster
-        if history.job.options.from_crontab and series.first <= history.due_after:
-            return True
         if self._has_history or not history.problems or history.node is not None or view is None or series.row is None:
             return False
         listed = self._snapshot.undone.get(history.job.name, {}).get(None, ())
@@ -130,7 +154,7 @@ class RepairAdvisor:
             return None
         kept, rows = None if self._snapshot.state is None else self._snapshot.state.max_runs_per_job, history.rows
         is_at_the_end = kept and len(rows) >= kept - kept // 10 and series.first <= rows[-kept:][0].finished_at
-        if is_at_the_end or _has_new_parent(history, series):
+        if is_at_the_end or _list_new_parents(history, series):
             return None
         job, last = history.job, series.last
         if series.count > MAX_BACKFILL:
@@ -141,24 +165,38 @@ class RepairAdvisor:
         return _Repair("backfill", [*span, *children], last, min(series.count, MAX_BACKFILL))
 
     def _explain(
-        self, history: JobHistory, series: Series, repair: _Repair, obstacle: str | None, node: str | None
+        self, history: JobHistory, series: Series, repair: _Repair, obstacle: _Obstacle | None, node: str | None
     ) -> str | None:
         """Return what the operator must know or do before the command. ``node`` must get it, and has no address."""
-        way_back = "restore the job" if history.is_removed else "start that node or give the job another"
+        way_back = "" if obstacle is None else f"{obstacle.reason}: {obstacle.remedy} to repair it, or give it up"
         first = f"it repairs the first {repair.count:,}" if repair.count > 1 else "it repairs the first"
         notes = {
-            f"{obstacle}: {way_back} to repair it, or give it up": obstacle is not None,
+            way_back: obstacle is not None,
             "it may have run, so check that first": series.may_have_run and not obstacle,
+            "resume the job first": repair.action == "rerun" and history.job.name in self._snapshot.paused,
             "enable the job first": not (history.job.options.enabled or obstacle),
-            f"send it to {node}": node not in (None, self._snapshot.node_name),
+            f"send it to {node}": node is not None,
             first: repair.count < series.count,
         }
         return "; ".join(text for text, applies in notes.items() if applies) or None
 
 
-def _has_new_parent(history: JobHistory, series: Series) -> bool:
-    """Return True if the job now needs a parent that had not been due yet."""
-    return any(not parent.judge_each(0, series.first, 1) for parent in history.parents)
+def has_started(series: Series) -> bool:
+    """Return True if a run, and not a skip or the lack of a row, decides the series."""
+    return series.row is not None and bool(series.row.key.run_id)
+
+
+def _list_new_parents(history: JobHistory, series: Series) -> list[str]:
+    """Return the parents that the job needs now, but that were not due yet and have not run for that time since."""
+    newer = (each for each in history.parents if series.first <= each.due_after)
+    return [each.job.name for each in newer if _judge_parent(each, series.first) is None]
+
+
+def _judge_parent(parent: JobHistory, child_time: int) -> Series | None:
+    """Return what has become of the occurrence that a child waits for. It may be one of an earlier schedule."""
+    first = parent.job.schedule.prev_before(child_time + 1) if child_time <= parent.added_at else None
+    found = parent.judge(first or 0, child_time)
+    return found[-1] if found else None
 
 
 def _format_local(job: Job, at: int) -> str:

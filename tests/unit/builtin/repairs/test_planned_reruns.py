@@ -28,6 +28,7 @@ STATES = {
     "repeatable": (Status.INTERRUPTED, Standing.NOT_DONE, "interrupted"),
     "missed": (Status.UNKNOWN, Standing.NOT_DONE, "no-record"),
     "unknown": (Status.UNKNOWN, Standing.UNKNOWN, "no-history"),
+    "newer": (Status.UNKNOWN, Standing.UNKNOWN, "no-history"),
     "running": (Status.PENDING, Standing.OPEN, "running"),
 }
 
@@ -36,7 +37,7 @@ def make_planned(name, state):
     status, standing, cause = STATES[state]
     job = make_job(name, raw={"onUnfinishedClaim": "rerun"} if state == "repeatable" else {})
     series = Series(name, standing, cause, DUE, DUE)
-    return PlannedRerun(job, add_standing(Rerun(name, DUE, 2, status), series), series)
+    return PlannedRerun(job, add_standing(Rerun(name, DUE, 2, status), series), series, state == "newer")
 
 
 def make_chain(states):
@@ -60,6 +61,8 @@ def make_rules(always=""):
         ("failed dismissed failed", "", "ac", "ac"),
         ("failed interrupted blocked", "", "a", "abc"),
         ("failed repeatable blocked", "", "abc", "abc"),
+        ("failed newer blocked", "", "a", "abc"),
+        ("missed newer blocked", "", "a", "a"),
         ("failed running", "", "ab", "ab"),
         ("interrupted done blocked", "", "ac", "ac"),
         ("interrupted interrupted blocked", "", "a", "a"),
