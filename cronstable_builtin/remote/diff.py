@@ -7,6 +7,7 @@ import os
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -15,15 +16,21 @@ from msgspec import Struct
 from cronstable.cli.required_config import require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.cron.exclusions import NamedCalendar
+from cronstable.model.decoding import decode_as
 from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import JOB_KEYS, InId, Job, Json
 from cronstable.model.printable import format_count
+from cronstable_builtin.audit.rules.undone import list_counted
 from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.diff_moves import explain_move
+from cronstable_builtin.remote.diff_renames import Successors, find_successors, read_old_schedule, to_mapping
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, node_options
+from cronstable_builtin.remote.start_options import read_node_time
 
 if TYPE_CHECKING:
+    from cronstable.config import Config
     from cronstable_builtin.remote.source_locations import KeyLocator
 
 DIFFERENT: Final = 3
@@ -59,7 +66,8 @@ class Difference(Struct, frozen=True):
     """The added, removed and changed jobs.
 
     ``not_compared`` lists each job's masked keys that could not be compared. ``other`` is set if only the job-set IDs
-    differ. ``calendars`` holds those that are added, removed or have other dates.
+    differ. ``calendars`` holds those that are added, removed or have other dates. All of that goes by name.
+    ``successors`` says which job gets the past of which.
     """
 
     added: tuple[Job, ...]
@@ -68,6 +76,7 @@ class Difference(Struct, frozen=True):
     not_compared: Mapping[str, tuple[str, ...]]
     other: bool
     calendars: Mapping[str, CalendarChange]
+    successors: Successors
 
     def __bool__(self) -> bool:
         return bool(self.added or self.removed or self.changed or self.other or self.calendars)
@@ -80,12 +89,15 @@ class Difference(Struct, frozen=True):
 def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     """Show how the jobs of a running node would change if it loaded CONFIG.
 
-    + marks an added job, - a removed job and ~ a changed job. Each changed key is shown with its old value, new value
-    and position in CONFIG. Values of variables and secrets are never shown. They are compared only if the token has
-    the scope `control`. Otherwise the output counts the jobs that could not be fully compared. A calendar
-    is shown with the dates that it gains and loses. A warning names each pending retry that the edit would end,
-    each history that it would hide, the work that it would leave not done, and each new job that lacks the alerts of
-    the others.
+    + marks an added job, - a removed job and ~ a changed job. > marks a job that counts as renamed, so that the audit
+    gives its past to the new name. Each changed key is shown with its old value, new value and position in CONFIG.
+    Values of variables and secrets are never shown. They are compared only if the token has the scope `control`.
+    Otherwise the output counts the jobs that could not be fully compared. A calendar is shown with the dates that it
+    gains and loses.
+
+    A warning names each pending retry that the edit would end, each history that it would hide, the work that it would
+    leave not done, and each new job that lacks the alerts of the others. It also names the date to which a moved
+    schedule gives two runs or none, if the job has `onMissed: run-all`.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
@@ -101,6 +113,7 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     locator = KeyLocator(config.section_files)
     losses = [*_list_losses(difference, node.get_rows("/jobs"))] if difference.removed or difference.changed else []
     losses += _list_left_behind(node, difference)
+    losses += _list_moves(node, running, config, difference)
     losses += _list_unreported(difference.added, config.jobs)
     if as_json:
         ids = {"running": running.get("job_set_id"), "configured": configured}
@@ -115,18 +128,25 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
 def _list_losses(difference: Difference, entries: Iterable[Mapping[str, Json]]) -> Iterator[str]:
     """Yield the pending retries that the edit would end, and the histories that it would hide."""
     changed = {job.name for job, changes in difference.changed if any(_ends_retry(job, each) for each in changes)}
+    # All commands follow a line of a crontab, but only the audit follows another rename.
+    added, successors = {job.name for job in difference.added if not job.options.from_crontab}, difference.successors
+    hidden = {*successors.ended, *(old for old, new in successors.renamed.items() if new in added)}
     for entry in entries:
         name = entry.get("name")
         if isinstance(retry := entry.get("retry"), dict) and (name in changed or name in difference.removed):
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
-        if name in difference.removed and entry.get("last_run"):
+        if name in hidden and entry.get("last_run"):
             yield f"{name}: the edit hides its history from all commands but `audit`"
+
+
+def _list_moved(difference: Difference) -> list[str]:
+    """Return the changed jobs that may be due at other times or on other nodes."""
+    return [job.name for job, changes in difference.changed if any(each.path[0] in _DUE_KEYS for each in changes)]
 
 
 def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]:
     """Yield a warning for each job with work that is not done, if the edit removes or moves the job."""
-    moved = (job.name for job, changes in difference.changed if any(each.path[0] in _DUE_KEYS for each in changes))
-    if not (names := {*difference.removed, *moved}):
+    if not (names := {*difference.successors.ended, *difference.successors.renamed, *_list_moved(difference)}):
         return
     query: Query = [("job", name) for name in sorted(names)] if len(names) <= MAX_NAMES_ASKED else []
     account, counts = fetch_period(node, "/audit", [*query, ("since", AUDITED_SECONDS)]), Counter[str]()
@@ -138,6 +158,20 @@ def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]
         work, since = format_count(counts[name], "occurrence"), account.get("from")
         remedy = f"repair or dismiss that first; see `cronstable audit {shlex.quote(name)} --from {since}`"
         yield f"{name}: the edit leaves {work} behind as not done; {remedy}"
+
+
+def _list_moves(node: NodeClient, running: Mapping[str, Json], config: Config, difference: Difference) -> Iterator[str]:
+    """Yield a warning for each job that needs each occurrence, if its new schedule adds or drops one."""
+    jobs = {job.name: job for job in config.jobs}
+    counted, read_now = set(list_counted(jobs, config.rules)), cache(partial(read_node_time, node))
+    new_names = {name: name for name in _list_moved(difference)} | difference.successors.renamed
+    for row in to_rows(running.get("jobs")):
+        keys, name = to_mapping(row.get("keys")), new_names.get(str(row.get("name")), "")
+        if name in counted and keys.get("enabled") is not False:
+            used = decode_as(list[str], keys.get("except")) or ()
+            old = read_old_schedule(row).with_calendars([each for each in config.calendars if each.name in used])
+            if text := explain_move(old, jobs[name].schedule, int(read_now())):
+                yield f"{name}: {text}"
 
 
 def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:
@@ -183,15 +217,17 @@ def compare(
     added = tuple(job for job in wanted if job.name not in before)
     removed = tuple(name for name in before if name not in names)
     other = running.get("job_set_id") != job_set_id and not (added or removed or changed)
-    calendars = dict(_compare_calendars(_to_mapping(running.get("calendars")), define_calendars(defined)))
-    return Difference(added, removed, tuple(changed), not_compared, other, calendars)
+    calendars = dict(_compare_calendars(to_mapping(running.get("calendars")), define_calendars(defined)))
+    return Difference(
+        added, removed, tuple(changed), not_compared, other, calendars, find_successors(before, wanted, key)
+    )
 
 
 def _compare_job(
     running: Mapping[str, Json], job: Job, definition: Definition, key: bytes | None
 ) -> tuple[list[KeyChange], list[str]]:
     """Return the job's changed keys, and the masked keys that cannot be compared. ``key`` seals masked values."""
-    old, seals = _to_mapping(running.get("keys")), _to_mapping(running.get("hidden"))
+    old, seals = to_mapping(running.get("keys")), to_mapping(running.get("hidden"))
     old_source = str(running.get("source"))
     changes = [one for one in _find_changes(old, definition.keys) if not _is_copied(one, old_source, job.source)]
     unknown = []
@@ -207,7 +243,7 @@ def _compare_job(
 def _compare_calendars(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[tuple[str, CalendarChange]]:
     """Yield the calendars that differ. Dates from the earlier horizon on are ignored: only one side has them."""
     for name in sorted(old.keys() | new.keys()):
-        sides = _to_mapping(old.get(name)), _to_mapping(new.get(name))
+        sides = to_mapping(old.get(name)), to_mapping(new.get(name))
         end = min((str(side["horizon"]) for side in sides if side.get("horizon")), default="9999-99")
         before, after = (
             {str(each) for each in dates if str(each) < end} if isinstance(dates := side.get("dates"), list) else set()
@@ -247,10 +283,6 @@ def _find_masked(keys: Mapping[str, Json], name: str) -> set[_Path]:
     return {path for path, value in _flatten(keys.get(name)) if value == REDACTED}
 
 
-def _to_mapping(value: Json) -> Mapping[str, Json]:
-    return value if isinstance(value, dict) else {}
-
-
 def _to_json(difference: Difference, locator: KeyLocator) -> dict[str, Json]:
     changed: dict[str, Json] = {}
     for job, changes in difference.changed:
@@ -268,6 +300,7 @@ def _to_json(difference: Difference, locator: KeyLocator) -> dict[str, Json]:
         "changed": changed,
         "untold": {name: list(keys) for name, keys in difference.not_compared.items()},
         "other": difference.other,
+        **({"renamed": {**renamed}} if (renamed := difference.successors.renamed) else {}),
         **({"calendars": calendars} if calendars else {}),
     }
 
@@ -292,6 +325,8 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
                 else f"{_format_value(change.old)} -> {_format_value(change.new)}"
             )
             click.echo(f"    {sanitize('.'.join(change.path))}: {detail}  [{sanitize(file)}:{line}]")
+    for text in _describe_renames(difference.successors):
+        print_line(f"> {sanitize(text)}", "cyan")
     for name, calendar in difference.calendars.items():
         print_line(
             f"{calendar.sign} calendar {sanitize(name)}", {"+": "green", "-": "red"}.get(calendar.sign, "yellow")
@@ -310,6 +345,15 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
     if difference.not_compared:
         keys = ", ".join(sorted({key for names in difference.not_compared.values() for key in names}))
         click.echo(f"not compared: hidden values of {len(difference.not_compared)} job(s) under {sanitize(keys)}")
+
+
+def _describe_renames(successors: Successors) -> Iterator[str]:
+    doubtful = set(successors.doubtful)
+    for old, new in successors.renamed.items():
+        condition = " if their hidden values are equal" if old in doubtful else ""
+        yield f"{old} -> {new}: counts as a rename{condition}, so {new} gets its past occurrences"
+    for old in (each for each in successors.doubtful if each not in successors.renamed):
+        yield f"{old}: may count as renamed; that depends on hidden values"
 
 
 def _format_value(value: Json) -> str:

@@ -1,0 +1,49 @@
+"""Finds the day, week or month to which a moved schedule gives a run too many or too few."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import date, datetime, time, timedelta
+
+from cronstable.cron.counting import count_occurrences
+from cronstable.cron.expression import Schedule
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.printable import format_count
+
+
+def explain_move(old: Schedule, new: Schedule, now: EpochSeconds) -> str | None:
+    """Return a warning if a change ``now`` gives a period more runs than either schedule has in it, or fewer.
+
+    Each schedule has the dates of its own zone. A week or a month counts only for a job that runs once in it.
+    """
+    if not (old.timed and new.timed):
+        return None
+    for today in sorted({datetime.fromtimestamp(now, each.zone).date() for each in (old, new)}):
+        for name, first, end in _list_periods(today):
+            (past, dropped), (passed, coming) = (_count_around(each, first, end, now) for each in (old, new))
+            runs, (fewest, most) = past + coming, sorted((past + dropped, passed + coming))
+            if not fewest <= runs <= most and (most == 1 or (end - first).days == 1):
+                last = max(each.prev_before(_find_midnight(each, end)) or now for each in (old, new))
+                count, later = format_count(runs, "run") if runs else "no run", datetime.fromtimestamp(last, new.zone)
+                remedy = f"deploy it just after {later.isoformat()}, or settle that by hand"
+                return f"if deployed now, the new schedule gives {name} {count} instead of {past + dropped}; {remedy}"
+    return None
+
+
+def _list_periods(today: date) -> Iterator[tuple[str, date, date]]:
+    """Yield the name of each period that has this date, its first date, and the first after it."""
+    monday, first = today - timedelta(today.weekday()), today.replace(day=1)
+    yield str(today), today, today + timedelta(1)
+    yield f"the month {first:%Y-%m}", first, (first + timedelta(31)).replace(day=1)
+    yield f"the week from {monday}", monday, monday + timedelta(7)
+
+
+def _count_around(schedule: Schedule, first: date, end: date, now: EpochSeconds) -> tuple[int, int]:
+    """Return the numbers of a period's occurrences up to ``now``, and after it."""
+    after, until = _find_midnight(schedule, first) - 1, _find_midnight(schedule, end) - 1
+    middle = min(max(now, after), until)
+    return count_occurrences(schedule, after, middle), count_occurrences(schedule, middle, until)
+
+
+def _find_midnight(schedule: Schedule, day: date) -> EpochSeconds:
+    return int(datetime.combine(day, time(), schedule.zone).timestamp())

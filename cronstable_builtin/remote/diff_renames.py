@@ -1,0 +1,128 @@
+"""Predicts for ``diff`` which job gets the past of which. It applies the daemon's rules to the masked definitions."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from cronstable.config.crontabs.lines import CrontabLines
+from cronstable.config.files import is_crontab
+from cronstable.config.zones import find_local_zone, find_zone
+from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.cron.forms import parse_schedule_text
+from cronstable.model.definition import definitions, seal
+from cronstable.model.fingerprint import dump_canonical
+from cronstable.model.job import Job, JobOptions, Json
+from cronstable_builtin.audit.rules.versions import WORK_KEYS, find_renames
+
+Row: TypeAlias = Mapping[str, Json]
+"""A job of GET /definitions."""
+
+_LINE_OPTIONS: Final = JobOptions(from_crontab=True)
+
+
+class Successors(Struct):
+    """``renamed``: the new name of each job that gets another. ``ended``: the jobs that no new job continues.
+
+    ``doubtful``: the jobs for which that depends on hidden values that could not be compared.
+    """
+
+    renamed: dict[str, str] = {}
+    ended: list[str] = []
+    doubtful: list[str] = []
+
+
+def to_mapping(value: Json) -> Mapping[str, Json]:
+    """Return a JSON object, or an empty one for any other value."""
+    return value if isinstance(value, dict) else {}
+
+
+def read_old_schedule(row: Row) -> Schedule:
+    """Return the schedule of a running job, without its calendars. One that cannot be read here has no times."""
+    keys, name = to_mapping(row.get("keys")), str(row.get("name"))
+    written = to_mapping(keys.get("schedule")) or {"line": keys.get("schedule")}
+    default = find_local_zone(os.environ) if keys.get("utc") is False else UTC
+    zone = (find_zone(str(keys["timezone"])) if keys.get("timezone") else None) or default
+    try:
+        return parse_schedule_text(
+            str(written["line"]), job_name=name, zone=zone, day_match="all" if written.get("dayMatch") else "any"
+        )
+    except ScheduleError:
+        return Schedule.parse("@manual", job_name=name, zone=zone)
+
+
+def find_successors(before: Mapping[str, Row], jobs: Sequence[Job], key: bytes | None) -> Successors:
+    """Return what becomes of the running jobs. ``key`` seals hidden values."""
+    found, names = Successors(), {job.name for job in jobs}
+    crontabs = {_name_file(job.source) for job in jobs if job.options.from_crontab}
+    files = {name: _name_file(str(row.get("source"))) for name, row in before.items()}
+    lines = {name: before[name] for name, file in files.items() if file in crontabs or is_crontab(file)}
+    _follow_lines(found, lines, jobs)
+    gone = {name: row for name, row in before.items() if name not in names and name not in lines}
+    _follow_work(found, gone, [job for job in jobs if job.name not in before and not job.options.from_crontab], key)
+    return found
+
+
+def _name_file(source: str) -> str:
+    return os.path.basename(source).rpartition(":")[0]
+
+
+def _follow_lines(found: Successors, rows: Mapping[str, Row], jobs: Sequence[Job]) -> None:
+    """Variables are hidden, so the lines that differ only in them are taken in their order."""
+    old = {}
+    for name, row in rows.items():
+        command = str(to_mapping(row.get("keys")).get("command"))
+        old[name] = Job(name, command, read_old_schedule(row), _LINE_OPTIONS, str(row.get("source")))
+    new = {job.name: replace(job, options=_LINE_OPTIONS) if job.options.from_crontab else job for job in jobs}
+    lines = CrontabLines()
+    lines.load(old, 0)
+    lines.load(new, 1)
+    old_count, new_count = (Counter((job.command, job.schedule.text) for job in each.values()) for each in (old, new))
+    for name, job in old.items():
+        if (owner := lines.moves.get(name, name)) is None or owner not in new:
+            found.ended.append(name)
+        elif owner != name:
+            found.renamed[name] = owner
+        if rows[name].get("hidden") and new_count[text := (job.command, job.schedule.text)] not in (0, old_count[text]):
+            found.doubtful.append(name)
+
+
+def _follow_work(found: Successors, gone: Mapping[str, Row], added: Sequence[Job], key: bytes | None) -> None:
+    names = [*WORK_KEYS, *{job.runner for job in added if job.runner}]
+    sources = [*(str(row.get("source")) for row in gone.values()), *(job.source for job in added)]
+    folders = sorted({os.path.join(os.path.dirname(each), "") for each in sources}, key=len, reverse=True)
+    old, new = dict[str, Hashable](), dict[str, Hashable]()
+    candidates: dict[str, list[tuple[tuple[str, bytes], ...]]] = {}  # the hidden values, by the visible ones
+    for job, definition in definitions(added):
+        visible = _describe_work(definition.keys, names, folders)
+        hidden = tuple((name, definition.hidden[name]) for name in names if key and name in definition.hidden)
+        new[job.name] = visible, hidden
+        candidates.setdefault(visible, []).append(hidden)
+    for old_name, row in gone.items():
+        visible, seals = _describe_work(to_mapping(row.get("keys")), names, folders), to_mapping(row.get("hidden"))
+        for hidden in candidates.get(visible, ()):
+            if key is None or all(seal(key, old_name, name, value) == seals.get(name) for name, value in hidden):
+                old[old_name] = visible, hidden
+                break
+        if key is None and old_name in old and not seals.keys().isdisjoint(names):
+            found.doubtful.append(old_name)
+    found.renamed |= find_renames(old, new)
+    found.ended += (name for name in gone if name not in found.renamed)
+
+
+def _describe_work(keys: Mapping[str, Json], names: Iterable[str], folders: Sequence[str]) -> str:
+    """Return the visible values of these keys. Paths lose the ``folders``, because ``diff`` may read a copy."""
+
+    def shorten(name: str, value: Json) -> Json:
+        if isinstance(value, str) and name in ("fromFile", "env_file"):
+            return value.removeprefix(next(filter(value.startswith, folders), ""))
+        return {each: shorten(each, below) for each, below in value.items()} if isinstance(value, dict) else value
+
+    defaults = {name: to_mapping(each).get("default", "") for name, each in to_mapping(keys.get("params")).items()}
+    return dump_canonical({name: shorten(name, keys.get(name)) for name in names} | {"params": defaults})
