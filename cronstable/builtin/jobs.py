@@ -27,6 +27,9 @@ _MONITORING: Final[dict[str, JsonSchema]] = {
         "Send one message when the job starts failing, then reminders, and one when it recovers.",
         {"repeatAfter": 86400},
         enabled=flag("If false, the job sends no alerts.", True),
+        afterFailures=define(
+            "integer", "Alert only after so many failed occurrences in a row.", 3, minimum=1, default=1
+        ),
         onMissed=flag("If true, a missed run counts as a failure.", False),
         repeatAfter=seconds("Seconds between reminders. 0 means no reminders.", 3600, minimum=0, default=86400),
     ),

@@ -30,6 +30,7 @@ from cronstable.model.job import (
     FailsWhen,
     JobOptions,
     Json,
+    OnMissed,
 )
 from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.manager import Plugins
@@ -191,6 +192,8 @@ class OptionsBuilder(Struct):
         if options.env_file is not None:
             problems += self._check_env_file(options.env_file)
         problems += check_accounts(options)
+        if options.has_alert:
+            problems += _check_after_failures(options)
         if options.params:
             # Imported late, because most configurations have no parameters.
             from cronstable.config.validation.params import check_declarations
@@ -248,6 +251,17 @@ class OptionsBuilder(Struct):
             message = f"env_file {path} cannot be read: {error.strerror}"
             return [MachineProblem(("env_file",), message, hint=hint_at_home(path), subject=f"the env_file {path}")]
         return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
+
+
+def _check_after_failures(options: JobOptions) -> Iterator[Problem]:
+    alert = options.raw.get("alert")
+    if not isinstance(alert, dict) or alert.get("enabled") is False or alert.get("afterFailures") in (None, 1):
+        return
+    path, hint = ("alert", "afterFailures"), "remove it, or give such a job `alert: {afterFailures: 1}`"
+    if options.on_missed is OnMissed.RUN_ALL:
+        yield Problem(path, "would hide failed occurrences, and `onMissed: run-all` needs each one", hint=hint)
+    elif options.only_if_last_succeeded:
+        yield Problem(path, "is never reached, because `onlyIfLastSucceeded` stops the job at one failure", hint=hint)
 
 
 def _split_variables(entries: Sequence[Mapping[str, Json]]) -> tuple[_Pairs, _Pairs]:

@@ -33,6 +33,7 @@ from cronstable.engine.reporting.rules.alerts import (
     add_missed,
     add_recovery,
     confirm,
+    count_failed,
     note_failed_time,
     parse_policy,
     send_if_due,
@@ -126,7 +127,7 @@ class Alerts(RunObserver):
         job, event = self._gate.jobs.get(report.job.name, report.job), report.event
         if event == "onSuccess":
             self._pages.note_success(report)
-        policy = _find_policy(job)
+        policy = self._find_policy(job)
         if policy is None or event == "onLate":
             return
         if event == "onPermanentFailure" and self._is_overtaken(job, report.record):
@@ -140,7 +141,9 @@ class Alerts(RunObserver):
             if event == "onSuccess":
                 return incident and await self._add_success(job, incident, record, policy)
             incident = note_failed_time(await self._open(job, incident, record.finished_at), record)
-            return add_failure(incident, row, policy, self._now(), final=event == "onPermanentFailure")
+            is_spread = policy.after_failures > 1 and not self._state.shared and not is_every_node(job)
+            known = count_failed(self._gate.list_rows(job), record.finished_at) if is_spread else 0
+            return add_failure(incident, row, policy, self._now(), final=event == "onPermanentFailure", known=known)
 
         self._submit(self._name_incident(job), change, record, job)
 
@@ -151,7 +154,7 @@ class Alerts(RunObserver):
         """Alert when ``onlyIfLastSucceeded`` holds a job for a run that was not reported, such as a cancelled one."""
         is_skip = record.skip_reason == Reason.LAST_NOT_SUCCEEDED
         job = self._gate.jobs.get(record.key.job) if is_skip or record.kind is RowKind.CANCELLED else None
-        if job is None or (policy := _find_policy(job)) is None:
+        if job is None or (policy := self._find_policy(job)) is None:
             return
         known = self._incidents.known.get(name := self._name_incident(job))
         if is_skip and (self._active.list_runs(job.name) or (known is not None and known.is_failing)):
@@ -216,7 +219,7 @@ class Alerts(RunObserver):
         """Close the job's incident if a success or a dismissal has ended its streak, and nothing is undone or held."""
         is_store_away = self._state.configured and not self._state.is_open
         is_waiting = job.name not in self._dismissals and self._advisers.undone.list_for_alert(job.name)
-        if (policy := _find_policy(job)) is None or is_store_away or is_waiting:
+        if (policy := self._find_policy(job)) is None or is_store_away or is_waiting:
             return
 
         async def change(incident: Incident | None) -> Incident | None:
@@ -249,7 +252,7 @@ class Alerts(RunObserver):
 
     def count_missed(self, job: Job, record: RunRecord, new: int) -> None:
         """Count ``new`` occurrences of a row as failures, if the job has ``alert.onMissed``."""
-        policy = _find_policy(job)
+        policy = self._find_policy(job)
         if policy is None or not policy.on_missed or not new:
             return
         name, row = self._name_incident(job), MissedRow(record, encode_run(record, self._current.node), new)
@@ -311,7 +314,7 @@ class Alerts(RunObserver):
     def _review(self, name: str, incident: Incident) -> Incident | None:
         """Apply the passage of time. Return None for an incident that no node has touched within the grace period."""
         job = self._gate.jobs.get(incident.job)
-        policy = _find_policy(job)
+        policy = self._find_policy(job)
         if job is None or policy is None:
             grace = self._state.policy.gc_grace if self._state.policy is not None else 0.0
             return None if grace is not None and abs(self._now() - incident.changed_at) > grace else incident
@@ -330,7 +333,7 @@ class Alerts(RunObserver):
         self._queue.submit(name, update)
 
     def _send(self, name: str, incident: Incident, record: RunRecord | None, job: Job | None) -> None:
-        policy = _find_policy(job)
+        policy = self._find_policy(job)
         if job is None or policy is None or record is None or incident.kind is None:
             return
         undone = self._advisers.undone.list_for_alert(job.name) if incident.waits_for_repair else ()
@@ -357,6 +360,12 @@ class Alerts(RunObserver):
                 break
         return None
 
+    def _find_policy(self, job: Job | None) -> AlertPolicy | None:
+        """A job in a chain with ``run-all`` alerts at its first failure, whatever its ``afterFailures``."""
+        if job is None or not job.options.has_alert or (policy := parse_policy(job.options.raw)) is None:
+            return None
+        return replace(policy, after_failures=1) if self._advisers.undone.is_tracked(job.name) else policy
+
     def _name_incident(self, job: Job) -> str:
         if is_every_node(job):
             node = _find_only_node(job) if job.name in self._gate.elsewhere else self._current.node
@@ -372,10 +381,6 @@ def _find_only_node(job: Job) -> str | None:
     """Return the one name in ``onNodes``. Other nodes then use that node's incident, which its success ends."""
     first, *others = job.options.on_nodes or ("*",)
     return None if others or any(char in first for char in "*?[") else first
-
-
-def _find_policy(job: Job | None) -> AlertPolicy | None:
-    return parse_policy(job.options.raw) if job is not None and job.options.has_alert else None
 
 
 def _if_present(rule: Callable[[Incident], Incident | None]) -> Change:

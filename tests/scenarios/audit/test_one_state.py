@@ -21,6 +21,7 @@ from tests.daemons import DUE, REPORT, virtual
 from tests.gossip import Gossip
 from tests.scenarios.audit import cluster
 from tests.scenarios.audit.cluster import job
+from tests.terminal import type_in
 
 LEDGER = job("ledger", alert=REPORT)
 HELD = LEDGER | {"onlyIfLastSucceeded": True}
@@ -207,3 +208,33 @@ async def test_the_incident_of_another_node_is_closed_there():
         assert (await node.do(CLOSE)).detail == "failed: exit 1"
         await fleet.wait_until(40)
         assert ((await judge(fleet)).name, is_alerting(fleet)) == ("ok", False)
+
+
+@pytest.mark.parametrize(("kind", "alerts"), [("plain", False), ("run-all", True)])
+@virtual
+async def test_retries_that_end_after_a_later_success_alert_only_if_each_occurrence_counts(kind, alerts):
+    retried = JOBS[kind][0] | {"onFailure": {"retry": {"maximumRetries": 1, "initialDelay": 40}}}
+    async with running("alone", retried) as (fleet, node):
+        plan_runs(fleet, "fail")
+        await fleet.wait_until(5)
+        plan_runs(fleet, "succeed")
+        assert isinstance(await node.do(StartRun("ledger", scheduled_at=DUE + 1, force=True)), Done)
+        await fleet.wait_until(10)
+        assert (list(node.snapshot().retries), fleet.messages) == (["ledger"], [])
+        await node.reload(retried | {"command": "edited"})
+        await fleet.wait_until(20)
+        assert is_alerting(fleet) == alerts
+
+
+@virtual
+async def test_an_occurrence_that_a_hold_has_skipped_is_owed_after_the_release():
+    async with running("alone", *JOBS["held run-all"]) as (fleet, node):
+        plan_runs(fleet, "fail")
+        await fleet.wait_until(70)
+        assert (await type_in(node, "dismiss ledger --from 08:00 --to 08:01 --succeeded")).code == 2
+        assert "would close the incident of ledger (failed" in (await type_in(node, "dismiss ledger --dry-run")).text
+        assert RELEASE in (await type_in(node, "status")).text
+        await node.do(DismissOccurrences("ledger", DUE, DUE, "by hand", succeeded=True))
+        await anyio.sleep(2)
+        health = await judge(fleet)
+        assert (health.name, health.incident.key.scheduled_at, is_alerting(fleet)) == ("undone", DUE + 60, True)

@@ -209,3 +209,18 @@ async def test_an_incident_closes_only_when_nothing_is_undone(hooks, command):
         await node.do(command)
         await anyio.sleep(10)
         assert world.pages[-1] == "close"
+
+
+@pytest.mark.parametrize("hook", ["onFailure", "alert"])
+@pytest.mark.parametrize("at", [DUE + MINUTE, 0])
+@virtual
+async def test_a_dismissal_closes_the_incident_of_any_job_unless_it_is_for_an_older_time(hook, at):
+    async with World({hook: PAGER}, state="local").running() as world:
+        node = await world.start()
+        await world.run(False, False)
+        await node.do(DismissOccurrences("pay", DUE, DUE, "gone"))
+        await anyio.sleep(2)
+        assert "close" not in world.pages
+        await node.do(DismissOccurrences("pay", at, at, "gone", incident=not at))
+        await anyio.sleep(2)
+        assert (world.pages[-1], world.pages.count("close")) == ("close", 1)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
+from itertools import takewhile
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -11,6 +12,8 @@ from msgspec.structs import replace
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.job_state import (
+    CLOSING,
+    FAILED,
     add_failed_time,
 )
 from cronstable.model.runs import RunRecord
@@ -24,12 +27,16 @@ GAPS_KEPT: Final = 8
 
 
 class AlertPolicy(Struct, frozen=True):
-    """A job's ``alert`` section. ``tolerated`` failures in a row cause no alert while a retry follows."""
+    """A job's ``alert`` section. ``tolerated`` failures in a row cause no alert while a retry follows.
+
+    The first message waits until ``after_failures`` occurrences have failed.
+    """
 
     reporters: Mapping[str, Json]
     repeat_after: Seconds
     tolerated: int
     on_missed: bool = False
+    after_failures: int = 1
 
 
 def parse_policy(keys: Mapping[str, Json]) -> AlertPolicy | None:
@@ -45,6 +52,7 @@ def parse_policy(keys: Mapping[str, Json]) -> AlertPolicy | None:
         repeat_after if isinstance(repeat_after, int | float) else REPEAT_AFTER,
         max(retries, 0) if isinstance(retries, int) else 0,
         section.get("onMissed") is True,
+        int(count) if isinstance(count := section.get("afterFailures"), int | float) else 1,
     )
 
 
@@ -56,6 +64,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``gaps``: the first time, the reason and the count of the latest rows of missed runs, to recognise a repeated one.
     ``failed_time``: which success ends the streak. See ``covers``.
     ``waits_for_repair``: a success has ended the streak, but occurrences are still undone.
+    ``retries``: how many runs of the ``streak`` were further attempts at an occurrence.
     """
 
     job: str
@@ -72,6 +81,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     gaps: tuple[tuple[int | None, str | None, int], ...] = ()
     failed_time: int | None = None
     waits_for_repair: bool = False
+    retries: int = 0
 
     @property
     def is_failing(self) -> bool:
@@ -95,14 +105,30 @@ class Incident(Struct, frozen=True, rename="camel"):
 
 
 def add_failure(
-    incident: Incident, run: Mapping[str, Json], policy: AlertPolicy, now: float, *, final: bool
+    incident: Incident, run: Mapping[str, Json], policy: AlertPolicy, now: float, *, final: bool, known: int = 0
 ) -> Incident:
-    """Count a failed run, unless it is the one counted last. ``final`` means that no retry follows."""
+    """Count a failed run, unless it is the one counted last. ``final`` means that no retry follows.
+
+    ``known``: the failed occurrences in the history. Without a shared store, another node has counted some of them.
+    """
     if any(run.get(key) != incident.run.get(key) for key in ("runId", "scheduledAt")):
-        incident = replace(incident, run=run, streak=incident.streak + 1)
-    if incident.kind is None and (final or incident.streak > policy.tolerated):
+        retries = incident.retries + bool(incident.streak and run.get("attempt"))
+        incident = replace(incident, run=run, streak=max(incident.streak + 1, known + retries), retries=retries)
+    tolerated = policy.after_failures * (policy.tolerated + 1) - 1
+    if incident.kind is None and _is_enough(incident, policy) and (final or incident.streak > tolerated):
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
+
+
+def count_failed(rows: Sequence[RunRecord], until: float) -> int:
+    """Return how many occurrences and manual runs had failed in a row at a time. ``rows`` are oldest first."""
+    earlier = (row for row in reversed(rows) if row.finished_at <= until)
+    streak = takewhile(lambda row: row.kind not in CLOSING, earlier)
+    return sum(row.kind in FAILED and not row.key.attempt for row in streak)
+
+
+def _is_enough(incident: Incident, policy: AlertPolicy) -> bool:
+    return incident.streak - incident.retries >= policy.after_failures
 
 
 class MissedRow(Struct, frozen=True):
@@ -113,7 +139,7 @@ class MissedRow(Struct, frozen=True):
     new: int
 
 
-def add_missed(incident: Incident, rows: Iterable[MissedRow], policy: AlertPolicy, now: float) -> Incident:
+def add_missed(incident: Incident, rows: Sequence[MissedRow], policy: AlertPolicy, now: float) -> Incident:
     """Count missed runs as failures that no retry follows. One message covers all the rows."""
     for row in rows:
         record = row.record
@@ -123,7 +149,8 @@ def add_missed(incident: Incident, rows: Iterable[MissedRow], policy: AlertPolic
         if (new := min(row.new, record.occurrences - counted)) > 0:
             gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
             incident = replace(incident, run=row.stored, streak=incident.streak + new, gaps=gaps)
-    if incident.kind is None:
+    # A stuck run has one row, however many occurrences it holds back.
+    if incident.kind is None and (_is_enough(incident, policy) or not all(row.record.missed for row in rows)):
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
 
