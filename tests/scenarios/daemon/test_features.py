@@ -84,8 +84,9 @@ async def test_without_features_a_daemon_runs_its_jobs_and_refuses_commands():
 
 
 @virtual
-async def test_the_example_in_contributing_works(repo, monkeypatch):
-    (source,) = re.findall(r"```python\n(.*?)```", (repo / "CONTRIBUTING.md").read_text("utf-8"), re.DOTALL)
+async def test_the_example_in_the_readme_works(repo, monkeypatch):
+    page = (repo / "cronstable_builtin/README.md").read_text("utf-8")
+    (source,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     monkeypatch.setitem(sys.modules, "example_feature", module := ModuleType("example_feature"))
     exec(source, vars(module))
     async with Fleet(JOB, state="shared").running() as fleet:
