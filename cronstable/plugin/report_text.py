@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.hooks import Alert
+from cronstable.model.job import ClusterPolicy
 from cronstable.model.job_state import (
     explain_release,
 )
@@ -141,30 +142,43 @@ def _list_place(report: Report) -> Iterator[_Line]:
     yield "ran as", report.record.handle or ""
 
 
+def _find_own_node(report: Report) -> str | None:
+    """Return the node that a repair must reach, if each node runs the job for itself."""
+    options, node = report.job.options, report.record.node or report.node
+    return node if node and options.cluster_policy is ClusterPolicy.EVERY_NODE and options.runs_on(node) else None
+
+
+def _format_target(job: str, node: str | None) -> str:
+    return shlex.join([job] if node is None else [job, "--node", node])
+
+
 def _list_advice(report: Report) -> Iterator[_Line]:
     job, record, name = report.job, report.record, shlex.quote(report.job.name)
     more = f" and {len(report.blocked) - NAMED_JOBS} more" if len(report.blocked) > NAMED_JOBS else ""
     yield "blocks", ", ".join(report.blocked[:NAMED_JOBS]) + more
     is_final = report.event == "onPermanentFailure" or report.alert is not None
+    node = _find_own_node(report)
+    target = _format_target(job.name, node)
     if record.skip_reason == STUCK:
-        yield from (("to look", f"cronstable logs {name}"), ("to end it", f"cronstable cancel {name}"))
+        yield "to look", f"cronstable logs {target}"
+        yield "to end it" if node is None else f"to end it, on node {node}", f"cronstable cancel {name}"
     elif is_final and record.key.scheduled_at is not None:
         at = _format_time(record.key.scheduled_at, job.schedule.zone)
         needs_force = judge_row(record).may_have_run and not job.options.rerun_unfinished
-        yield from _list_repair(name, at, "to repair", needs_force=needs_force)
+        yield from _list_repair(target, at, "to repair", needs_force=needs_force)
         if record.occurrences > 1:
             yield "to list all", f"cronstable audit {name} --from {at}"
     elif report.alert is not None and job.name != SAMPLE_NAME and not job.options.only_if_last_succeeded:
-        yield "to close the alert", f"cronstable dismiss {name} --reason WHY"
+        yield "to close the alert", f"cronstable dismiss {target} --reason WHY"
     if is_final and job.options.only_if_last_succeeded and record.outcome is not Outcome.SKIPPED:
         yield "held", f"onlyIfLastSucceeded skips the job {explain_release(job.name)}"
 
 
-def _list_repair(name: str, at: str, label: str, *, needs_force: bool) -> Iterator[_Line]:
+def _list_repair(target: str, at: str, label: str, *, needs_force: bool) -> Iterator[_Line]:
     if needs_force:
         yield "check first", "the run may have succeeded, so repeating it needs --force"
-        yield "if it has succeeded", f"cronstable dismiss {name} --scheduled-at {at} --succeeded"
-    yield label, f"cronstable rerun {name} --scheduled-at {at}{' --force' if needs_force else ''}"
+        yield "if it has succeeded", f"cronstable dismiss {target} --scheduled-at {at} --succeeded"
+    yield label, f"cronstable rerun {target} --scheduled-at {at}{' --force' if needs_force else ''}"
 
 
 def _list_streak(report: Report) -> Iterator[_Line]:
@@ -200,7 +214,8 @@ def _format_recovery(report: Report, alert: Alert) -> str:
     """Return one line, and more only if occurrences are still undone."""
     name, record, zone = report.job.name, report.record, report.job.schedule.zone
     if alert.undone:
-        lines = [line for each in alert.undone[:NAMED_SERIES] for line in _list_undone(each, zone)]
+        node = _find_own_node(report)
+        lines = [line for each in alert.undone[:NAMED_SERIES] for line in _list_undone(each, zone, node)]
         if len(alert.undone) > NAMED_SERIES:
             lines += [("to list all", f"cronstable audit --from {_format_time(alert.undone[0].first, zone)}")]
         return f"{name} runs again, but {_count_undone(alert)}.\n{_join_lines([*lines, ('details', report.url or '')])}"
@@ -214,16 +229,16 @@ def _format_recovery(report: Report, alert: Alert) -> str:
     return text
 
 
-def _list_undone(series: Series, zone: tzinfo | None) -> Iterator[_Line]:
+def _list_undone(series: Series, zone: tzinfo | None, node: str | None) -> Iterator[_Line]:
     """Describe a series. The commands for a skipped child name the ancestor that it waits for."""
     first, last = _format_time(series.first, zone), _format_time(series.last, zone)
     times = first if series.count == 1 else f"{format_count(series.count, 'occurrence')} from {first} to {last}"
     yield "not done", f"{series.job}, {times}: {series.text}"
     if series.blocked_by is None:
-        name, label = shlex.quote(series.job), "to repair" if series.count == 1 else "to repair the first"
-        yield from _list_repair(name, first, label, needs_force=series.may_have_run)
+        target, label = _format_target(series.job, node), "to repair" if series.count == 1 else "to repair the first"
+        yield from _list_repair(target, first, label, needs_force=series.may_have_run)
         span = f"--scheduled-at {first}" if series.count == 1 else f"--from {first} --to {last}"
-        yield "to give up", f"cronstable dismiss {name} {span} --reason WHY"
+        yield "to give up", f"cronstable dismiss {target} {span} --reason WHY"
 
 
 def _join_lines(lines: Iterable[_Line]) -> str:

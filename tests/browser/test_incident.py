@@ -162,6 +162,37 @@ def test_an_interrupted_occurrence_is_repeated_only_by_force(daemons, open_page,
     assert (tmp_path / "charges").read_text() == "charged\n" * 2
 
 
+def test_a_person_can_close_each_kind_of_incident(daemons, open_page, page_errors, tmp_path):
+    page_errors.expected = ("409",)
+    nightly = {"command": "exit 3", "schedule": f"{datetime.now(UTC) - timedelta(hours=12):%M %H} * * *"}
+    held = {**nightly, "onlyIfLastSucceeded": True}
+    jobs = {"manual": nightly, "finished": nightly, "held": held, "given-up": held}
+    node = daemons(*({"name": name, **keys} for name, keys in jobs.items()), state={"path": str(tmp_path)})
+    node.wait_until_ready()
+    node.run("manual")
+    for name in list(jobs)[1:]:
+        node.request("POST", f"jobs/{name}/rerun", {"force": True})
+    page = open_page(f"{node.url}#/incidents")
+    expect(page.locator(".group h2")).to_have_text("4 jobs: exit 3")
+    page.get_by_role("button", name="Rerun all").click()
+    expect(page.get_by_role("dialog")).to_contain_text(re.compile("Rerun 3 jobs.*Left out:manual"))
+    confirm(page, "Cancel")
+    page.get_by_role("button", name="Details of held").click()
+    expect(page.locator("[data-name=held]")).to_contain_text("onlyIfLastSucceeded")
+    for name, button, title, left in [
+        ("held", "Close the incident", "Dismiss the incident", 3),
+        ("manual", "Dismiss", "Dismiss the incident", 2),
+        ("finished", "Done by hand", "Has finished succeeded", 1),
+        ("given-up", "Dismiss", "Dismiss 1 occurrence", 1),
+        ("given-up", "Dismiss", "Dismiss the incident", 0),
+    ]:
+        page.locator(f"[data-name={name}]").get_by_role("button", name=button).click()
+        page.get_by_role("dialog", name=title).get_by_role("textbox").fill("checked")
+        with page.expect_response("**/dismiss"):
+            page.keyboard.press("Enter")
+        expect(page.locator("#incident-count")).to_have_text(str(left))
+
+
 def check_log_follows_another_node(page, runner, fixed):
     """The log opens one stream per run, although each run causes several events."""
     streams = []

@@ -6,6 +6,7 @@ import {
   askCancel,
   askConfirm,
   askDismiss,
+  askDismissIncident,
   askForce,
   askOverlap,
   askPause,
@@ -139,41 +140,47 @@ export class JobActions {
     if (first) showToast(`Left out ${describe(response.left_out)}. ${first.job}: ${first.reason}`, "doubt");
   }
 
-  /** Give up the undone occurrences of `job` from `first` to `last`, after showing them and asking for a reason. */
-  async dismiss({ job: name, first, last, node = null }) {
-    if (this.#isRefused() || this.#isElsewhere(name, node)) return;
-    const send = (text, body) =>
-      showProgress(text, this.#model.act([name], jobPath(name, "/dismiss"), { from: first, to: last, ...body }));
-    const plan = await send(`Looking up ${name}…`, { dryRun: true });
-    if (plan.error) return showFailure(name, plan.error);
-    const reason = await askDismiss(name, plan.response, this.#model.caller?.label);
-    if (!reason) return;
-    const { response, error } = await send(`Dismissing ${name}…`, { reason });
-    if (error) return showFailure(name, error);
-    for (const child of response.blocks) this.#model.invalidate(child);
-    const text = `Dismissed ${formatCount(response.count, "occurrence")} of ${name}`;
-    if (response.warning) showToast(`${text}: ${response.warning}`, "doubt");
-    else showToast(text);
+  /** Give up the undone occurrences of `job` from `first` to `last`, after showing them and asking for a reason.
+   *
+   * With `orIncident`, the job's incident is dismissed if the node has no such occurrence. */
+  async dismiss({ job: name, first, last, node, orIncident = false }) {
+    await this.#record(name, node, {
+      subject: { from: first, to: last },
+      ask: askDismiss,
+      describe: ({ count }) => `Dismissed ${formatCount(count, "occurrence")} of ${name}`,
+      onRefusal: orIncident && (() => this.dismissIncident({ job: name, node })),
+    });
   }
 
-  /** Record that the occurrence of `job` at the time `at` has succeeded, although its result is unknown. */
-  async confirm({ job: name, at, node = null }) {
-    if (this.#isRefused() || this.#isElsewhere(name, node)) return;
-    const path = jobPath(name, "/dismiss");
-    const send = (text, body) =>
-      showProgress(text, this.#model.act([name], path, { scheduledAt: at, succeeded: true, ...body }));
-    const plan = await send(`Looking up ${name}…`, { dryRun: true });
-    if (plan.error) return showFailure(name, plan.error);
-    const answer = await askConfirm(name, plan.response, this.#model.caller?.label);
+  /** Close a job's incident, and release the job if it is held. That gives no occurrence up. */
+  async dismissIncident({ job: name, node }) {
+    const describe = () => `Dismissed the incident of ${name}`;
+    await this.#record(name, node, { subject: { incident: true }, ask: askDismissIncident, describe });
+  }
+
+  /** Record that the work of `job` for the time `at` is done, although no run is known to have succeeded. */
+  async confirm({ job: name, at, node }) {
+    const subject = { scheduledAt: at, succeeded: true };
+    await this.#record(name, node, { subject, ask: askConfirm, describe: () => `Confirmed ${name}` });
+  }
+
+  /** Send a dry run of POST /dismiss with the keys in `subject`, `ask` about it, and send it with the reason. */
+  async #record(name, node, { subject, ask, describe, onRefusal }) {
+    if (this.#isRefused()) return;
+    const [path, keys] = [jobPath(name, "/dismiss"), { ...subject, ...(node && { node }) }];
+    const send = (verb, body) => showProgress(`${verb} ${name}…`, this.#model.act([name], path, { ...keys, ...body }));
+    const plan = await send("Looking up", { dryRun: true });
+    if (plan.error) return plan.error.status === 409 && onRefusal ? onRefusal() : showFailure(name, plan.error);
+    const answer = await ask(name, plan.response, this.#model.caller?.label);
     if (!answer) return;
-    const { response, error } = await send(`Confirming ${name}…`, answer);
+    const { response, error } = await send(subject.succeeded ? "Confirming" : "Dismissing", answer);
     if (error) return showFailure(name, error);
     for (const child of response.blocks) this.#model.invalidate(child);
-    if (response.warning) showToast(`Confirmed ${name}: ${response.warning}`, "doubt");
-    else showToast(`Confirmed ${name}`);
+    if (response.warning) showToast(`${describe(response)}: ${response.warning}`, "doubt");
+    else showToast(describe(response));
   }
 
-  /** Return true, and say so, if an occurrence of a job that runs on every node belongs to another node. */
+  /** Return true, and say so, if a manual run of a job that runs on every node belongs to another node. */
   #isElsewhere(name, node) {
     const isElsewhere = Boolean(node) && node !== this.#getNodeName();
     if (isElsewhere) showToast(`${name}: this run belongs to ${node}; use the dashboard of that node`, "error");

@@ -191,29 +191,46 @@ function nameJob({ job, node }) {
   return node ? `${job} on ${node}` : job;
 }
 
-/** Ask why the occurrences of a dry run are given up. `who` is the user's label. Resolves to the reason, or to null. */
+/** Ask why the occurrences of a dry run are given up. `who` is the user's label. Resolves to {reason}, or null. */
 export function askDismiss(name, { dismissed, count, blocks, warning }, who) {
   const renderSeries = ({ first, last, count: length, text }) => {
     const end = length > 1 ? [" to ", renderTime(last, formatOccurrence(last))] : null;
     return h("li", {}, renderTime(first, formatOccurrence(first)), end, ` (${text})`);
   };
   const more = dismissed.length - MAX_LISTED_SERIES;
+  const facts = [
+    h("p", {}, "This work is given up. Nothing runs, and it is no longer an incident:"),
+    h("ul", {}, dismissed.slice(0, MAX_LISTED_SERIES).map(renderSeries), more > 0 && h("li", {}, `and ${more} more`)),
+    blocks.length ? h("p", {}, `What it blocks is given up with it: ${blocks.join(", ")}.`) : null,
+    renderHint("A forced rerun can still do the work."),
+  ];
+  return askReason(`Dismiss ${formatCount(count, "occurrence")} of ${name}?`, facts, warning, who);
+}
+
+/** Like `askDismiss`, for a job's incident. */
+export function askDismissIncident(name, { incident, warning }, who) {
+  const facts = [
+    incident && h("p", {}, renderMessage(`${capitalize(incident)}.`)),
+    h("p", {}, "This ends the alert, and a job that is held runs again at its next time. No occurrence is given up."),
+  ];
+  return askReason(`Dismiss the incident of ${name}?`, facts, warning, who);
+}
+
+function askReason(title, facts, warning, who) {
   const props = { id: "dismiss-reason", autofocus: true, required: true, maxlength: 300, autocomplete: "off" };
   const reason = h("input", { ...props, pattern: ".*\\S.*", "aria-describedby": "dismiss-help" });
-  const record = `The history keeps the reason${who ? `, under the name ${who}` : ""}. A forced rerun can still do the work.`;
+  const record = `The history keeps the reason${who ? `, under the name ${who}` : ""}.`;
   return showDialog({
-    title: `Dismiss ${formatCount(count, "occurrence")} of ${name}?`,
+    title,
     body: [
-      h("p", {}, "This work is given up. Nothing runs, and it is no longer an incident:"),
-      h("ul", {}, dismissed.slice(0, MAX_LISTED_SERIES).map(renderSeries), more > 0 && h("li", {}, `and ${more} more`)),
-      blocks.length ? h("p", {}, `What it blocks is given up with it: ${blocks.join(", ")}.`) : null,
-      warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
+      facts,
+      warning ? h("p", { class: "error" }, renderMessage(`${capitalize(warning)}.`)) : null,
       h("label", { for: "dismiss-reason" }, "Reason"),
       reason,
       h("p", { id: "dismiss-help", class: "dim" }, record),
     ],
     yes: "Dismiss",
-    answer: () => reason.value.trim() || null,
+    answer: () => ({ reason: reason.value.trim() }),
   });
 }
 

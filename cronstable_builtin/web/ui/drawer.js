@@ -157,6 +157,7 @@ export class Drawer {
       job.slow && "slower than usual",
       job.late,
       failure,
+      job.health_note?.replaceAll("`", ""),
       job.undone && `${formatCount(job.undone.count, "occurrence")} not done`,
       describeNodes(job),
     ];

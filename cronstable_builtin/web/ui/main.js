@@ -32,6 +32,7 @@ const actions = {
   rerunSeveral: (occurrences, others) => commands.rerunSeveral(occurrences, others),
   repair: (series) => commands.repair(series),
   dismiss: (series) => commands.dismiss(series),
+  dismissIncident: (incident) => commands.dismissIncident(incident),
   confirm: (occurrence) => commands.confirm(occurrence),
   cancel: (name) => commands.cancel(name),
   pause: (...names) => commands.pause(...names),

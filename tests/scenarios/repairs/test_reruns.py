@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from cronstable.api import Done, NoSuchJob, Pause, Refused, RerunJobs, RerunOccurrence
-from tests.daemons import DUE, Fleet, virtual
+from cronstable.api import Done, NoSuchJob, Pause, Refused, RerunJobs, RerunOccurrence, template_variables
+from tests.daemons import DUE, REPORT, Fleet, virtual
 from tests.scenarios.peers import Peer
 
 SETUPS = {
@@ -96,11 +96,13 @@ async def test_a_follower_reruns_the_largest_batch_before_a_request_times_out(se
 @virtual
 async def test_the_rerun_of_a_job_for_every_node_reaches_the_failed_one_or_names_it(setup):
     jobs = [
-        job("backup", clusterPolicy="EveryNode"),
+        job("backup", clusterPolicy="EveryNode", alert=REPORT),
         job("pinned", clusterPolicy="EveryNode", onNodes=["b"]),
         job("led"),
     ]
     async with after_a_night(setup, *jobs, fails=lambda run: run.node != "c") as (fleet, c):
+        alerts = "".join(template_variables(each)["message"] for each in fleet.messages)
+        assert [name for name in "abc" if f"cronstable rerun backup --node {name} --sch" in alerts] == ["a", "b"]
         for force in (False, True):
             refused = await c.do(RerunOccurrence("backup", force=force))
             assert ("is not done on a, b, but this is c" in refused.reason, refused.repeats) == (True, False)

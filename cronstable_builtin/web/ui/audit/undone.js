@@ -87,10 +87,13 @@ function renderRepairs(series, model, actions) {
     const link = /^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text);
     return [action === "rerun" && rerun, link];
   }
+  const markDone = () => actions.confirm({ job, at: from, node });
+  const isOneStep = series.count === 1 && !series.blocked_by && action !== "dismiss";
   return [
-    confirm && renderButton("ok", "It succeeded…", () => actions.confirm({ job, at: from, node }), guard),
+    confirm && renderButton("ok", "It succeeded…", markDone, guard),
     rerun,
     renderButton(null, "Dismiss…", () => actions.dismiss({ ...series, node }), guard),
+    !confirm && isOneStep && renderButton(null, "Done by hand…", markDone, { ...guard, quiet: true }),
   ].filter(Boolean);
 }
 

@@ -50,6 +50,7 @@ function renderFailure({ name, job, last, series, since, count, output }, model,
     job.running_on
       ? h("p", {}, renderChip("running"), ` ${isStuck ? "" : "again "}${describeProgress(job)}`)
       : renderHint(describeIdle(job)),
+    job.health_note ? h("p", {}, renderMessage(`${capitalize(job.health_note)}.`)) : null,
     job.retry ? h("p", {}, renderChip("retrying"), ` ${describeRetry(job)}`) : null,
     series.length ? renderSeriesList(job, series, model, actions) : null,
     renderButtons(job, series, model, actions),
@@ -57,23 +58,30 @@ function renderFailure({ name, job, last, series, since, count, output }, model,
 }
 
 /** Return the buttons for a job's latest failure. An undone series that includes it has its own. */
-function renderButtons({ name, incident: last, retry, removed }, series, model, actions) {
+function renderButtons({ name, incident: last, retry, removed, nodes, health_note: note }, series, model, actions) {
   const refused = model.refused ?? (removed ? `only ${last.node} has this job` : null);
   const guard = { "aria-disabled": refused && "true", title: refused };
   const [at, isStuck] = [last.scheduled_at, last.skip_reason === "stuck"];
   const isListed = series.some((each) => each.first <= at && at <= each.last);
-  const node = model.jobs.get(name).nodes ? last.node : null;
-  const dismiss = () => actions.dismiss({ job: name, first: at, last: last.skipped_until ?? at, node });
+  const node = nodes ? last.node : null;
+  const [isOccurrence, isInDoubt] = [at && !last.params, last.outcome === "unknown"];
+  const dismiss = () =>
+    actions.dismiss({ job: name, first: at, last: last.skipped_until ?? at, node, orIncident: true });
+  const close = () => actions.dismissIncident({ job: name, node });
   const confirm = () => actions.confirm({ job: name, at, node });
   const repairs = [
-    at && last.outcome === "unknown" && !last.params ? renderButton("ok", "It succeeded…", confirm, guard) : null,
+    isOccurrence && isInDoubt ? renderButton("ok", "It succeeded…", confirm, guard) : null,
     renderButton("again", at ? "Rerun" : "Run now", () => actions.rerun(name, last), guard),
-    at && !retry && !last.params ? renderButton(null, "Dismiss…", dismiss, guard) : null,
+    !retry ? renderButton(null, "Dismiss…", isOccurrence ? dismiss : close, guard) : null,
+    isOccurrence && !isInDoubt && !retry && !(last.skipped_count > 1)
+      ? renderButton(null, "Done by hand…", confirm, guard)
+      : null,
   ];
   return h(
     "div",
     { class: "buttons", data: { run: last.run_id ?? `${at} ${last.skipped_until}` } },
     isStuck ? renderButton("stop", "Cancel the run", () => actions.cancel(name), guard) : !isListed && repairs,
+    note && isOccurrence && !retry ? renderButton(null, "Close the incident…", close, guard) : null,
     retry ? renderButton("stop", "Cancel the retry", () => actions.cancel(name), guard) : null,
     last.run_id && !isListed ? renderButton("log", "Output", () => actions.show(name, "log", last.run_id)) : null,
   );
