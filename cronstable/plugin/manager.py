@@ -304,21 +304,23 @@ def _refuse_second_registration(catalogue: pluggy.PluginManager, found: Discover
 
 
 def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[Callable[..., object]]]:
-    """Return a registered plugin's hook implementations, in specification order."""
+    """Return a registered plugin's hook implementations, in specification order. Skip unknown optional hooks."""
     plugin = catalogue.get_plugin(name)
-    callers = {caller.name: caller for caller in catalogue.get_hookcallers(plugin) or ()}
+    implemented = {
+        caller.name: [each for each in caller.get_hookimpls() if each.plugin_name == name]
+        for caller in catalogue.get_hookcallers(plugin) or ()
+    }
     known = (*_YIELDS, _CHECK_CONFIG)
-    for hook in callers:
-        if hook not in known:
+    for hook, implementations in implemented.items():
+        if hook not in known and not all(each.optionalhook for each in implementations):
             raise PluginError(f"it implements an unknown hook {hook}; the hooks are {join_words(known)}")
-    hooks: dict[str, list[Callable[..., object]]] = {}
-    for hook in filter(callers.__contains__, known):
-        for implementation in callers[hook].get_hookimpls():
-            if implementation.plugin_name == name:
-                hooks.setdefault(hook, []).append(_require_plain_function(hook, implementation))
-    if not hooks:
+    if not implemented:
         raise PluginError("it implements no hook; mark its functions with cronstable.api.hookimpl")
-    return hooks
+    return {
+        hook: [_require_plain_function(hook, each) for each in implemented[hook]]
+        for hook in known
+        if hook in implemented
+    }
 
 
 def _require_plain_function(hook: str, implementation: pluggy.HookImpl) -> Callable[..., object]:

@@ -76,6 +76,18 @@ def test_a_third_party_backend_is_in_the_catalogue_with_its_plugin(install) -> N
     )
 
 
+def test_an_unknown_hook_is_skipped_only_for_the_plugins_that_mark_it_as_optional(install) -> None:
+    future = "\n    @hookimpl(optionalhook={})\n    async def cronstable_future(argument): ...\n"
+    install("acme-alone", "    from cronstable.api import hookimpl" + future.format(True))
+    install("acme-needy", backend("needy") + future.format(False))
+    install("acme-riak", backend("riak") + future.format(True))
+    plugins = load()
+    assert health(plugins, "acme-alone").ok
+    assert "unknown hook cronstable_future" in error(plugins, "acme-needy")
+    assert health(plugins, "acme-riak").hooks == ("cronstable_election_backends",)
+    assert "riak" in plugins.election_backends
+
+
 def test_a_factory_is_imported_only_when_it_is_asked_for(install) -> None:
     install("acme-riak", backend("riak", module="acme_never_imported"))
     assert load().election_backends["riak"].descriptor.factory == "acme_never_imported:make"
