@@ -64,7 +64,8 @@ def test_the_keys_of_the_examples_are_accepted(environ, tmp_path):
     config = tmp_path / "cronstable.yaml"
     config.write_text(
         "cluster: {backend: sqlite, sqlite: {path: lease.db, ttl: 5}}\n"
-        f"heartbeat: {{file: {tmp_path}/alive}}\n"
+        f"readyFile: {{file: {tmp_path}/alive}}\n"
+        "heartbeat: {url: {value: 'http://127.0.0.1/builtin'}}\n"
         "jobs:\n"
         "  - {name: a, command: 'true', schedule: '@daily', team: billing}\n"
         "  - name: b\n"
@@ -122,7 +123,7 @@ def test_a_daemon_runs_the_example_service_and_reports_to_the_example_notifier(d
     journal.touch()
     report = {"report": {"journal": {"file": str(journal)}}}
     job = {"name": "a", "command": "exit 3", "schedule": "@reboot", "onFailure": report, "onPermanentFailure": report}
-    daemon.start({"heartbeat": {"file": str(mark), "interval": 0.1}, "jobs": [job]}, environ=environ)
+    daemon.start({"readyFile": {"file": str(mark), "interval": 0.1}, "jobs": [job]}, environ=environ)
     daemon.wait_until(lambda: mark.exists() and journal.read_text().count("\n") == 2, "the mark and two reports")
     daemon.stop()
     lines = [json.loads(line) for line in journal.read_text(encoding="utf-8").splitlines()]

@@ -46,9 +46,9 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
 
 @hookimpl
 def cronstable_services() -> Iterable[ServiceProvider]:
-    """Register the service behind the top-level key ``heartbeat``."""
+    """Register the service behind the top-level key ``readyFile``."""
     schema = {
-        "$id": f"{ID}/heartbeat",
+        "$id": f"{ID}/readyFile",
         "type": "object",
         "additionalProperties": False,
         "required": ["file"],
@@ -56,7 +56,7 @@ def cronstable_services() -> Iterable[ServiceProvider]:
         "examples": [{"file": "/run/cronstable.alive"}],
     }
     yield ServiceProvider(
-        name="heartbeat", section="heartbeat", factory="cronstable_extras.heartbeat:make", schema=schema
+        name="readyFile", section="readyFile", factory="cronstable_extras.ready_file:make", schema=schema
     )
 
 

@@ -11,10 +11,10 @@ from cronstable.api import Host, Seconds, Service, Started
 def make(settings: object, host: Host) -> Service:
     """Create the service from its validated section."""
     assert isinstance(settings, Mapping)
-    return Heartbeat(Path(str(settings["file"])), float(settings.get("interval", 10)))
+    return ReadyFile(Path(str(settings["file"])), float(settings.get("interval", 10)))
 
 
-class Heartbeat:
+class ReadyFile:
     """A ``Service`` that touches ``file`` every ``interval`` seconds."""
 
     def __init__(self, file: Path, interval: Seconds) -> None:
@@ -26,7 +26,7 @@ class Heartbeat:
         while True:
             if host.snapshot().ready:
                 try:
-                    await host.threads.run(self._file.touch, timeout=5.0, lane="heartbeat")
+                    await host.threads.run(self._file.touch, timeout=5.0, lane="readyFile")
                 except (OSError, TimeoutError) as error:
-                    host.log.warning("heartbeat: %s was not touched: %s", self._file, error or "no answer in 5 s")
+                    host.log.warning("readyFile: %s was not touched: %s", self._file, error or "no answer in 5 s")
             await host.clock.sleep(self._interval)
