@@ -4,12 +4,17 @@ The names are listed in ``api.pyi`` and versioned by ``API_VERSION``. Each is im
 command loads the hooks of all plugins, and a hook needs only a descriptor or two.
 """
 
-import re
+import ast
 from importlib import import_module
 from pathlib import Path
 
-_STUB = Path(__file__).with_suffix(".pyi").read_text("utf-8")
-_MODULE_BY_NAME = {name: module for module, name in re.findall(r"\nfrom (\S+) import (\w+) as", _STUB)}
+# lazy-loader does the same, but only for the submodules of a package.
+_MODULE_BY_NAME = {
+    alias.name: statement.module
+    for statement in ast.parse(Path(__file__).with_suffix(".pyi").read_bytes()).body
+    if isinstance(statement, ast.ImportFrom) and statement.module
+    for alias in statement.names
+}
 
 __all__ = sorted(_MODULE_BY_NAME)  # noqa: PLE0605  # sorted returns a list
 
