@@ -6,67 +6,21 @@ taken effect, so a store must read back the result.
 
 from __future__ import annotations
 
-import importlib
+import fcntl
 import os
-import sys
-from typing import Final, Protocol, cast
+from typing import Final
 
 _MOUNTS: Final = "/proc/self/mounts"
-
-
-class Flock:
-    """Locks with flock(2). The lock belongs to the open file, so two opens in one process exclude each other."""
-
-    def __init__(self) -> None:
-        self._fcntl = importlib.import_module("fcntl")
-
-    def lock(self, fd: int) -> bool:
-        try:
-            self._fcntl.flock(fd, self._fcntl.LOCK_EX | self._fcntl.LOCK_NB)
-        except BlockingIOError:
-            return False
-        return True
-
-    def unlock(self, fd: int) -> None:
-        self._fcntl.flock(fd, self._fcntl.LOCK_UN)
-
-
-class _Msvcrt(Protocol):
-    LK_NBLCK: int
-    LK_UNLCK: int
-
-    def locking(self, fd: int, mode: int, nbytes: int) -> None: ...
-
-
-class ByteRange:
-    """Locks the first byte of the file on Windows. This works on an empty file too."""
-
-    def __init__(self) -> None:
-        self._msvcrt = cast("_Msvcrt", importlib.import_module("msvcrt"))
-
-    def lock(self, fd: int) -> bool:
-        os.lseek(fd, 0, os.SEEK_SET)
-        try:
-            self._msvcrt.locking(fd, self._msvcrt.LK_NBLCK, 1)
-        except PermissionError:
-            return False
-        return True
-
-    def unlock(self, fd: int) -> None:
-        os.lseek(fd, 0, os.SEEK_SET)
-        self._msvcrt.locking(fd, self._msvcrt.LK_UNLCK, 1)
 
 
 class SystemFiles:
     """Implements ``cronstable.api.FileSystem``, which documents the methods. Any call may block on a hung mount."""
 
-    def __init__(self, platform: str = sys.platform, mount_table: str = _MOUNTS) -> None:
-        self._locks: ByteRange | Flock = ByteRange() if platform == "win32" else Flock()
-        self._binary = int(getattr(os, "O_BINARY", 0))
+    def __init__(self, mount_table: str = _MOUNTS) -> None:
         self._mount_table = mount_table
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
-        return os.open(path, flags | self._binary, mode)
+        return os.open(path, flags, mode)
 
     def read(self, fd: int, n: int) -> bytes:
         return os.read(fd, n)
@@ -82,10 +36,15 @@ class SystemFiles:
         os.close(fd)
 
     def lock(self, fd: int) -> bool:
-        return self._locks.lock(fd)
+        """Lock with flock(2). The lock belongs to the open file, so two opens in one process exclude each other."""
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return False
+        return True
 
     def unlock(self, fd: int) -> None:
-        self._locks.unlock(fd)
+        fcntl.flock(fd, fcntl.LOCK_UN)
 
     def replace(self, source: str, target: str) -> None:
         os.replace(source, target)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import stat
-import sys
-import types
 from pathlib import Path
 
 import pytest
@@ -95,34 +93,3 @@ def test_the_mount_table_is_text_or_none(tmp_path: Path) -> None:
     assert table is not None
     assert table.endswith(" ext4 rw 0 0\n")
     assert SystemFiles(mount_table=str(tmp_path / "none")).mounts() is None
-
-
-class FakeMsvcrt(types.ModuleType):
-    """One byte-range lock per file, as Windows has it."""
-
-    LK_NBLCK, LK_UNLCK = 2, 0
-
-    def __init__(self) -> None:
-        super().__init__("msvcrt")
-        self.owners: dict[int, int] = {}
-
-    def locking(self, fd: int, mode: int, nbytes: int) -> None:
-        assert (os.lseek(fd, 0, os.SEEK_CUR), nbytes) == (0, 1)
-        inode = os.fstat(fd).st_ino
-        if mode == self.LK_UNLCK:
-            del self.owners[inode]
-        elif self.owners.setdefault(inode, fd) != fd:
-            raise PermissionError(13, "Permission denied")
-
-
-def test_on_windows_locks_are_byte_ranges(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "msvcrt", FakeMsvcrt())
-    fs = SystemFiles(platform="win32")
-    one, other = (fs.open(str(tmp_path / "lock"), os.O_RDWR | os.O_CREAT) for _ in range(2))
-    fs.write(one, b"moves the file position")
-    assert fs.lock(one)
-    assert not fs.lock(other)
-    fs.unlock(one)
-    assert fs.lock(other)
-    os.close(one)
-    os.close(other)
