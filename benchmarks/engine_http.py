@@ -12,10 +12,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
+import httpx
 from aiohttp import web
 from runners import Engine
 
-from cronstable.system.http import import_httpx
+from cronstable.cli import skip_optional_imports
 
 
 @contextmanager
@@ -58,7 +59,8 @@ def _serve(listener: socket.socket, received: ctypes.c_long) -> None:
 async def _post(url: str, connection: str, count: int) -> None:
     # The loop gets the daemon's two savings: its way of importing httpx, and no loading of CAs.
     no_cas = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    async with import_httpx().AsyncClient(verify=no_cas, trust_env=False, timeout=60) as client:
+    skip_optional_imports()  # as in the daemon
+    async with httpx.AsyncClient(verify=no_cas, trust_env=False, timeout=60) as client:
         for i in range(count):
             headers = {"connection": connection, "idempotency-key": uuid.uuid4().hex}
             (await client.post(url, headers=headers, json={"job": f"due-{i}"})).raise_for_status()

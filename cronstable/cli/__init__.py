@@ -19,6 +19,19 @@ def main() -> int:
         return 0
     # Imports and loading create many objects but little garbage. The daemon sets its own threshold once it has loaded.
     gc.set_threshold(100_000)
+    skip_optional_imports()
     from cronstable.cli.main import run
 
     return run(arguments)
+
+
+def skip_optional_imports() -> None:
+    """Make two optional imports of httpx fail at once. This affects the whole process, so a library must not call it.
+
+    The command line of httpx loads click, rich and pygments, which take 5 MiB and 0.1 s of CPU. httpcore searches for
+    a missing sniffio at every request, which takes a quarter of the request's CPU.
+    """
+    from importlib.util import find_spec
+
+    for name in ["httpx._main"] if find_spec("sniffio") else ["httpx._main", "sniffio"]:
+        sys.modules.setdefault(name, None)  # type: ignore[arg-type]  # None marks a module as missing

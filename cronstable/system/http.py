@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import logging
 import ssl
-import sys
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from importlib import import_module
-from importlib.util import find_spec
-from types import MappingProxyType, ModuleType
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
 from cronstable.model.clock import Seconds
@@ -34,27 +31,6 @@ MAX_IDLE: Final[Seconds] = 1.0
 
 PATIENT_PROBES: Final = 120
 """A ``SingleConnection`` outlasts half an hour without a network, because a job's request cannot be sent again."""
-
-_COMMAND_LINE: Final = "httpx._main"
-_OPTIONAL_MODULE: Final = "sniffio"
-"""A module that httpcore tries to import for every request. Marking it as missing saves a quarter of the CPU."""
-
-
-def import_httpx() -> ModuleType:
-    """Import httpx without its optional command line, which loads click, rich and pygments (5 MiB, 0.1 s of CPU).
-
-    A None entry in ``sys.modules`` makes the import of that module fail, which httpx tolerates.
-    """
-    loaded = sys.modules.get("httpx")
-    if loaded is not None:
-        return loaded
-    sys.modules[_COMMAND_LINE] = None  # type: ignore[assignment]  # see above
-    if find_spec(_OPTIONAL_MODULE) is None:
-        sys.modules[_OPTIONAL_MODULE] = None  # type: ignore[assignment]
-    try:
-        return import_module("httpx")
-    finally:
-        del sys.modules[_COMMAND_LINE]
 
 
 class HttpxClient:
@@ -91,8 +67,8 @@ class HttpxClient:
     ) -> HttpResponse:
         """Send a request. Raise ``OSError`` if no complete response arrives within ``timeout`` seconds."""
         import anyio
+        import httpx
 
-        httpx = import_httpx()
         try:
             with anyio.fail_after(timeout):
                 client = await self._client(url, tls)
@@ -158,10 +134,11 @@ class SingleConnection:
         """See ``HttpStreams.stream``."""
 
         async def send() -> httpx.Response:
-            library = import_httpx()
-            request = library.Request(method, url, headers=dict(headers), content=content)
+            import httpx
+
+            request = httpx.Request(method, url, headers=dict(headers), content=content)
             if request.url.userinfo:
-                request = next(library.BasicAuth(request.url.username, request.url.password).auth_flow(request))
+                request = next(httpx.BasicAuth(request.url.username, request.url.password).auth_flow(request))
             await _guard_handshake(request)
             transport = await self._get_transport(self._choose_context(url, tls))
             return await transport.handle_async_request(request)
@@ -169,11 +146,13 @@ class SingleConnection:
         return _open_stream(send, timeout)
 
     async def _get_transport(self, tls: ssl.SSLContext | None) -> httpx.AsyncHTTPTransport:
+        import httpx
+
         if tls is not self._tls:
             await self.close()
             self._tls = tls
         if self._transport is None:
-            limits = import_httpx().Limits(max_connections=1, keepalive_expiry=MAX_IDLE)
+            limits = httpx.Limits(max_connections=1, keepalive_expiry=MAX_IDLE)
             self._transport = _create_transport(tls, PATIENT_PROBES, limits=limits)
         return self._transport
 
@@ -187,8 +166,8 @@ class SingleConnection:
 @asynccontextmanager
 async def _open_stream(send: Callable[[], Awaitable[httpx.Response]], timeout: Seconds) -> AsyncIterator[HttpStream]:
     import anyio
+    import httpx
 
-    httpx = import_httpx()
     try:
         with anyio.fail_after(timeout):
             response = await send()
@@ -216,17 +195,20 @@ def _silence_loggers() -> None:
         core.setLevel(logging.INFO)  # this empties the cache of every logger
 
 
-def _create_transport(tls: ssl.SSLContext | None, probes: int, **options: object) -> httpx.AsyncHTTPTransport:
+def _create_transport(tls: ssl.SSLContext | None, probes: int, **options: Any) -> httpx.AsyncHTTPTransport:
+    import httpx
+
     _silence_loggers()
-    transport: httpx.AsyncHTTPTransport = import_httpx().AsyncHTTPTransport(
+    return httpx.AsyncHTTPTransport(
         verify=tls or True, trust_env=False, socket_options=list_keepalive_options(probes), **options
     )
-    return transport
 
 
 def _create_client(tls: ssl.SSLContext | None) -> httpx.AsyncClient:
+    import httpx
+
     transport = _create_transport(tls, PROBES)
-    client: httpx.AsyncClient = import_httpx().AsyncClient(transport=transport, trust_env=False, follow_redirects=False)
+    client = httpx.AsyncClient(transport=transport, trust_env=False, follow_redirects=False)
     client.event_hooks["request"].append(_guard_handshake)
     return client
 
@@ -246,7 +228,8 @@ async def _guard_handshake(request: httpx.Request) -> None:
 
 
 async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes, None]:
-    httpx = import_httpx()
+    import httpx
+
     rest = b""
     try:
         async for piece in response.aiter_bytes():
@@ -263,7 +246,8 @@ async def _read_lines(response: httpx.Response) -> AsyncGenerator[bytes, None]:
 
 async def _read_pieces(response: httpx.Response) -> AsyncGenerator[bytes, None]:
     """Implement ``HttpByteStream.pieces``. httpx accepts a cut gzip stream, and stops reading at a damaged one."""
-    httpx = import_httpx()
+    import httpx
+
     encoding = response.headers.get("content-encoding", "").strip().lower()
     inflater = _Inflater(encoding) if encoding in ("gzip", "x-gzip", "deflate") else None
     try:
@@ -306,7 +290,8 @@ class _Inflater:
 
 
 def _to_os_error(error: Exception) -> OSError:
-    httpx = import_httpx()
+    import httpx
+
     text = f"{type(error).__name__}: {error}"
     if isinstance(error, httpx.TimeoutException):
         return TimeoutError(text)

@@ -161,18 +161,28 @@ async def test_certificate_authorities_are_loaded_only_for_tls(client: HttpxClie
         assert None in client._clients
 
 
-def test_the_httpx_command_line_is_not_imported() -> None:
+def test_the_client_blocks_no_import_of_a_program_that_embeds_it() -> None:
     script = """
-import sys
-from cronstable.system.http import import_httpx
-httpx = import_httpx()
-assert import_httpx() is httpx is sys.modules["httpx"]
-print(sorted({"click", "rich", "httpx._main"} & set(sys.modules)))
-import httpx._main
-print("httpx._main" in sys.modules)
+import sys, anyio, contextlib
+from cronstable.system.http import HttpxClient
+with contextlib.suppress(OSError):
+    anyio.run(lambda: HttpxClient().request("GET", "unknown://", timeout=60))
+print([name for name, module in sys.modules.items() if module is None], sys.modules["httpx"].main.name)
 """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
-    assert (done.stdout, done.stderr) == ("[]\nTrue\n", "")
+    assert (done.stdout, done.stderr) == ("[] main\n", "")
+
+
+def test_a_command_does_not_import_the_httpx_command_line() -> None:
+    script = """
+import sys
+from cronstable.cli import main
+main()
+import httpx
+sys.exit("rich" in sys.modules)
+"""
+    done = subprocess.run([sys.executable, "-c", script, "plugins", "--json"], capture_output=True, check=False)
+    assert (done.returncode, done.stderr) == (0, b"")
 
 
 def test_a_request_imports_no_missing_module() -> None:
@@ -184,8 +194,8 @@ class Watch:
     def find_spec(self, name, path=None, target=None):
         looked.append(name)
 sys.meta_path.insert(0, Watch())
-from cronstable.system.http import import_httpx
-import_httpx()
+from cronstable.cli import skip_optional_imports
+skip_optional_imports()
 import anyio
 from httpcore._synchronization import current_async_library
 async def main():
