@@ -117,7 +117,7 @@ async def test_an_edit_moves_it_to_another_node():
         (
             [job("tape", onNodes=["store-1"])],
             "a",
-            "use a runner such as `http`, or give those machines a second daemon",
+            "replace `onNodes` and `command` with `ssh: ",
         ),
         ([job("tape", **PINNED), child("label", "tape", clusterPolicy="EveryNode")], "a", "the same `onNodes`"),
         ([job("tape", **{**PINNED, "onNodes": []})], "a", "onNodes"),
