@@ -45,9 +45,10 @@ class JobState:
         return None if self.held is None else f"held by onlyIfLastSucceeded {explain_release(self.held.key.job)}"
 
 
-def explain_release(job: str) -> str:
-    """Return what ends the hold of ``onlyIfLastSucceeded``."""
-    return f"until a rerun or a manual run succeeds, or until `cronstable dismiss {shlex.quote(job)} --reason WHY`"
+def explain_release(job: str, node: str | None = None) -> str:
+    """Return what ends the hold of ``onlyIfLastSucceeded``. Pass the ``node`` of an ``EveryNode`` job."""
+    target = shlex.join([job] if node is None else [job, "--node", node])
+    return f"until a rerun or a manual run succeeds, or until `cronstable dismiss {target} --reason WHY`"
 
 
 def judge_job(rows: Sequence[RunRecord], *, needs_time: bool = False, holds: bool = False) -> JobState:

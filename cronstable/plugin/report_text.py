@@ -171,7 +171,7 @@ def _list_advice(report: Report) -> Iterator[_Line]:
     elif report.alert is not None and job.name != SAMPLE_NAME and not job.options.only_if_last_succeeded:
         yield "to close the alert", f"cronstable dismiss {target} --reason WHY"
     if is_final and job.options.only_if_last_succeeded and record.outcome is not Outcome.SKIPPED:
-        yield "held", f"onlyIfLastSucceeded skips the job {explain_release(job.name)}"
+        yield "held", f"onlyIfLastSucceeded skips the job {explain_release(job.name, node)}"
 
 
 def _list_repair(target: str, at: str, label: str, *, needs_force: bool) -> Iterator[_Line]:
