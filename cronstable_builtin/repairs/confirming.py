@@ -9,14 +9,11 @@ from cronstable.config.current import Current
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.reporting.alerts import Alerts
-from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import Standing
 from cronstable.model.clock import Clock
-from cronstable.model.job import Job
 from cronstable.model.runs import MAX_LABEL, RunRecord
 from cronstable.plugin.contract.commands import CommandOutcome, DismissOccurrences, Done, Refused, Rerun
-from cronstable.plugin.contract.notifier import Report
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.audit.dismissing import NAMED_JOBS, STORE_TIMEOUT, Dismissing, UndoneWork
 from cronstable_builtin.audit.rules.dismissals import make_confirmation
@@ -37,7 +34,6 @@ class Confirming:
     _repairs: Repairs
     _rerunning: Rerunning
     _alerts: Alerts
-    _reports: Reports
     _ids: Ids
     _clock: Clock
 
@@ -66,7 +62,8 @@ class Confirming:
             if left := [name for name in children if all(each.job != name for each in reruns)]:
                 cause = "the leader has not answered" if started is None else "they were not skipped for it"
                 warnings.append(f"not started, because {cause}: {', '.join(left[:NAMED_JOBS])}; see `cronstable audit`")
-            await self._end_incident(job, row, series.first)
+            await self._undone.read([job.name], series.first)
+            self._alerts.end_incident(job, row)
         return Done(dismissed=(series,), blocked=children, reruns=reruns, message="; ".join(warnings) or None)
 
     async def _start_children(
@@ -78,13 +75,6 @@ class Confirming:
         if not await self._repairs.tell_leader(row):
             return None
         return await self._rerunning.repeat_skipped(row.key.job, at, by[:MAX_LABEL], _is_owed)
-
-    async def _end_incident(self, job: Job, row: RunRecord, at: int) -> None:
-        """End the job's alert and its pages. Its ``onSuccess`` hook is not sent, because nothing has run."""
-        await self._undone.read([job.name], at)
-        report = Report("onSuccess", job, row, self._current.hostname)
-        self._alerts.on_report(report)
-        self._reports.close_incidents(report, self._reports.pages.close(row))
 
 
 def _is_owed(rerun: Rerun) -> bool:

@@ -91,7 +91,6 @@ class RepairsFeature:
             repairs=self.repairs,
             rerunning=self.rerunning,
             alerts=core.alerts,
-            reports=core.reports,
             ids=core.ids,
             clock=core.clock,
         )

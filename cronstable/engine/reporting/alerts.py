@@ -171,10 +171,27 @@ class Alerts(RunObserver):
 
         self._submit(name, change)
 
+    def on_corrected(self, record: RunRecord) -> None:
+        """End the incident of a run that has succeeded after all, unless another failure is open."""
+        if (job := self._gate.jobs.get(record.key.job)) is None or record.outcome is not Outcome.SUCCESS:
+            return
+        rows = [row for row in self._gate.list_rows(job) if self._is_own(job, row)]
+        if self._is_own(job, record) and judge_job(rows).failure is None:
+            self.end_incident(job, record)
+
+    def end_incident(self, job: Job, success: RunRecord) -> None:
+        """End a job's alert and its pages with a success that is not sent to ``onSuccess``."""
+        report = Report("onSuccess", job, success, self._current.hostname)
+        self.on_report(report)
+        self._reports.close_incidents(report, self._reports.pages.close(success))
+
+    def _is_own(self, job: Job, row: RunRecord) -> bool:
+        return not is_every_node(job) or row.node in (None, self._current.node)
+
     def _find_hold(self, job: Job) -> RunRecord | None:
         """Return the run that holds the job, unless it belongs to the incident of another node."""
         held = self._gate.find_hold(job)
-        return None if held is None or (is_every_node(job) and held.node not in (None, self._current.node)) else held
+        return held if held is not None and self._is_own(job, held) else None
 
     def _needs_time(self, job: Job) -> bool:
         return self._advisers.undone.is_counted(job.name) or bool(self._current.config.rules.list_blocked(job.name))

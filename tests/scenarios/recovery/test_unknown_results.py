@@ -131,3 +131,13 @@ async def test_a_lost_run_that_was_only_cut_off_is_still_ended(fleet, engine, mo
         await fleet.wait_until(25)
         outcome = Outcome.CANCELLED if cause == "cancel" else Outcome.FAILURE
         assert ([row.outcome for row in a.get_rows()], engine.list_runs()[0].exit_code) == ([outcome], 143)
+
+
+@pytest.mark.parametrize("setup", ["single", "log shared"])
+@virtual
+async def test_the_late_success_of_a_lost_run_ends_its_alert(fleet, engine, ends):
+    engine.declare(interrupted_if_unknown=True)
+    ends += [RunEnd(1, "its host is silent", lost=True)] * 8
+    async with fleet.running(**make_job("job", lasts=2, alert=REPORT)):
+        await fleet.wait_until(30)
+        assert [each.alert.kind for each in fleet.messages if each.alert] == ["failing", "recovered"]
