@@ -89,7 +89,10 @@ def test_the_host_names_the_package_of_builtin_plugins_only_in_its_list_and_one_
 
 
 def test_every_bundled_plugin_is_in_the_tool_configuration(repo: Path, plugin_sources: Sources) -> None:
-    tools = tomllib.loads((repo / "pyproject.toml").read_text())["tool"]
+    project = tomllib.loads((repo / "pyproject.toml").read_text())
+    tools = project["tool"]
+    distributions = {"cronstable", *(path.parts[1] for path in plugin_sources)}
+    assert distributions == set(project["dependency-groups"]["workspace"]) == set(tools["uv"]["sources"])
     packages = {path.parts[3] for path in plugin_sources}
     assert packages <= set(tools["importlinter"]["root_packages"])
     assert packages == set(tools["importlinter"]["contracts"][-1]["source_modules"])
