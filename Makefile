@@ -16,17 +16,19 @@ WORKERS ?= 6
 # The tests of `make test` mostly compute, and each worker takes seconds to collect them.
 QUICK_WORKERS ?= 3
 # The markers decide which target runs a test.
-CHEAP := not (integration or slow or endurance or release)
-IN_MAKE_TEST := $(CHEAP) and (smoke or not scenario)
+IN_PROCESS := not (integration or endurance or release)
+IN_MAKE_TEST := $(IN_PROCESS) and not slow and (smoke or not scenario)
+IN_MAKE_QUICK := $(IN_PROCESS) and (scenario or not slow)
 # Without -c, pytest would take the settings of a plugin whose folder is selected, and skip conftest.py.
-PYTEST = $(BIN)/python -m pytest -c pyproject.toml --dist loadfile --no-loadscope-reorder
+PYTEST_OPTIONS := -c pyproject.toml --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/python -m pytest $(PYTEST_OPTIONS)
 MAKEFLAGS += --no-print-directory
 # The tests start hundreds of daemons. Without cached bytecode, each one would compile all the sources.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint lint-ansible format typecheck quick test test-slow test-release mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot snapshot-excused clean
+.PHONY: help venv lint lint-ansible format typecheck quick test test-slow test-release coverage mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -55,9 +57,10 @@ lint: $(READY) ## run ruff, mypy --strict, the import contracts and the limit on
 ANSIBLE := $(VENV)/ansible
 ROLE := packaging/ansible/roles/cronstable
 
-$(ANSIBLE)/bin/ansible-lint: | $(READY)
+$(ANSIBLE)/bin/ansible-lint: $(READY)
 	$(BIN)/python -m venv $(ANSIBLE)
 	$(ANSIBLE)/bin/pip install --quiet --disable-pip-version-check --no-compile 'ansible-lint>=26.11,<26.12'
+	touch $@
 
 lint-ansible: $(ANSIBLE)/bin/ansible-lint ## run ansible-lint and mypy --strict on the Ansible role
 	cd packaging/ansible && PATH="$(CURDIR)/$(ANSIBLE)/bin:$$PATH" LC_ALL=C.UTF-8 ansible-lint --offline --profile production --strict --project-dir .
@@ -76,11 +79,11 @@ pytest: $(READY) ## run tests only; select with PYTEST_ARGS="tests/unit -x"
 # Where `make quick` looks for changes. By default they are the uncommitted ones, or else the last commit.
 BASE ?=
 
-quick: $(READY) ## run ruff, the tests of the folders that have changed, and a few seeds; BASE=main compares with main
+quick: $(READY) ## run ruff, the unit tests and scenarios of the changed folders, and a few seeds; BASE=main compares with main
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	@changed=$$($(BIN)/python -m tests.changed $(BASE)) && set -- $$changed tests/seeded/test_seeds.py && echo "selected: $$*" && \
-	$(PYTEST) -n $(QUICK_WORKERS) -m "$(CHEAP)" "$$@" $(PYTEST_ARGS)
+	$(PYTEST) -n $(QUICK_WORKERS) -m "$(IN_MAKE_QUICK)" "$$@" $(PYTEST_ARGS)
 
 # One collection compiles the tests. Otherwise each worker would compile them.
 $(VENV)/.compiled: $(READY)
@@ -97,6 +100,12 @@ test-slow: $(READY) ## run the other tests of CI: real daemons, servers and brow
 
 test-release: $(READY) ## run the tests that repeat others on more backends or with real daemons; CI leaves them out
 	$(PYTEST) -n $(WORKERS) -m release $(PYTEST_ARGS)
+
+# The report is also written if a test fails.
+coverage: $(READY) ## write the branch coverage of the unit tests and scenarios to build/coverage; select with PYTEST_ARGS
+	rm -rf build/coverage
+	$(BIN)/coverage run -m pytest $(PYTEST_OPTIONS) -n $(QUICK_WORKERS) -m "$(IN_MAKE_QUICK)" $(PYTEST_ARGS); status=$$?; \
+	$(BIN)/coverage combine --quiet && $(BIN)/coverage html && exit $$status
 
 mutants: $(READY) ## plant each fault of tests/mutants and name the test that catches it; select with MUTANTS="retry-*"
 	set -f; $(BIN)/python -m tests.mutants $(MUTANTS)
@@ -204,7 +213,7 @@ clean: ## remove .venv, .demo, build output and caches
 
 # -- the demo ---------------------------------------------------------------------------------------------------------
 
-.PHONY: demo demo-runners demo-etcd demo-postgres demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs screenshot
+.PHONY: demo demo-runners demo-etcd demo-postgres demo-gossip demo-grand-tour demo-cluster-large demo-kubernetes docs site screenshot
 NODES ?= 3
 
 # The demos have their own environment. Each adds only its plugins, and no linter or test tool.
@@ -250,6 +259,21 @@ demo-kubernetes: $(DEMO)/.has-k8s ## run the demo on a fake Kubernetes API serve
 
 docs: $(READY) ## regenerate the tables and code in docs/ from the schemas and examples
 	$(BIN)/python docs/build.py
+
+# The site's generator has an environment of its own, so that `make test` does not install it.
+ZENSICAL := $(VENV)/zensical
+MANUAL := build/manual
+
+$(ZENSICAL)/bin/zensical: $(READY)
+	$(BIN)/python -m venv $(ZENSICAL)
+	$(ZENSICAL)/bin/pip install --quiet --disable-pip-version-check --no-compile 'zensical>=0.1.6,<0.2'
+	touch $@
+
+site: $(ZENSICAL)/bin/zensical ## build the manual as a website in build/manual/html; it fails on a broken link
+	rm -rf $(MANUAL)
+	$(BIN)/python docs/stage_site.py $(MANUAL)
+	$(ZENSICAL)/bin/zensical build --strict --config-file $(MANUAL)/mkdocs.yml
+	@echo "to read it: $(PYTHON) -m http.server --bind 127.0.0.1 --directory $(MANUAL)/html"
 
 screenshot: $(READY) ## retake the README's picture of the dashboard (needs chromium)
 	$(BIN)/python docs/screenshot.py

@@ -8,16 +8,29 @@ import sys
 from pathlib import Path
 
 KINDS = ("unit", "scenarios", "integration")
-OTHER_NAMES = {
-    "builtin": "config",
-    "dispatcher": "gate",
-    "ending": "runs",
-    "flow": "admission",
-    "gossip": "leaseless",
-    "process": "processes",
-    "scope": "state",
+RELATED = {
+    "api": ["architecture/test_public_surface.py"],
+    "builtin": ["unit/config"],
+    "check_ins": ["scenarios/reporting"],
+    "cluster": ["unit/test_facades.py"],
+    "cron": ["scenarios/schedule"],
+    "dispatcher": ["scenarios/gate", "scenarios/stories"],
+    "ending": ["scenarios/recovery", "scenarios/retry", "scenarios/runs"],
+    "flow": ["scenarios/admission"],
+    "gate": ["scenarios/control"],
+    "gossip": ["scenarios/leaseless"],
+    "heartbeat": ["scenarios/reporting"],
+    "leadership": ["unit/election", "unit/test_facades.py"],
+    "process": ["scenarios/runs"],
+    "repairs": ["scenarios/audit"],
+    "reporting": ["scenarios/recovery"],
+    "scope": ["scenarios/state", "unit/engine/state"],
+    "statsd": ["scenarios/daemon/test_observers.py"],
 }
-"""The parts of the product that also have tests under another name."""
+"""The tests that cover a part of the product, but are named after another."""
+STORIES = Path("tests/scenarios/stories")
+"""The scenarios for a part of the engine that has none of its own."""
+DOCS = [Path("tests/architecture/test_docs.py"), Path("tests/architecture/test_links.py")]
 
 
 def run_git(*arguments):
@@ -34,24 +47,28 @@ def list_changes(base=None):
 
 
 def find_named(name):
-    """Return the folders and files of tests that are named after a part of the product."""
-    names = {name, OTHER_NAMES.get(name, name)} - {"builtin"}
-    patterns = [pattern for each in names for pattern in (f"{each}/", f"test_{each}.py")]
-    return [path for kind in KINDS for pattern in patterns for path in Path("tests", kind).rglob(pattern)]
+    """Return the folders and files of tests that are named after a part of the product, and the related ones."""
+    # tests/unit/builtin mirrors cronstable_builtin, and not cronstable/builtin.
+    patterns = [] if name == "builtin" else [f"{name}/", f"test_{name}.py"]
+    named = [path for kind in KINDS for pattern in patterns for path in Path("tests", kind).rglob(pattern)]
+    return named + [Path("tests", path) for path in RELATED.get(name, ())]
 
 
 def find_tests(path):
     match path.with_suffix("").parts:
         case [*_, name] if name.startswith("test_") and path.suffix == ".py":
             return [path]
+        case [folder, *_] if folder in ("docs", "example") or path.suffix == ".md":
+            return DOCS
         case ["plugins", plugin, *_]:
             return [Path("plugins", plugin, "tests"), *find_named(plugin.removeprefix("cronstable-"))]
-        case ["cronstable", "engine", name, *_] | ["cronstable" | "cronstable_builtin", name, *_]:
+        case ["cronstable", "engine", name, *_]:
+            tests = find_named(name)
+            return tests if any("scenarios" in test.parts for test in tests) else [*tests, STORIES]
+        case ["cronstable" | "cronstable_builtin", name, *_]:
             return find_named(name)
         case ["tests", _, _, *_] if any(path.parent.glob("test_*.py")):
             return [path.parent]
-        case [folder, *_] if folder in ("docs", "example") or path.suffix == ".md":
-            return [Path("tests/architecture/test_docs.py"), Path("tests/architecture/test_links.py")]
     return []
 
 
