@@ -170,7 +170,8 @@ export function formatExit(run) {
   if (isRunnerFailure(run)) return reason;
   if (code === null) return run.outcome;
   if (code < 0) return `killed by signal ${-code}`;
-  if (code === 0) return run.outcome === "success" ? "ok" : "failed";
+  if (run.outcome === "success") return code === 0 ? "ok" : `ok (exit ${code})`;
+  if (code === 0) return "failed";
   return code > 128 && code < 160 ? `exit ${code}, killed by signal ${code - 128}` : `exit ${code}`;
 }
 
