@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import Standing
@@ -12,16 +11,13 @@ from cronstable.plugin.contract.commands import Refused, Rerun
 from cronstable_builtin.repairs.planned_reruns import get_key
 from cronstable_builtin.repairs.rerunning import RerunPlan
 
-_Key: TypeAlias = tuple[str, ParentOccurrence]
-"""A node and an occurrence."""
 
-
-def combine(plans: Sequence[RerunPlan], nodes: Sequence[str]) -> tuple[list[list[int]], dict[int, Refused]]:
-    """Return the numbers of the plans to execute, in groups, and why others are left out. Each plan has its node.
+def combine(plans: Sequence[RerunPlan]) -> tuple[list[list[int]], dict[int, Refused]]:
+    """Return the numbers of the plans to execute, in groups, and why others are left out.
 
     A plan is in neither if another one repeats its occurrence.
     """
-    keys = [[(node, get_key(each)) for each in plan.reruns] for plan, node in zip(plans, nodes, strict=True)]
+    keys = [[*map(get_key, plan.reruns)] for plan in plans]
     reasons = {number: reason for number, plan in enumerate(plans) if (reason := _explain_omission(plan))}
     reasons = _find_blocked(plans, keys, [*reasons]) | reasons
     accepted = {number: own for number, own in enumerate(keys) if number not in reasons}
@@ -53,7 +49,9 @@ def _explain_omission(plan: RerunPlan) -> str | None:
     return plan.refusal
 
 
-def _find_blocked(plans: Sequence[RerunPlan], keys: Sequence[Sequence[_Key]], omitted: Sequence[int]) -> dict[int, str]:
+def _find_blocked(
+    plans: Sequence[RerunPlan], keys: Sequence[Sequence[ParentOccurrence]], omitted: Sequence[int]
+) -> dict[int, str]:
     """Return a reason for each plan that would be skipped again, because an unsuccessful ancestor is left out."""
     ancestors = {
         key: plans[number].reruns[0]
@@ -68,9 +66,9 @@ def _find_blocked(plans: Sequence[RerunPlan], keys: Sequence[Sequence[_Key]], om
     }
 
 
-def _group_overlapping(plans: Mapping[int, Sequence[_Key]]) -> list[list[int]]:
+def _group_overlapping(plans: Mapping[int, Sequence[ParentOccurrence]]) -> list[list[int]]:
     """Group the plans that share a descendant. If they were added one by one, it would find a parent still failed."""
-    groups: list[tuple[list[int], set[_Key]]] = []
+    groups: list[tuple[list[int], set[ParentOccurrence]]] = []
     for number, keys in plans.items():
         joined = [group for group in groups if not group[1].isdisjoint(keys)]
         groups = [group for group in groups if group[1].isdisjoint(keys)]

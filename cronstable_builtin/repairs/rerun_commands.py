@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Final, TypeVar
 
 import anyio
@@ -13,7 +14,6 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.scope import JobScopes
 from cronstable.model.account import Standing
 from cronstable.model.admission import OccurrenceStatus
-from cronstable.model.job import Job
 from cronstable.model.runs import MAX_LABEL
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import (
@@ -61,9 +61,9 @@ class RerunCommands:
         """Return once the attempts wait or run. With a claim log, the next leader then knows them."""
         if isinstance(command, RerunJobs):
             return await self._do_batch(command, by)
-        if (job := self._current.jobs.get(command.job)) is None:
+        if command.job not in self._current.jobs:
             return NoSuchJob(command.job)
-        plan = await self._plan(job, command)
+        plan = await self._plan(command)
         if command.dry_run and plan.reruns:
             return Done(reruns=plan.reruns, message=plan.refusal, repeats=plan.needs_force, spared=plan.spared)
         refused = _convert_refusal(plan) or await self._add(plan.reruns, command.node, by)
@@ -71,12 +71,13 @@ class RerunCommands:
 
     # -- one rerun ----------------------------------------------------------------------------------------------------
 
-    async def _plan(self, job: Job, command: RerunOccurrence) -> RerunPlan:
-        is_elected = self._scopes.is_elected(job)
+    async def _plan(self, command: RerunOccurrence) -> RerunPlan:
+        job = self._current.jobs.get(command.job)
+        is_elected = job is not None and self._scopes.is_elected(job)
         if is_elected and command.node is not None:
             return RerunPlan(refusal="the cluster chooses the node of this job, so leave out --node")
         try:
-            plan = await self._ask(command.node, AskPlan(job.name, command.scheduled_at, command.force))
+            plan = await self._ask(command.node, AskPlan(command.job, command.scheduled_at, command.force))
             return plan if is_elected or command.node or not plan.reruns else await self._check_node(plan)
         except OSError as error:
             return RerunPlan(refusal=f"nothing is rerun, because {error}", is_temporary=True)
@@ -129,17 +130,29 @@ class RerunCommands:
             return Refused("one of several reruns cannot be forced, or be a dry run", invalid=True)
         if unknown := [each.job for each in commands if each.job not in jobs]:
             return NoSuchJob(unknown[0])
-        plans = await _map(lambda each: self._plan(jobs[each.job], each), commands)
-        groups, omitted = combine(plans, [each.node or self._current.node for each in commands])
+        by_node: dict[str, list[RerunOccurrence]] = {}
+        for each in dict.fromkeys(commands):
+            by_node.setdefault(each.node or self._current.node, []).append(each)
+        # A node that does not answer must not delay the reruns on the others.
+        parts = await _map(partial(self._do_on_node, by=by, dry_run=batch.dry_run), list(by_node.values()))
+        outcomes = {command: outcome for part in parts for command, outcome in part.items()}
+        return Done(outcomes=tuple(outcomes.pop(each, Done()) for each in commands))
+
+    async def _do_on_node(
+        self, commands: Sequence[RerunOccurrence], *, by: str, dry_run: bool
+    ) -> dict[RerunOccurrence, CommandOutcome]:
+        """Return the outcomes, without those of the commands that another one includes."""
+        plans = await _map(self._plan, commands)
+        groups, omitted = combine(plans)
 
         async def add(group: Sequence[int]) -> Refused | None:
             reruns = merge([plans[number] for number in group])
-            return None if batch.dry_run else await self._add(reruns, commands[group[0]].node, by)
+            return None if dry_run else await self._add(reruns, commands[group[0]].node, by)
 
         outcomes: dict[int, CommandOutcome] = {**omitted}
         for group, refused in zip(groups, await _map(add, groups), strict=True):
             outcomes |= {n: refused or Done(reruns=plans[n].reruns, spared=plans[n].spared) for n in group}
-        return Done(outcomes=tuple(outcomes.get(number, Done()) for number in range(len(commands))))
+        return {commands[number]: outcome for number, outcome in outcomes.items()}
 
 
 def _convert_refusal(plan: RerunPlan) -> Refused | None:

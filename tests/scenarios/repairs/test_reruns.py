@@ -121,7 +121,10 @@ async def test_the_rerun_of_a_job_for_every_node_reaches_the_failed_one_or_names
         assert (list(map(type, done.outcomes)), list_starts(fleet)[2:]) == ([Done, Refused, Refused], [("backup", "a")])
 
         fleet.nodes[1].kill()
-        assert "node b" in (await c.do(RerunOccurrence("backup", force=True, node="b"))).reason
+        asked_at = fleet.clock.now().wall
+        done = await c.do(RerunJobs((RerunOccurrence("backup", node="b"), RerunOccurrence("led"))))
+        assert "node b" in done.outcomes[0].reason
         await c.do(RerunOccurrence("backup", force=True))
         await anyio.sleep(10)
-        assert list_starts(fleet)[3:] == [("backup", "c")]
+        assert list_starts(fleet)[3:] == [("led", "a"), ("backup", "c")]
+        assert fleet.starts[3].when < asked_at + 10

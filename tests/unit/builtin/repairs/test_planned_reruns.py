@@ -152,10 +152,6 @@ def make_plan(text):
 )
 def test_several_plans_repeat_each_occurrence_once_and_leave_out_the_doubtful(plans, requests, left_out):
     found = [*map(make_plan, plans.split())]
-    groups, omitted = combine(found, ["node"] * len(found))
+    groups, omitted = combine(found)
     assert ["".join(each.job for each in merge([found[n] for n in group])) for group in groups] == requests.split()
     assert "".join(found[number].reruns[0].job for number in sorted(omitted)) == left_out
-
-
-def test_the_same_occurrence_on_two_nodes_is_two_requests():
-    assert combine([make_plan("ab")] * 2, ["one", "two"]) == ([[0], [1]], {})
