@@ -21,9 +21,10 @@ RELATED = {
     "gossip": ["scenarios/leaseless"],
     "heartbeat": ["scenarios/reporting"],
     "leadership": ["unit/election", "unit/test_facades.py"],
+    "model": ["scenarios/audit/test_one_state.py"],
     "process": ["scenarios/runs"],
     "repairs": ["scenarios/audit"],
-    "reporting": ["scenarios/recovery"],
+    "reporting": ["scenarios/audit/test_one_state.py", "scenarios/recovery"],
     "scope": ["scenarios/state", "unit/engine/state"],
     "statsd": ["scenarios/daemon/test_observers.py"],
 }
