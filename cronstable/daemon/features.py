@@ -19,7 +19,7 @@ from msgspec import Struct
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.model.account import Series
 from cronstable.model.clock import EpochSeconds
@@ -59,8 +59,8 @@ class FeatureHooks:
         """Return the feature's loops, and its calls at a load or a stop. ``assembly.py`` shows where they come."""
 
     @_hookspec
-    def set_advisers(self, advisers: Advisers) -> None:
-        """Replace the core's own answers to some of its questions."""
+    def list_advisers(self) -> Iterable[Adviser]:
+        """Return the components that answer questions of the core. A second adviser of one kind is an error."""
 
     @_hookspec
     def fill_snapshot(self, fields: SnapshotFields) -> None:
@@ -85,7 +85,9 @@ class Features:
             manager.register(built[feature], feature.__name__)
         manager.check_pending()
         self._hook = manager.hook
-        self._hook.set_advisers(advisers=core.advisers)
+        for advisers in reversed(self._hook.list_advisers()):
+            for adviser in advisers:
+                core.advisers.install(adviser)
 
     def list_observers(self) -> list[RunObserver]:
         """Return the observers of all features."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct, field
+from msgspec.structs import fields
 
 from cronstable.model.account import Series
 from cronstable.model.clock import EpochSeconds
@@ -15,7 +16,11 @@ from cronstable.model.runs import RunKey, RunRecord
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Refused
 
 
-class OccurrenceAdviser:
+class Adviser:
+    """The base of all kinds of adviser."""
+
+
+class OccurrenceAdviser(Adviser):
     """Knows whether a peer may have started an occurrence, where the nodes elect without a lease."""
 
     def review(self, job: Job, at: EpochSeconds, decision: Decision) -> Decision:
@@ -31,7 +36,7 @@ class OccurrenceAdviser:
         return False
 
 
-class OverlapAdviser:
+class OverlapAdviser(Adviser):
     """Knows the active runs of the peers, where the nodes elect without a lease."""
 
     def may_run(self, job: Job) -> bool:
@@ -46,7 +51,7 @@ class OverlapAdviser:
         """Ask the run's node to end it, if that node is a peer."""
 
 
-class UndoneAdviser:
+class UndoneAdviser(Adviser):
     """Knows the undone occurrences, which keep an incident open after a later success."""
 
     def is_counted(self, job: str) -> bool:
@@ -55,6 +60,10 @@ class UndoneAdviser:
 
     def is_tracked(self, job: str) -> bool:
         """Return True if ``list_for_alert`` can have occurrences."""
+        return False
+
+    def may_have_undone(self, job: str) -> bool:
+        """Return True if the job has or may have an undone occurrence. Its history then keeps more rows."""
         return False
 
     def list_kept_names(self) -> Iterable[str]:
@@ -70,7 +79,7 @@ class UndoneAdviser:
         return ()
 
 
-class ResultAdviser:
+class ResultAdviser(Adviser):
     """Knows the results of the nodes that share no state store with this one."""
 
     def list_rows(self, job: Job) -> Sequence[RunRecord]:
@@ -78,15 +87,27 @@ class ResultAdviser:
         return ()
 
 
-class RetryAdviser:
+class RetryAdviser(Adviser):
     """Knows the manual runs that do the work of a retry."""
 
     def holds_retry(self, first: RunKey) -> bool:
         """Return True if the due retry after this first run must not start. The adviser may end the sequence."""
         return False
 
+    def has_retry(self, run_id: str) -> bool:
+        """Return True if a manual run's work has a retry already, maybe on another node. It gets no second one."""
+        return False
 
-class CommandAdviser:
+
+class StreamAdviser(Adviser):
+    """Knows the runs that cannot write to the daemon's stdout or stderr."""
+
+    def is_hanging(self, run_id: str) -> bool:
+        """Return True if a stalled stream blocks this active run. Its job's incident then stays open."""
+        return False
+
+
+class CommandAdviser(Adviser):
     """Executes the commands of ``Host.do``."""
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
@@ -95,11 +116,22 @@ class CommandAdviser:
 
 
 class Advisers(Struct):
-    """The advisers of one daemon. The features replace them before the daemon starts."""
+    """The advisers of one daemon. Those of the features are installed before the daemon starts."""
 
     occurrences: OccurrenceAdviser = field(default_factory=OccurrenceAdviser)
     overlap: OverlapAdviser = field(default_factory=OverlapAdviser)
     undone: UndoneAdviser = field(default_factory=UndoneAdviser)
     results: ResultAdviser = field(default_factory=ResultAdviser)
     retries: RetryAdviser = field(default_factory=RetryAdviser)
+    streams: StreamAdviser = field(default_factory=StreamAdviser)
     commands: CommandAdviser = field(default_factory=CommandAdviser)
+
+    def install(self, adviser: Adviser) -> None:
+        """Replace the core's own answers of the adviser's kind. Raise ``ValueError`` if another adviser has done so."""
+        for kind in fields(self):
+            if not isinstance(adviser, kind.type):
+                continue
+            if (installed := type(getattr(self, kind.name))) is not kind.type:
+                names = f"{installed.__name__} and {type(adviser).__name__}"
+                raise ValueError(f"a daemon takes one {kind.type.__name__}, but its features list {names}")
+            setattr(self, kind.name, adviser)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import SnapshotFields, feature_hook
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.dismissing import Dismissing
 from cronstable_builtin.audit.drops import DroppedOccurrences
@@ -31,7 +31,7 @@ class AuditFeature:
             clock=core.clock,
         )
         self._build_histories(core, view)
-        self.undone_list = UndoneList(current=core.current, versions=self._versions, history=core.run_history)
+        self.undone_list = UndoneList(current=core.current, versions=self._versions)
         self._build_unrecorded_watch(core, view)
         view.replica.observers.append(self.undone_list)
         self._undone_watch = UndoneWatch(
@@ -126,8 +126,8 @@ class AuditFeature:
         )
 
     @feature_hook
-    def set_advisers(self, advisers: Advisers) -> None:
-        advisers.undone = self.undone_list
+    def list_advisers(self) -> list[Adviser]:
+        return [self.undone_list]
 
     @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:

@@ -12,7 +12,6 @@ from attrs import define
 from cronstable.config.current import Current
 from cronstable.engine.advisers import UndoneAdviser
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import RULED_OUT, Series
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
@@ -36,7 +35,6 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     _current: Current
     _versions: JobVersions
-    _history: RunHistory
 
     def __attrs_post_init__(self) -> None:
         self.counted: Mapping[str, None] = {}
@@ -44,6 +42,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """The counted jobs whose whole history has not been read yet."""
         self.requested = EventWakeup()
         self._blocking: set[str] = set()  # the ancestors that a counted job requires
+        self._with_undone: set[str] = set()  # the jobs that have or may have an undone occurrence
         self._found: dict[str, ByNode] = {}
         self._view: Mapping[str, ByNode] | None = None
         self._in_progress: dict[str, frozenset[EpochSeconds]] = {}
@@ -60,7 +59,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         self._blocking = set(rules.list_required(self.counted))
         self._found = {name: found for name, found in self._found.items() if name in self.counted}
         self._in_progress = {name: times for name, times in self._in_progress.items() if name in self._found}
-        self._history.with_undone = {*self.unread, *self._found, *(self._requests.keys() & self.counted)}
+        self._with_undone = {*self.unread, *self._found, *(self._requests.keys() & self.counted)}
         self._view = None
 
     # -- queries ------------------------------------------------------------------------------------------------------
@@ -87,9 +86,12 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def is_tracked(self, job: str) -> bool:
         return job in self.counted or job in self._blocking
 
+    def may_have_undone(self, job: str) -> bool:
+        return job in self._with_undone
+
     def list_kept_names(self) -> list[str]:
         index = self._versions.index
-        return [each.stored_name for job in self._history.with_undone for each in index.list_former(job)]
+        return [each.stored_name for job in self._with_undone for each in index.list_former(job)]
 
     def list_for_alert(self, job: str) -> tuple[Series, ...]:
         found = list(self.list_own(job))
@@ -134,7 +136,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """Have a job's rows read back to ``since``. Its history is not trimmed meanwhile."""
         self._requests[job] = min(since, self._requests.get(job, since))
         if job in self.counted:
-            self._history.with_undone.add(job)
+            self._with_undone.add(job)
         self.requested.set()
 
     async def read(self, jobs: Sequence[str], since: EpochSeconds) -> None:
@@ -178,7 +180,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         if found:
             self._found[job], self._in_progress[job] = found, in_progress
         elif job not in self.unread and job not in self._requests:
-            self._history.with_undone.discard(job)
+            self._with_undone.discard(job)
 
     def end_read(self) -> None:
         """Wake those who wait for a read."""

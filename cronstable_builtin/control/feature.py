@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import feature_hook
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
@@ -67,8 +67,8 @@ class ControlFeature:
         return [self._commands]
 
     @feature_hook
-    def set_advisers(self, advisers: Advisers) -> None:
-        advisers.commands = self._commands
+    def list_advisers(self) -> list[Adviser]:
+        return [self._commands]
 
 
 def _build_pausing(core: Components, view: ClusterViewFeature) -> Pausing:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import feature_hook
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.leaseless.departure_watch import DepartureWatch
@@ -119,7 +119,5 @@ class LeaselessFeature:
         )
 
     @feature_hook
-    def set_advisers(self, advisers: Advisers) -> None:
-        advisers.occurrences = self._rollout
-        advisers.results = self._other_owners
-        advisers.overlap = self._former_owners
+    def list_advisers(self) -> list[Adviser]:
+        return [self._rollout, self._other_owners, self._former_owners]

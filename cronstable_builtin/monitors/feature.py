@@ -6,6 +6,7 @@ from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.features import SnapshotFields, feature_hook
 from cronstable.daemon.phases import Phases
+from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.monitors.different_jobs import DifferentJobs
@@ -100,6 +101,10 @@ class MonitorsFeature:
                 self._different_jobs.run,
             ],
         )
+
+    @feature_hook
+    def list_advisers(self) -> list[Adviser]:
+        return [self._stream_watch]
 
     @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:

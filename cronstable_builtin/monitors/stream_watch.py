@@ -11,6 +11,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
+from cronstable.engine.advisers import StreamAdviser
 from cronstable.engine.journal.active import ActiveRun, ActiveRuns
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL
@@ -35,7 +36,7 @@ class _Fault(Struct, frozen=True):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class StreamWatch:
+class StreamWatch(StreamAdviser):
     """Checks each stream every few seconds. A run that hangs on one counts as stuck."""
 
     _streams: Sequence[StandardStream]
@@ -48,6 +49,10 @@ class StreamWatch:
 
     def __attrs_post_init__(self) -> None:
         self._faults: dict[Stream, _Fault] = {}
+        self._hanging: dict[str, Stream] = {}  # by run id, until the stall is over
+
+    def is_hanging(self, run_id: str) -> bool:
+        return run_id in self._hanging
 
     def describe(self) -> dict[str, str]:
         """Return a message for each stream that has a fault, by the stream's name."""
@@ -56,7 +61,7 @@ class StreamWatch:
     def _describe(self, name: Stream, fault: _Fault) -> str:
         effect = ": its reader takes no output" if fault.text == STALLED else ", so output to it is lost"
         text = f"the daemon's {name} {fault.text}{effect}"
-        if not (runs := [active for active in self._active.list_all() if active.hangs_on == name]):
+        if not (runs := [active for active in self._active.list_all() if self._hanging.get(active.key.run_id) == name]):
             return text
         jobs = sorted({active.job.name for active in runs})
         more = f" and {len(jobs) - NAMED_JOBS} more" if len(jobs) > NAMED_JOBS else ""
@@ -79,9 +84,7 @@ class StreamWatch:
                 await self._find_hanging(stream, before.since)
 
     def _change(self, name: Stream, text: str | None) -> None:
-        for active in self._active.list_all():
-            if active.hangs_on == name:
-                active.hangs_on = None
+        self._hanging = {run_id: stream for run_id, stream in self._hanging.items() if stream != name}
         if text is None:
             del self._faults[name]
             self._log.info("the daemon's %s takes output again", name)
@@ -90,7 +93,8 @@ class StreamWatch:
             self._log.warning("%s", self._describe(name, self._faults[name]))
 
     async def _find_hanging(self, stream: StandardStream, since: float) -> None:
-        runs = [each for each in self._active.list_all() if not each.hangs_on and _inherits(each, stream.name, since)]
+        unreported = (each for each in self._active.list_all() if not self.is_hanging(each.key.run_id))
+        runs = [each for each in unreported if _inherits(each, stream.name, since)]
         if not runs:
             return
         sessions = await stream.find_blocked_sessions()
@@ -98,10 +102,10 @@ class StreamWatch:
         for active in runs:
             is_blocked = sessions is None or active.as_live().pid in sessions or self._is_overdue(active)
             if is_blocked and self._active.find(active.job.name, active.key.run_id) is not None:
-                active.hangs_on = stream.name
+                self._hanging[active.key.run_id] = stream.name
                 oldest.setdefault(active.job.name, active)
         for active in oldest.values():
-            self._report(self._current.jobs.get(active.job.name, active.job), active)
+            self._report(self._current.jobs.get(active.job.name, active.job), active, stream.name)
 
     def _is_overdue(self, active: ActiveRun) -> bool:
         """Return True if a run lasts far longer than usual. A program such as ssh waits in poll, and not in a write."""
@@ -109,9 +113,9 @@ class StreamWatch:
         lasts = self._clock.now().wall - active.as_live().started_at
         return usual is not None and lasts >= max(MIN_STUCK_SECONDS, STUCK_FACTOR * usual)
 
-    def _report(self, job: Job, active: ActiveRun) -> None:
+    def _report(self, job: Job, active: ActiveRun, name: Stream) -> None:
         node, started, now = self._current.node, active.as_live().started_at, self._clock.now().wall
-        detail = f"a run cannot write its output, because the daemon's {active.hangs_on} {STALLED}"
+        detail = f"a run cannot write its output, because the daemon's {name} {STALLED}"
         self._log.warning("job %s: run %s is stuck: %s", job.name, active.key.run_id, detail)
         row = RunRecord(
             active.key, Outcome.SKIPPED, None, started, now, None, None, STUCK, node=node, skip_detail=detail

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import feature_hook
 from cronstable.daemon.phases import Phases
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
@@ -104,5 +104,5 @@ class RepairsFeature:
         return Phases(flush_steps=[self.repairs.finish])
 
     @feature_hook
-    def set_advisers(self, advisers: Advisers) -> None:
-        advisers.retries = self.repairs
+    def list_advisers(self) -> list[Adviser]:
+        return [self.repairs]

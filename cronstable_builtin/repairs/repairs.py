@@ -94,6 +94,7 @@ class Repairs(RunObserver, RetryAdviser):
     def __attrs_post_init__(self) -> None:
         self._holds: dict[str, AskHold] = {}  # of this node's runs, by run id
         self._asked: set[str] = set()  # the runs whose success the leader needs
+        self._with_retry: set[str] = set()  # the runs whose work has a retry already
         self._reporting: set[str] = set()
         self._seen_version = 0
         self._calls.serve(AskHold, self._look, acts=False)
@@ -127,7 +128,7 @@ class Repairs(RunObserver, RetryAdviser):
         if not command.force and (refusal := explain_dismissed(found) or explain_interrupted(found)):
             return Refused(refusal, admission="skip")
         if found.has_retry:
-            self._retries.covered.add(run_id)
+            self._with_retry.add(run_id)
         if found.has_retry or is_asked:
             self._asked.add(run_id)
         is_parent = job.name in self._current.config.rules.parents and not attempt.params
@@ -176,6 +177,9 @@ class Repairs(RunObserver, RetryAdviser):
         is_scheduled = any(run.key.trigger is not Trigger.MANUAL for _, run in runs.running)
         return found.has_retry or is_waiting or has_failed or is_scheduled or coverage.note is not None
 
+    def has_retry(self, run_id: str) -> bool:
+        return run_id in self._with_retry
+
     def on_finished(self, job: Job, record: RunRecord) -> None:
         run_id = record.key.run_id
         is_needed = run_id in self._asked or self._current.stopping
@@ -200,7 +204,7 @@ class Repairs(RunObserver, RetryAdviser):
 
     def release(self, run_id: str) -> None:
         """End the hold of a run that has ended or will not start, unless the leader has yet to hear of its success."""
-        self._retries.covered.discard(run_id)
+        self._with_retry.discard(run_id)
         self._asked.discard(run_id)
         if run_id not in self._reporting and self._holds.pop(run_id, None) is not None:
             self._calls.withdraw(_name_call(run_id))

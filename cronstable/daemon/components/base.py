@@ -95,6 +95,7 @@ def build_history(parts: Components, deps: Dependencies) -> None:
         state=parts.state_client,
         line_records=parts.line_records,
         recent=parts.recent_runs,
+        advisers=parts.advisers,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,

@@ -116,6 +116,7 @@ def build_sequences(parts: Components) -> None:
         launching=parts.retry_launching,
         job_checks=parts.job_checks,
         current=parts.current,
+        advisers=parts.advisers,
         active=parts.active_runs,
         journal=parts.journal,
         clock=parts.clock,

@@ -15,7 +15,6 @@ from cronstable.config.current import Current
 from cronstable.config.validation.queue_capacity import get_wait_bytes
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.abandoned import AbandonedClaims
-from cronstable.engine.claims.entry import SharedEntry
 from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
@@ -178,7 +177,7 @@ class ClaimsDriver:
         )
         self._tokens.append(token)
         self._claims.log, self._claims.session = claims, session
-        entry = self._claims.entry = SharedEntry(claims, self._claims.status_readers)
+        entry = self._claims.open_entry(claims)
         return ClaimWriter(
             log=claims,
             entries=entry,

@@ -27,9 +27,8 @@ class SharedEntry:
         self._status: Json = None
         self._writing = anyio.Lock(fast_acquire=True)
         self._is_closed = False
+        self._outlasts_election = False
         self.ttl = log.ttl
-        self.outlasts_election = False
-        """While this is set, ``close`` keeps the node status."""
 
     async def put_entry(self, entry: bytes) -> None:
         """Replace the handover note."""
@@ -42,9 +41,18 @@ class SharedEntry:
             self._status = status
             await self._write()
 
+    def keep_status(self) -> None:
+        """Let the node status outlast the election, until ``release_status`` is called."""
+        self._outlasts_election = True
+
+    async def release_status(self) -> None:
+        """Remove the node status for good, also if it was kept."""
+        self._outlasts_election = False
+        await self.close()
+
     async def close(self) -> None:
-        """Remove the node status for good, because the election ends."""
-        self._is_closed = not self.outlasts_election
+        """Remove the node status for good unless it is kept, because the election ends."""
+        self._is_closed = not self._outlasts_election
         if self._is_closed and self._status is not None:
             self._status = None
             await self._write()

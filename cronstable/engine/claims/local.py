@@ -92,14 +92,22 @@ class LocalClaims:
         """The session on ``log``. The driver replaces both when a reload restarts the election."""
         self.entry: SharedEntry | None = None
         """This process's entry in the lease store, with its handover note and its node status."""
-        self.status_readers: list[Callable[[Sequence[Json]], None]] = []
-        """The functions that receive the node statuses after each read of the entries."""
+        self._status_readers: list[Callable[[Sequence[Json]], None]] = []
         self.woken = woken
         """Set when the driver has work. The driver clears it before each round."""
 
     def wake(self) -> None:
         """Have the driver do a round now."""
         self.woken.set()
+
+    def add_status_reader(self, read: Callable[[Sequence[Json]], None]) -> None:
+        """Have ``read`` receive the node statuses after each read of the entries."""
+        self._status_readers.append(read)
+
+    def open_entry(self, log: Claims) -> SharedEntry:
+        """Replace ``entry`` with a new one in ``log``, and return it."""
+        self.entry = SharedEntry(log, self._status_readers)
+        return self.entry
 
     # -- attempts -----------------------------------------------------------------------------------------------------
 

@@ -36,7 +36,6 @@ class ActiveRun(Struct, eq=False):
     queued: bool = False
     is_adopted: bool = False
     is_failed: bool = False  # its cancellation counts as a failure
-    hangs_on: str | None = None  # the name of the daemon's stalled stream that blocks it
     usage: Resources | None = None
     _is_finished: bool = False
     _finished: anyio.Event | None = None

@@ -132,7 +132,7 @@ class Alerts(RunObserver):
             return
         if event == "onPermanentFailure" and self._is_overtaken(job, report.record):
             return
-        if event == "onSuccess" and any(run.hangs_on for run in self._active.list_runs(job.name)):
+        if event == "onSuccess" and self._has_hanging_run(job):
             return  # Later runs succeed during a stall, but the job has not recovered while earlier ones hang.
         record = shorten_output(report.record)
         row = encode_run(record, self._current.node)
@@ -287,6 +287,9 @@ class Alerts(RunObserver):
 
         self._submit(name, change, record, job)
         self._missed[name] = rows
+
+    def _has_hanging_run(self, job: Job) -> bool:
+        return any(self._advisers.streams.is_hanging(run.key.run_id) for run in self._active.list_runs(job.name))
 
     def list_failing(self) -> list[str]:
         """Return the jobs that have an open incident, as far as this node knows."""

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from attrs import define
 
 from cronstable.config.current import Current
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
@@ -54,14 +55,13 @@ class Retries(RunObserver):
     _launching: RetryLaunching
     _job_checks: JobChecks
     _current: Current
+    _advisers: Advisers
     _active: ActiveRuns
     _journal: Journal
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
         self._outsiders: set[str] = set()  # active manual runs that could not join their job's sequence
-        self.covered: set[str] = set()
-        """The ids of the manual runs whose work has a retry already, maybe on another node. They get no second one."""
 
     # -- questions ----------------------------------------------------------------------------------------------------
 
@@ -110,7 +110,7 @@ class Retries(RunObserver):
         """
         policy, sequence = read_retry_policy(job.options.raw), self._sequences.get(job.name)
         if sequence is None:
-            if not policy.allows(1) or key.run_id in self.covered:
+            if not policy.allows(1) or self._advisers.retries.has_retry(key.run_id):
                 # The common case: a job without retries needs no sequence.
                 return
         elif key.trigger is Trigger.MANUAL:
@@ -203,7 +203,7 @@ class Retries(RunObserver):
         if key.run_id in self._outsiders and self._sequences.get(name) is None:
             self.on_admitted(job, key)
         if not self._is_member(key):
-            return key.run_id in self.covered and record.outcome is Outcome.FAILURE
+            return self._advisers.retries.has_retry(key.run_id) and record.outcome is Outcome.FAILURE
         if record.outcome is Outcome.SUCCESS:
             self._sequences.apply(name, Succeeded(key))
         elif record.outcome is not Outcome.FAILURE or self._is_outdated(key):

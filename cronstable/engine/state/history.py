@@ -12,6 +12,7 @@ import anyio
 from attrs import define
 
 from cronstable.config.current import Current
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
 from cronstable.engine.state.client import StateClient
@@ -68,13 +69,12 @@ class RunHistory:
     _state: StateClient
     _line_records: LineRecords
     _recent: RecentRuns
+    _advisers: Advisers
     _observers: Observers
     _clock: Clock
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self.with_undone: set[str] = set()
-        """The jobs that have or may have an undone occurrence. Their histories keep ``MAX_HISTORY_ROWS``."""
         self._known: set[str] = set()
         self._read_at: dict[str, float] = {}
         self._restored = anyio.Event()
@@ -94,7 +94,7 @@ class RunHistory:
         job, keep = record.key.job, policy.max_runs_per_job
         if keep is not None and job in self._current.config.rules.parents:
             keep = max(keep, MAX_SEARCHED_ROWS)
-        if keep is not None and job in self.with_undone:
+        if keep is not None and self._advisers.undone.may_have_undone(job):
             keep = max(keep, MAX_HISTORY_ROWS)
         if write := self._state.write(WriteKind.RUN_RECORD, make_stream_name("runs", job), row, keep=keep):
             self._writes.append(write)

@@ -89,7 +89,7 @@ class StatusExchange:
         """``LeaderCalls`` fills these two fields of this node's status."""
         self.readers: list[Callable[[], None]] = []
         """The functions to call after each read."""
-        self._claims.status_readers.append(self._receive)
+        self._claims.add_status_reader(self._receive)
 
     @cached_property
     def _token(self) -> str:
@@ -178,7 +178,7 @@ class StatusExchange:
     def stop(self) -> None:
         """Keep this node's status published during the stop if it has calls. They describe runs that go on."""
         if self.calls and self._claims.entry is not None:
-            self._claims.entry.outlasts_election = True
+            self._claims.entry.keep_status()
             self._outlasts_stop.set()
 
     async def run_during_stop(self) -> None:
@@ -189,9 +189,8 @@ class StatusExchange:
     async def finish(self) -> None:
         """Remove a status that was kept during the stop."""
         if self._outlasts_stop.is_set() and self._claims.entry is not None:
-            self._claims.entry.outlasts_election = False
             with anyio.move_on_after(FINISH_TIMEOUT):
-                await self._claims.entry.close()
+                await self._claims.entry.release_status()
 
     async def _read_and_write(self, transport: Transport | None) -> None:
         if isinstance(transport, EntryTransport) and not (self._cluster.is_quorate or self._current.stopping):

@@ -11,6 +11,7 @@ from cronstable.api import Refused, StartRun
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import feature_hook
 from cronstable.daemon.phases import Phases
+from cronstable.engine.advisers import RetryAdviser
 from tests.daemons import Fleet, virtual
 
 JOB = {"name": "job", "command": "true", "schedule": "* * * * *"}
@@ -39,6 +40,15 @@ class Dependent:
     @feature_hook
     def list_phases(self):
         return list_noting_phases(self.log, "dependent")
+
+
+class SecondAdviser(RetryAdviser):
+    def __init__(self) -> None:
+        pass
+
+    @feature_hook
+    def list_advisers(self):
+        return [self]
 
 
 class Misspelt:
@@ -70,6 +80,14 @@ async def test_a_wrong_feature_fails_at_the_start(features, error, text):
     async with Fleet(JOB).running() as fleet:
         fleet.features = features
         with pytest.raises(error, match=text):
+            await fleet.start()
+
+
+@virtual
+async def test_a_second_adviser_of_one_kind_fails_at_the_start():
+    async with Fleet(JOB).running() as fleet:
+        fleet.features = (*fleet.features, SecondAdviser)
+        with pytest.raises(ValueError, match="one RetryAdviser, but its features list Repairs and SecondAdviser"):
             await fleet.start()
 
 
