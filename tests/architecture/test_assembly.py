@@ -1,4 +1,4 @@
-"""Checks that a missing wire in the daemon's assembly is an error."""
+"""Checks that a missing wire in the daemon's assembly is an error, and that no stage shows more than it must."""
 
 import ast
 import importlib
@@ -8,7 +8,8 @@ from functools import partial
 
 import pytest
 
-from cronstable.daemon import assembly, components
+from cronstable.daemon import assembly, components, daemon
+from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import import_features
 from cronstable.daemon.phases import Phases
 
@@ -34,3 +35,14 @@ def test_every_constructor_argument_is_required(module):
     assert any(inspect.isclass(cls) for _, cls in built)
     # Programs that were written for release 2.0 build a ClusterManager without it.
     assert set(optional) <= {"ClusterManager(current)"}
+
+
+def test_each_listed_component_is_used_outside_its_builder():
+    used = set()
+    for module in (assembly, daemon, *BUILDERS, *FEATURES):
+        for definition in ast.parse(inspect.getsource(module)).body:
+            attributes = (node for node in ast.walk(definition) if isinstance(node, ast.Attribute))
+            parts = [node for node in attributes if ast.unparse(node.value) in ("parts", "self._parts", "core")]
+            built = {node.attr for node in parts if isinstance(node.ctx, ast.Store)}
+            used |= {node.attr for node in parts} - built
+    assert set(inspect.get_annotations(Components)) - used == set()

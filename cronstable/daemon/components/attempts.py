@@ -23,7 +23,7 @@ from cronstable.system.wakeup import EventWakeup
 
 def build_claims_driver(parts: Components) -> None:
     """Build the writer of the claim log. Its sweep makes the attempts for due occurrences, without the dispatcher."""
-    parts.logged_skips = LoggedSkips(
+    logged_skips = LoggedSkips(
         tasks=parts.tasks,
         current=parts.current,
         state=parts.state_client,
@@ -32,9 +32,9 @@ def build_claims_driver(parts: Components) -> None:
         clock=parts.clock,
         log=parts.log,
     )
-    parts.abandoned_claims = AbandonedClaims(
+    abandoned_claims = AbandonedClaims(
         resolver=parts.interruptions,
-        skips=parts.logged_skips,
+        skips=logged_skips,
         claims=parts.local_claims,
         journal=parts.journal,
         clock=parts.clock,
@@ -53,7 +53,7 @@ def build_claims_driver(parts: Components) -> None:
             progress=EventWakeup(),
             clock=parts.clock,
         ),
-        abandoned=parts.abandoned_claims,
+        abandoned=abandoned_claims,
         admissions=parts.admissions,
         take_over=lambda: parts.claimed_runs.sync() | parts.manual_runs.list_held(),
         gate=parts.gate,
@@ -71,7 +71,7 @@ def build_claims_driver(parts: Components) -> None:
 
 def build_dispatcher(parts: Components) -> None:
     """Build the dispatcher, and the watches on the run lists, which repeat interrupted runs through it."""
-    parts.unclaimed_runs = UnclaimedRuns(
+    parts.admissions.queue.elsewhere = UnclaimedRuns(
         tasks=parts.tasks,
         state=parts.state_client,
         scopes=parts.job_scopes,

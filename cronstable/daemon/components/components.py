@@ -8,23 +8,19 @@ from anyio.abc import TaskGroup
 
 from cronstable.config.current import Current
 from cronstable.daemon.host import DaemonHost
-from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
+from cronstable.daemon.plugin_observers import PluginObservers
 from cronstable.daemon.reload import Reloader
-from cronstable.daemon.runners import Runners
 from cronstable.daemon.services import Services
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.admission.context import DaemonAdmissionContext
 from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.admission.stored import StoredWaits
 from cronstable.engine.advisers import Advisers
-from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
-from cronstable.engine.claims.skips import LoggedSkips
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
@@ -41,19 +37,16 @@ from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import Checkpoints
 from cronstable.engine.missed.downtime import Downtime
 from cronstable.engine.missed.history_reader import HistoryReader
-from cronstable.engine.missed.job_gaps import JobGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
-from cronstable.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
-from cronstable.engine.recovery.elsewhere import UnclaimedRuns
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.recovery.manual_runs import ManualRuns
@@ -67,36 +60,19 @@ from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
-from cronstable.engine.retry.entries import RetryEntries
-from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.lookup import RetryLookup
-from cronstable.engine.retry.record_log import RetryLog
-from cronstable.engine.retry.reservations import Reservations
 from cronstable.engine.retry.retries import Retries
-from cronstable.engine.retry.saved.closing import RetryClosing
-from cronstable.engine.retry.saved.launching import RetryLaunching
 from cronstable.engine.retry.saved.leaving import RetryLeaving
-from cronstable.engine.retry.saved.saving import SavedRetries
 from cronstable.engine.retry.scan.agenda import ScanAgenda
-from cronstable.engine.retry.scan.found import FoundRetries
 from cronstable.engine.retry.scan.inherited import InheritedRetries
 from cronstable.engine.retry.scan.loop import RetryScan
-from cronstable.engine.retry.scan.lost_launches import LostLaunches
-from cronstable.engine.retry.scan.other_names import OtherNames
-from cronstable.engine.retry.scan.restore import RetryRestore
-from cronstable.engine.retry.scan.takeover import RetryTakeover
-from cronstable.engine.retry.sequence_ending import SequenceEnding
-from cronstable.engine.retry.sequences import RetrySequences
 from cronstable.engine.retry.timer import RetryTimer
-from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.lost_runs import LostRuns
 from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.output_sink import OutputSink
-from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.schedule.boot_markers import BootMarkers
 from cronstable.engine.schedule.early import EarlyStarts
@@ -123,6 +99,7 @@ from cronstable.system.event_bus import EventBus
 class Components:
     """The core's components in one daemon, in the order in which they are built. Each has the name of its class.
 
+    A stage lists only those that another stage, the daemon or a feature uses. The others are local to its builder.
     No attribute has a default, so a builder that reads one too early fails at every start.
     """
 
@@ -172,7 +149,6 @@ class Components:
 
     # runs.build_admission
     gate: Gate
-    daemon_admission_context: DaemonAdmissionContext
     stored_waits: StoredWaits
     admissions: Admissions
 
@@ -184,31 +160,16 @@ class Components:
     outcomes: Outcomes
 
     # retries.build_saved
-    retry_log: RetryLog
-    retry_entries: RetryEntries
-    earlier_starts: EarlierStarts
-    saved_retries: SavedRetries
-    retry_closing: RetryClosing
-    retry_launching: RetryLaunching
     retry_leaving: RetryLeaving
 
     # retries.build_sequences
     retry_ends: RetryEnds
-    job_checks: JobChecks
-    reservations: Reservations
-    retry_sequences: RetrySequences
-    sequence_ending: SequenceEnding
     retries: Retries
     retry_lookup: RetryLookup
 
     # retries.build_scan
     scan_agenda: ScanAgenda
     inherited_retries: InheritedRetries
-    found_retries: FoundRetries
-    lost_launches: LostLaunches
-    retry_restore: RetryRestore
-    retry_takeover: RetryTakeover
-    other_names: OtherNames
     retry_scan: RetryScan
 
     # runs.build_launcher
@@ -219,10 +180,7 @@ class Components:
     output_sink: OutputSink
     runner_factories: RunnerFactories
     lost_runs: LostRuns
-    remote_runs: RemoteRuns
     durable_runs: DurableRuns
-    run_tools: RunTools
-    runners: Runners
     launcher: Launcher
 
     # runs.build_recovery
@@ -233,12 +191,9 @@ class Components:
     listed_runs: ListedRuns
 
     # attempts.build_claims_driver
-    logged_skips: LoggedSkips
-    abandoned_claims: AbandonedClaims
     claims_driver: ClaimsDriver
 
     # attempts.build_dispatcher
-    unclaimed_runs: UnclaimedRuns
     dispatcher: Dispatcher
     repeats: Repeats
     run_list_watch: RunListWatch
@@ -259,8 +214,6 @@ class Components:
     downtime: Downtime
 
     # missed.build_log_gaps
-    term_checkpoints: TermCheckpoints
-    job_gaps: JobGaps
     log_gaps: LogGaps
     unstored_runs: UnstoredRuns
 
@@ -278,7 +231,6 @@ class Components:
 
     # services.build_services
     run_events: RunEvents
-    daemon_context: DaemonContext
     plugin_observers: PluginObservers
     services: Services
     reloader: Reloader

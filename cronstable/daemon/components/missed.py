@@ -129,7 +129,7 @@ def build_downtime(parts: Components) -> None:
 
 def build_log_gaps(parts: Components) -> None:
     """Build what finds the missed occurrences with a claim log, and the runs that a stop leaves unstored."""
-    parts.term_checkpoints = TermCheckpoints(
+    term_checkpoints = TermCheckpoints(
         state=parts.state_client,
         claims=parts.local_claims,
         open_gaps=parts.open_gaps,
@@ -140,7 +140,7 @@ def build_log_gaps(parts: Components) -> None:
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
     )
-    parts.job_gaps = JobGaps(
+    job_gaps = JobGaps(
         state=parts.state_client,
         claims=parts.local_claims,
         due=parts.due_queue,
@@ -158,8 +158,8 @@ def build_log_gaps(parts: Components) -> None:
         history=parts.run_history,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
-        term_checkpoints=parts.term_checkpoints,
-        job_gaps=parts.job_gaps,
+        term_checkpoints=term_checkpoints,
+        job_gaps=job_gaps,
         last_leader=parts.last_leader,
         history_reader=parts.history_reader,
         missed=parts.missed_runs,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import Struct
+
 from cronstable.daemon.components.components import Components
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
@@ -28,9 +30,29 @@ from cronstable.engine.retry.sequences import RetrySequences
 from cronstable.engine.retry.timer import RetryTimer
 
 
-def build_saved(parts: Components) -> None:
+class SavedParts(Struct, frozen=True):
+    """The components of ``build_saved`` that only the retries use."""
+
+    retry_log: RetryLog
+    retry_entries: RetryEntries
+    earlier_starts: EarlierStarts
+    saved_retries: SavedRetries
+    retry_closing: RetryClosing
+    retry_launching: RetryLaunching
+
+
+class SequenceParts(Struct, frozen=True):
+    """The components of ``build_sequences`` that only the retries use."""
+
+    job_checks: JobChecks
+    reservations: Reservations
+    retry_sequences: RetrySequences
+    sequence_ending: SequenceEnding
+
+
+def build_saved(parts: Components) -> SavedParts:
     """Build what keeps this daemon's retries in the state store and the claim log."""
-    parts.retry_log = RetryLog(
+    retry_log = RetryLog(
         current=parts.current,
         state=parts.state_client,
         cluster=parts.cluster_manager,
@@ -39,69 +61,70 @@ def build_saved(parts: Components) -> None:
         ids=parts.ids,
         log=parts.log,
     )
-    parts.retry_entries = RetryEntries(
+    retry_entries = RetryEntries(
         claims=parts.local_claims, outbox_store=parts.outbox_store, cluster=parts.cluster_manager
     )
-    parts.earlier_starts = EarlierStarts(
+    earlier_starts = EarlierStarts(
         claims=parts.local_claims, outbox_store=parts.outbox_store, history=parts.run_history, clock=parts.clock
     )
-    parts.saved_retries = SavedRetries(
-        retry_log=parts.retry_log,
-        retry_entries=parts.retry_entries,
+    saved_retries = SavedRetries(
+        retry_log=retry_log,
+        retry_entries=retry_entries,
         scopes=parts.job_scopes,
         background=parts.background_tasks,
         clock=parts.clock,
     )
-    parts.retry_closing = RetryClosing(
-        saved=parts.saved_retries,
-        retry_log=parts.retry_log,
-        retry_entries=parts.retry_entries,
+    retry_closing = RetryClosing(
+        saved=saved_retries,
+        retry_log=retry_log,
+        retry_entries=retry_entries,
         scopes=parts.job_scopes,
         background=parts.background_tasks,
         clock=parts.clock,
     )
-    parts.retry_launching = RetryLaunching(
-        saved=parts.saved_retries,
-        closing=parts.retry_closing,
-        earlier_starts=parts.earlier_starts,
-        retry_log=parts.retry_log,
-        retry_entries=parts.retry_entries,
+    retry_launching = RetryLaunching(
+        saved=saved_retries,
+        closing=retry_closing,
+        earlier_starts=earlier_starts,
+        retry_log=retry_log,
+        retry_entries=retry_entries,
         background=parts.background_tasks,
     )
     parts.retry_leaving = RetryLeaving(
-        saved=parts.saved_retries,
-        closing=parts.retry_closing,
-        retry_log=parts.retry_log,
-        retry_entries=parts.retry_entries,
+        saved=saved_retries,
+        closing=retry_closing,
+        retry_log=retry_log,
+        retry_entries=retry_entries,
         scopes=parts.job_scopes,
         background=parts.background_tasks,
         clock=parts.clock,
     )
+    return SavedParts(retry_log, retry_entries, earlier_starts, saved_retries, retry_closing, retry_launching)
 
 
-def build_sequences(parts: Components) -> None:
+def build_sequences(parts: Components, saved: SavedParts) -> SequenceParts:
     """Build what plans the retries and ends their sequences."""
     parts.retry_ends = RetryEnds(journal=parts.journal, outcomes=parts.outcomes, clock=parts.clock, log=parts.log)
-    parts.job_checks = JobChecks(
+    job_checks = JobChecks(
         current=parts.current, gate=parts.gate, cluster=parts.cluster_manager, scopes=parts.job_scopes
     )
-    parts.reservations = Reservations(admissions=parts.admissions, clock=parts.clock)
-    parts.retry_sequences = RetrySequences(
-        job_checks=parts.job_checks,
-        saved=parts.saved_retries,
-        closing=parts.retry_closing,
-        reservations=parts.reservations,
+    reservations = Reservations(admissions=parts.admissions, clock=parts.clock)
+    retry_sequences = RetrySequences(
+        job_checks=job_checks,
+        saved=saved.saved_retries,
+        closing=saved.retry_closing,
+        reservations=reservations,
         claims=parts.local_claims,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
     )
-    parts.sequence_ending = SequenceEnding(
-        sequences=parts.retry_sequences,
+    sequence_ending = SequenceEnding(
+        sequences=retry_sequences,
         leaving=parts.retry_leaving,
-        closing=parts.retry_closing,
+        closing=saved.retry_closing,
         retry_ends=parts.retry_ends,
-        job_checks=parts.job_checks,
+        job_checks=job_checks,
         current=parts.current,
         state=parts.state_client,
         claims=parts.local_claims,
@@ -110,79 +133,80 @@ def build_sequences(parts: Components) -> None:
         log=parts.log,
     )
     parts.retries = Retries(
-        sequences=parts.retry_sequences,
-        sequence_ending=parts.sequence_ending,
-        saved=parts.saved_retries,
-        launching=parts.retry_launching,
-        job_checks=parts.job_checks,
+        sequences=retry_sequences,
+        sequence_ending=sequence_ending,
+        saved=saved.saved_retries,
+        launching=saved.retry_launching,
+        job_checks=job_checks,
         current=parts.current,
         advisers=parts.advisers,
         active=parts.active_runs,
         journal=parts.journal,
         clock=parts.clock,
     )
-    parts.retry_lookup = RetryLookup(retries=parts.retries, outbox_store=parts.outbox_store, retry_log=parts.retry_log)
+    parts.retry_lookup = RetryLookup(retries=parts.retries, outbox_store=parts.outbox_store, retry_log=saved.retry_log)
+    return SequenceParts(job_checks, reservations, retry_sequences, sequence_ending)
 
 
-def build_scan(parts: Components) -> None:
+def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -> None:
     """Build what finds the retries that no daemon holds."""
     parts.scan_agenda = ScanAgenda()
     parts.inherited_retries = InheritedRetries(
         agenda=parts.scan_agenda,
         retries=parts.retries,
-        saved=parts.saved_retries,
+        saved=saved.saved_retries,
         retry_ends=parts.retry_ends,
-        earlier_starts=parts.earlier_starts,
+        earlier_starts=saved.earlier_starts,
         outbox_store=parts.outbox_store,
         current=parts.current,
         scopes=parts.job_scopes,
     )
-    parts.found_retries = FoundRetries(
+    found_retries = FoundRetries(
         retries=parts.retries,
-        saved=parts.saved_retries,
-        closing=parts.retry_closing,
+        saved=saved.saved_retries,
+        closing=saved.retry_closing,
         inherited=parts.inherited_retries,
         retry_ends=parts.retry_ends,
-        retry_log=parts.retry_log,
+        retry_log=saved.retry_log,
         gate=parts.gate,
         scopes=parts.job_scopes,
         log=parts.log,
     )
-    parts.lost_launches = LostLaunches(
-        found=parts.found_retries,
-        earlier_starts=parts.earlier_starts,
-        retry_entries=parts.retry_entries,
+    lost_launches = LostLaunches(
+        found=found_retries,
+        earlier_starts=saved.earlier_starts,
+        retry_entries=saved.retry_entries,
         claims=parts.local_claims,
         history=parts.run_history,
         active=parts.active_runs,
     )
-    parts.retry_restore = RetryRestore(
-        found=parts.found_retries,
-        lost_launches=parts.lost_launches,
+    retry_restore = RetryRestore(
+        found=found_retries,
+        lost_launches=lost_launches,
         agenda=parts.scan_agenda,
-        retry_log=parts.retry_log,
-        retry_entries=parts.retry_entries,
+        retry_log=saved.retry_log,
+        retry_entries=saved.retry_entries,
         history=parts.run_history,
         scopes=parts.job_scopes,
     )
-    parts.retry_takeover = RetryTakeover(
-        found=parts.found_retries,
+    retry_takeover = RetryTakeover(
+        found=found_retries,
         inherited=parts.inherited_retries,
-        lost_launches=parts.lost_launches,
+        lost_launches=lost_launches,
         agenda=parts.scan_agenda,
-        saved=parts.saved_retries,
-        earlier_starts=parts.earlier_starts,
-        job_checks=parts.job_checks,
-        retry_log=parts.retry_log,
+        saved=saved.saved_retries,
+        earlier_starts=saved.earlier_starts,
+        job_checks=sequences.job_checks,
+        retry_log=saved.retry_log,
         history=parts.run_history,
     )
-    parts.other_names = OtherNames(
-        found=parts.found_retries,
-        takeover=parts.retry_takeover,
+    other_names = OtherNames(
+        found=found_retries,
+        takeover=retry_takeover,
         inherited=parts.inherited_retries,
         agenda=parts.scan_agenda,
-        saved=parts.saved_retries,
-        retry_log=parts.retry_log,
+        saved=saved.saved_retries,
+        retry_log=saved.retry_log,
         claims=parts.local_claims,
         history=parts.run_history,
         scopes=parts.job_scopes,
@@ -190,11 +214,11 @@ def build_scan(parts: Components) -> None:
     )
     parts.retry_scan = RetryScan(
         agenda=parts.scan_agenda,
-        restore=parts.retry_restore,
-        takeover=parts.retry_takeover,
-        other_names=parts.other_names,
+        restore=retry_restore,
+        takeover=retry_takeover,
+        other_names=other_names,
         inherited=parts.inherited_retries,
-        retry_log=parts.retry_log,
+        retry_log=saved.retry_log,
         gate=parts.gate,
         scopes=parts.job_scopes,
         read_boot_id=parts.boot_markers.boot_id,
@@ -202,15 +226,15 @@ def build_scan(parts: Components) -> None:
     )
 
 
-def build_timer(parts: Components) -> None:
+def build_timer(parts: Components, saved: SavedParts, sequences: SequenceParts) -> None:
     """Build the loop that starts due retries."""
     parts.retry_timer = RetryTimer(
-        sequences=parts.retry_sequences,
-        sequence_ending=parts.sequence_ending,
+        sequences=sequences.retry_sequences,
+        sequence_ending=sequences.sequence_ending,
         retries=parts.retries,
-        job_checks=parts.job_checks,
-        reservations=parts.reservations,
-        launching=parts.retry_launching,
+        job_checks=sequences.job_checks,
+        reservations=sequences.reservations,
+        launching=saved.retry_launching,
         dispatcher=parts.dispatcher,
         advisers=parts.advisers,
         active=parts.active_runs,

@@ -44,7 +44,7 @@ def build_admission(parts: Components) -> None:
         clock=parts.clock,
         log=parts.log,
     )
-    parts.daemon_admission_context = DaemonAdmissionContext(
+    daemon_admission_context = DaemonAdmissionContext(
         current=parts.current,
         scopes=parts.job_scopes,
         gate=parts.gate,
@@ -54,7 +54,7 @@ def build_admission(parts: Components) -> None:
     )
     parts.stored_waits = StoredWaits(state=parts.state_client, clock=parts.clock, ids=parts.ids)
     parts.admissions = Admissions(
-        daemon=parts.daemon_admission_context,
+        daemon=daemon_admission_context,
         claims=parts.local_claims,
         open_gaps=parts.open_gaps,
         stored=parts.stored_waits,
@@ -136,7 +136,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
     parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.log_stores, parts.clock, deps.render_output)
     parts.runner_factories = RunnerFactories(tasks=parts.tasks, backends=deps.plugins.runners, host=parts.daemon_host)
     parts.lost_runs = LostRuns(tasks=parts.tasks, journal=parts.journal, clock=parts.clock)
-    parts.remote_runs = RemoteRuns(
+    remote_runs = RemoteRuns(
         factories=parts.runner_factories,
         active=parts.active_runs,
         lost=parts.lost_runs,
@@ -148,7 +148,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         current=parts.current,
         cluster=parts.cluster_manager,
         runners=parts.runner_factories,
-        remote=parts.remote_runs,
+        remote=remote_runs,
         lists=parts.run_lists,
         history=parts.run_history,
         guard=parts.lease_guard,
@@ -156,7 +156,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
         log=parts.log,
     )
-    parts.run_tools = RunTools(
+    run_tools = RunTools(
         deps.spawner,
         parts.clock,
         deps.seams.threads,
@@ -166,16 +166,14 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         deps.environ,
         deps.streams,
     )
-    parts.runners = Runners(
-        tools=parts.run_tools, factories=parts.runner_factories, remote=parts.remote_runs, durable=parts.durable_runs
-    )
+    runners = Runners(tools=run_tools, factories=parts.runner_factories, remote=remote_runs, durable=parts.durable_runs)
     parts.launcher = Launcher(
         tasks=parts.run_tasks,
         current=parts.current,
         gate=parts.gate,
         active=parts.active_runs,
         slots=parts.slots,
-        execute=parts.runners.execute,
+        execute=runners.execute,
         ending=parts.run_ending,
         journal=parts.journal,
         observers=parts.observers,

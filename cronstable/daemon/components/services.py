@@ -14,9 +14,9 @@ from cronstable.engine.journal.events import RunEvents
 def build_services(parts: Components, first: LoadResult, deps: Dependencies) -> None:
     """Build what shows runs to plugins, runs their services, and watches the configuration files."""
     parts.run_events = RunEvents(parts.event_bus)
-    parts.daemon_context = DaemonContext(parts.daemon_host, deps.environ, parts.tasks, parts.active_runs)
+    daemon_context = DaemonContext(parts.daemon_host, deps.environ, parts.tasks, parts.active_runs)
     parts.plugin_observers = PluginObservers(
-        tasks=parts.tasks, providers=deps.plugins.observers, context=parts.daemon_context, observers=parts.observers
+        tasks=parts.tasks, providers=deps.plugins.observers, context=daemon_context, observers=parts.observers
     )
     parts.services = Services(
         tasks=parts.tasks,

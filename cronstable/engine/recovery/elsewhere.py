@@ -68,7 +68,6 @@ class UnclaimedRuns(RunsElsewhere):
     def __attrs_post_init__(self) -> None:
         self._listings = SharedRead(self._read_listings)
         self._looking: set[str] = set()  # job names
-        self._admissions.queue.elsewhere = self
 
     def may_run(self, job: Job) -> bool:
         return self._may_be_listed(job) or self._advisers.overlap.may_run(job)
