@@ -42,7 +42,12 @@ class OwnWork:
 
         A job with an admission rule does not count, because ``LeaderCalls`` reaches its waiting attempts.
         """
-        return not self._active.is_idle or bool(self._retries.pending) or self._admissions.has_turns
+        return not self._active.is_idle or bool(self._retries.pending) or self._has_turns()
+
+    def _has_turns(self) -> bool:
+        """Return True if an attempt of a job without admission rules waits, or a repeat waits in the claim log."""
+        admissions = self._admissions
+        return not all(map(admissions.covers, admissions.queue.waiting_jobs)) or bool(admissions.logged.list_repeats())
 
     @property
     def is_drained(self) -> bool:

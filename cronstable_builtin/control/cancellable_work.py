@@ -10,7 +10,8 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.journal.active import ActiveRun, ActiveRuns
 from cronstable.engine.retry.retries import Retries
 from cronstable.model.cluster_runs import Cancelled
 from cronstable_builtin.cluster_view.own_work import OwnWork
@@ -29,6 +30,7 @@ class CancellableWork:
     _active: ActiveRuns
     _retries: Retries
     _admissions: Admissions
+    _claims: LocalClaims
 
     def describe(self, name: str) -> Work:
         """Return the ids of the job's active runs, waiting retry and waiting attempts.
@@ -36,7 +38,7 @@ class CancellableWork:
         A retry has the id of its first attempt.
         """
         self._active.ends.flush(name)
-        ids = {run.first_run_id or run.key.run_id for run in self._active.list_runs(name)}
+        ids = {_get_work_id(run) for run in self._active.list_runs(name)}
         if (first := self._retries.get_first_run(name)) is not None:
             ids.add(first.run_id)
         if times := self._admissions.list_times(name):
@@ -45,7 +47,7 @@ class CancellableWork:
 
     def has_unlogged_skips(self, name: str) -> bool:
         """Return True while the claim log lacks the skip of a waiting attempt of the job."""
-        return self._admissions.has_unlogged_skips(name)
+        return (log := self._claims.open_log) is not None and log.has_unlogged_skips(name)
 
     def cancel(self, name: str, ids: Collection[str] | None, by: str) -> Cancelled:
         """Cancel the job's work with these ``ids``, which come from ``describe``. With None, cancel all its work."""
@@ -59,7 +61,17 @@ class CancellableWork:
             ids = {*ids, *(key.run_id for key in keys if key.scheduled_at is not None and key.scheduled_at <= until)}
         first = self._retries.get_first_run(name)
         had_retry = first is not None and (ids is None or first.run_id in ids) and self._retries.cancel(name)
-        return Cancelled(self._current.node, self._active.cancel(name, by, ids), had_retry, waiting)
+        return Cancelled(self._current.node, self._cancel_runs(name, ids, by), had_retry, waiting)
+
+    def _cancel_runs(self, name: str, ids: Collection[str] | None, by: str) -> int:
+        runs = [run for run in self._active.list_runs(name) if ids is None or _get_work_id(run) in ids]
+        for run in runs:
+            run.cancellation.request("cancelled", by=by)
+        return len(runs)
+
+
+def _get_work_id(run: ActiveRun) -> str:
+    return run.first_run_id or run.key.run_id
 
 
 def _find_waiting_until(ids: Collection[str]) -> float:

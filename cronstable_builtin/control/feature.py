@@ -102,6 +102,7 @@ def _build_cancelling(core: Components, view: ClusterViewFeature) -> Cancelling:
         active=core.active_runs,
         retries=core.retries,
         admissions=core.admissions,
+        claims=core.local_claims,
     )
     return Cancelling(
         own=view.own_work,

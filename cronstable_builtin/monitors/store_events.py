@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from attrs import define
 
 from cronstable.config.current import Current
@@ -10,9 +12,14 @@ from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.node_records import Manifests
-from cronstable.model.clock import Clock, time_until_next_tick
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
 from cronstable.system.wakeup import EventWakeup
+
+STORE_RETURN_TIME: Final[Seconds] = 30.0
+"""How much longer than the election the state store may take to work again."""
+MAX_HOLD: Final[Seconds] = 90.0
+"""How long the failure of a state store waits for a failing election to lose its quorum."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -45,7 +52,7 @@ class StoreEvents:
             error = None if status is None else status.error or status.write_error
             if outage.check(now.boot, is_failing=error is not None):
                 began = now.boot
-            is_news = error is not None and not self._cluster_events.covers_store_failure(now.boot - began)
+            is_news = error is not None and not self._is_covered(now.boot - began)
             if outage.is_open != is_announced and (is_announced or is_news):
                 is_announced = outage.is_open
                 event: HealthEvent = "state_store_failure" if is_announced else "state_store_recovery"
@@ -54,3 +61,12 @@ class StoreEvents:
             if status is not None and status.write_error and not status.pending:
                 # Only a write shows that the store takes writes again, and the next job may be a day away.
                 self._manifests.write()
+
+    def _is_covered(self, failing_for: Seconds) -> bool:
+        """Return True while a failing state store needs no message, because ``quorum_loss`` tells of that outage.
+
+        One database often holds both the lease and the state.
+        """
+        is_told = self._clock.now().boot < self._cluster_events.lost_at + STORE_RETURN_TIME
+        may_be_told = self._cluster_events.is_failing and failing_for < MAX_HOLD
+        return self._reports.is_selected("quorum_loss") and (is_told or may_be_told)

@@ -10,6 +10,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.repairs.confirming import Confirming
+from cronstable_builtin.repairs.endings import Endings
 from cronstable_builtin.repairs.late_successes import LateSuccesses
 from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rerun_commands import RerunCommands
@@ -24,6 +25,16 @@ class RepairsFeature:
         standings = Standings(
             current=core.current, histories=audit.cluster_histories, undone=audit.undone_list, clock=core.clock
         )
+        endings = Endings(
+            current=core.current,
+            admissions=core.admissions,
+            lookups=core.status_lookups,
+            claims=core.local_claims,
+            active=core.active_runs,
+            journal=core.journal,
+            occurrences=core.occurrence_lookup,
+            retries=core.retry_lookup,
+        )
         self.repairs = Repairs(
             tasks=core.tasks,
             current=core.current,
@@ -33,7 +44,7 @@ class RepairsFeature:
             retries=core.retries,
             planned=core.retry_lookup,
             occurrences=core.occurrence_lookup,
-            lookups=core.status_lookups,
+            endings=endings,
             runs=view.shared_runs,
             undone=audit.undone_list,
             standings=standings,
@@ -46,7 +57,7 @@ class RepairsFeature:
             gate=core.gate,
             claims=core.local_claims,
             admissions=core.admissions,
-            lookups=core.status_lookups,
+            endings=endings,
             retries=core.retries,
             repairs=self.repairs,
             standings=standings,

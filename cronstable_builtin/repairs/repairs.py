@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.admission.lookups import OccurrenceReader, StatusLookups, explain_skip
+from cronstable.engine.admission.lookups import OccurrenceReader
 from cronstable.engine.advisers import RetryAdviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
@@ -35,6 +35,7 @@ from cronstable.plugin.contract.commands import Refused, StartRun
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import ANSWER_TIMEOUT, LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.repairs.endings import Endings, explain_skip
 from cronstable_builtin.repairs.rules.repairs import (
     STORE_AWAY,
     AskHold,
@@ -83,7 +84,7 @@ class Repairs(RunObserver, RetryAdviser):
     _retries: Retries
     _planned: RetryLookup
     _occurrences: OccurrenceReader
-    _lookups: StatusLookups
+    _endings: Endings
     _runs: ClusterRuns
     _undone: UndoneList
     _standings: Standings
@@ -237,7 +238,7 @@ class Repairs(RunObserver, RetryAdviser):
         work = replace(request, at=at).key
         triggers = {run.key.trigger for _, run in runs.running if stands_for(run.key, work)}
         has_active_retry = self._retries.is_retrying(work) or Trigger.RETRY in triggers
-        is_in_progress = not request.params and self._calls.is_here(job.name) and self._lookups.is_in_progress(job, at)
+        is_in_progress = not request.params and self._calls.is_here(job.name) and self._endings.is_in_progress(job, at)
         others = (each for each in self._list_holds(job.name) if each.run_id != request.run_id)
         return UnfinishedWork(
             has_waiting_retry=bool(waiting),

@@ -16,7 +16,6 @@ from msgspec import Struct
 
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.admission.lookups import OccurrenceEnd, StatusLookups
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.values import Start
 from cronstable.engine.dispatcher import Dispatcher
@@ -36,6 +35,7 @@ from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
+from cronstable_builtin.repairs.endings import Endings, OccurrenceEnd
 from cronstable_builtin.repairs.planned_reruns import (
     PlannedRerun,
     add_standing,
@@ -103,7 +103,7 @@ class Rerunning:
     _gate: Gate
     _claims: LocalClaims
     _admissions: Admissions
-    _lookups: StatusLookups
+    _endings: Endings
     _retries: Retries
     _repairs: Repairs
     _standings: Standings
@@ -196,7 +196,7 @@ class Rerunning:
         """Return True if the history or the claim log knows a time, which may be one of an earlier schedule."""
         if find_series(history, at) is not None:
             return True
-        endings = await self._lookups.read_endings(job, [at])
+        endings = await self._endings.read(job, [at])
         return endings is not None and endings[0].status in _RESULTS
 
     async def _describe_all(
@@ -209,7 +209,7 @@ class Rerunning:
         planned: dict[ParentOccurrence, PlannedRerun] = {}
         for name, times in by_job.items():
             rows = select_trusted(histories[name], self._undone.list_own(name))
-            if (endings := await self._lookups.read_endings(jobs[name], times, rows)) is None:
+            if (endings := await self._endings.read(jobs[name], times, rows)) is None:
                 return None
             for time, ending in zip(times, endings, strict=True):
                 series = find_series(histories[name], time)
@@ -251,7 +251,7 @@ class Rerunning:
         job = self._gate.jobs.get(named.job)
         if job is None or named.status in (OccurrenceStatus.SUCCESS, OccurrenceStatus.PENDING):
             return False
-        endings = await self._lookups.read_endings(job, [named.scheduled_at]) or ()
+        endings = await self._endings.read(job, [named.scheduled_at]) or ()
         return any(each.status is OccurrenceStatus.SUCCESS and each.attempt < named.attempt for each in endings)
 
     async def _pass_on_results(self, reruns: Sequence[Rerun]) -> None:
@@ -265,7 +265,7 @@ class Rerunning:
         for name, child_time in (each for each in needs if each[0] in jobs and each[0] not in repeated):
             if (row := await self._find_result(jobs[name], child_time)) is None:
                 continue
-            for ending in await self._lookups.read_endings(jobs[name], [row.key.nominal_time or 0]) or ():
+            for ending in await self._endings.read(jobs[name], [row.key.nominal_time or 0]) or ():
                 is_done_here = ending.status is OccurrenceStatus.SUCCESS
                 if ending.status is OccurrenceStatus.UNKNOWN or (is_done(row) and not is_done_here):
                     self._history.store(row)
@@ -294,10 +294,10 @@ class Rerunning:
         is_claimed = self._claims.needs_claim(jobs[request.reruns[0].job])
         # A pending occurrence is the one whose retry starts now, or it waits for that one.
         ended = (each for each in request.reruns if each.status is not OccurrenceStatus.PENDING)
-        new = [each for each in ended if self._lookups.find_last_attempt(each.job, each.scheduled_at) < each.attempt]
+        new = [each for each in ended if self._endings.find_last_attempt(each.job, each.scheduled_at) < each.attempt]
         for each in new:
             is_repaired = self._repairs.is_running(name_occurrence(each.job, each.scheduled_at))
-            if is_repaired or self._lookups.is_in_progress(jobs[each.job], each.scheduled_at):
+            if is_repaired or self._endings.is_in_progress(jobs[each.job], each.scheduled_at):
                 return RerunPlan(refusal=explain_pending(each.job, each.scheduled_at))
         starts = [Start(each.job, each.scheduled_at, each.attempt, late=True) for each in new]
         if is_claimed and not self._admissions.logged.add_reruns(starts, request.by):

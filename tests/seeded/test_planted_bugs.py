@@ -38,7 +38,7 @@ BUGS = {
         "get_status",
         _take_for(*map(OccurrenceStatus, ("failure", "success"))),
     ),
-    "skip-untrue": ("single", "none", StatusLookups, "_is_open", lambda *_: False),
+    "skip-untrue": ("single", "none", StatusLookups, "is_open", lambda *_: False),
     "alert-per-descendant": ("single", "none", Admission, "skip", lambda why, **_: replace(_SKIP(why), missed=True)),
     "idle-wait": ("single", "none", line.AdmissionQueue, "_mark_head", lambda *_: None),
     "wait-lost": ("log", "kill", Waits, "_load", lambda *_: None),

@@ -172,12 +172,9 @@ def build_lookups(parts: Components) -> None:
         journal=parts.journal,
     )
     parts.status_lookups = StatusLookups(
-        current=parts.current,
         admissions=parts.admissions,
         claims=parts.local_claims,
         gate=parts.gate,
-        active=parts.active_runs,
-        journal=parts.journal,
         occurrences=parts.occurrence_lookup,
         retries=parts.retry_lookup,
         clock=parts.clock,

@@ -101,11 +101,6 @@ class Admissions(RunObserver):
             return False
         return may_wait or (self.queue.elsewhere.may_run(job) and not self.logged.needs_log(attempt))
 
-    @property
-    def has_turns(self) -> bool:
-        """True if an attempt of a job without admission rules waits, or a repeat waits in the claim log."""
-        return not all(map(self.covers, self.queue.waiting_jobs)) or bool(self.logged.list_repeats())
-
     def is_paused(self, job: Job) -> bool:
         """Return True if the job is paused now."""
         return self._daemon.find_pause_end(job) is not None
@@ -234,10 +229,6 @@ class Admissions(RunObserver):
             self.queue.dismiss(waiter, skip)
         self._woken.set()
         return len(dropped) + self.logged.cancel_repeats(job, until, skip)
-
-    def has_unlogged_skips(self, job: str) -> bool:
-        """Return True while the claim log lacks the skip of a waiting occurrence of the job."""
-        return (log := self._claims.open_log) is not None and log.has_unlogged_skips(job)
 
     def reserve(self, attempt: Attempt, on_answer: Callable[[Decision], None]) -> bool:
         """Return True if a retry may go to the dispatcher now. Otherwise ``on_answer`` is called once, maybe at once.

@@ -9,21 +9,15 @@ from typing import Final, Protocol
 
 import anyio
 from attrs import define
-from msgspec import Struct
 
-from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.journal import Journal
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import because
 from cronstable.model.job import Job
-from cronstable.model.results import find_result, name_occurrence, select_rows, stands_for
 from cronstable.model.runs import Outcome, RunRecord
 
 POLL_INTERVAL: Final[Seconds] = 0.5
@@ -67,24 +61,13 @@ class RetryReader(Protocol):
         """Return True if the state store may have a retry after the attempt ``failed``."""
 
 
-class OccurrenceEnd(Struct, frozen=True):
-    """The status and the last attempt of an occurrence. ``detail`` says why it waits or was skipped."""
-
-    status: OccurrenceStatus
-    attempt: int
-    detail: str | None
-
-
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class StatusLookups:
     """Gives each wanted occurrence its final status."""
 
-    _current: Current
     _admissions: Admissions
     _claims: LocalClaims
     _gate: Gate
-    _active: ActiveRuns
-    _journal: Journal
     _occurrences: OccurrenceReader
     _retries: RetryReader
     _clock: Clock
@@ -118,7 +101,7 @@ class StatusLookups:
         for key in [key for key in statuses.wanted if key not in self._reading]:
             name, at = key
             job = self._gate.jobs.get(name) or self._queue.former_parents.get(name)
-            if job is not None and self._is_open(job, at):
+            if job is not None and self.is_open(job, at):
                 self._next_read.pop(key, None)
             elif job is None or key in statuses.recorded_here:
                 self._conclude(name, at)
@@ -126,7 +109,7 @@ class StatusLookups:
                 selected.append((job, at))
         return selected
 
-    def _is_open(self, job: Job, at: EpochSeconds) -> bool:
+    def is_open(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if this node knows that the occurrence may still start or be retried."""
         is_unclaimed = should_start_unclaimed(job, quorate=not self._claims.has_lost_store)
         if self._claims.needs_claim(job) and not is_unclaimed and not self._claims.is_settled(job.name, at):
@@ -169,7 +152,7 @@ class StatusLookups:
             and await self._retries.is_stored(job, at, result.attempt)
         ):
             return
-        if (name, at) in self._statuses.wanted and results.get(name, at) == result and not self._is_open(job, at):
+        if (name, at) in self._statuses.wanted and results.get(name, at) == result and not self.is_open(job, at):
             self._conclude(name, at)
 
     def _conclude(self, job: str, at: EpochSeconds) -> None:
@@ -178,69 +161,3 @@ class StatusLookups:
             self._statuses.never_due.add((job, at))
         self._statuses.conclude(job, at, OccurrenceStatus.UNKNOWN if result is None else STATUSES[result.outcome])
         self._admissions.touch(job, at)
-
-    # -- for an operator's rerun, of any job --------------------------------------------------------------------------
-
-    def is_in_progress(self, job: Job, at: EpochSeconds) -> bool:
-        """Return True if this node's memory shows an attempt of the occurrence that waits, runs or is planned."""
-        self._active.ends.flush(job.name)
-        if any(stands_for(run.key, name_occurrence(job.name, at)) for run in self._active.list_runs(job.name)):
-            return True
-        log = self._claims.open_log if self._claims.needs_claim(job) else None
-        return (log is not None and log.is_running(job.name, at)) or self._is_open(job, at)
-
-    def find_last_attempt(self, name: str, at: EpochSeconds) -> int:
-        """Return the highest attempt number of an occurrence in this node's memory and the claim log, or 0."""
-        rows = self._journal.recent.get_history().get(name, ())
-        keys = (*(row.key for row in select_rows(rows, at)), *(run.key for run in self._active.list_runs(name)))
-        numbers = [key.attempt for key in keys if key.scheduled_at == at]
-        if (decision := self._journal.decisions.get(name, at)) is not None:
-            numbers.append(decision.rerun)
-        if (result := self._statuses.results.get(name, at)) is not None:
-            numbers.append(result.attempt)
-        if (log := self._claims.open_log) is not None:
-            numbers.append(log.get_last_attempt(name, at))
-        return max([0, *numbers])
-
-    async def read_endings(
-        self, job: Job, times: Sequence[EpochSeconds], peer_rows: Sequence[RunRecord] = ()
-    ) -> list[OccurrenceEnd] | None:
-        """Return how each occurrence has ended, or None if the state store does not answer."""
-        was_open = {at for at in times if self.is_in_progress(job, at) or await self._occurrences.is_listed(job, at)}
-        if (rows := await self._occurrences.read_rows(job, min(times), is_thorough=True)) is None:
-            return None
-        endings, rows = [], [*rows, *peer_rows]
-        for at in times:
-            ending = self._find_ending(job, at, rows)
-            has_failed = ending.status is OccurrenceStatus.FAILURE
-            is_retried = has_failed and await self._retries.is_stored(job, at, ending.attempt)
-            if is_retried or at in was_open or self.is_in_progress(job, at):
-                ending = OccurrenceEnd(OccurrenceStatus.PENDING, ending.attempt, self._explain_wait(job.name, at))
-            endings.append(ending)
-        return endings
-
-    def _find_ending(self, job: Job, at: EpochSeconds, rows: Sequence[RunRecord]) -> OccurrenceEnd:
-        """Return how the last attempt of an occurrence has ended, by its ``rows``, this node's memory and the log."""
-        log = self._claims.open_log
-        known = self._statuses.results.get(job.name, at), None if log is None else log.find_skip(job.name, at)
-        if self._current.lines.has_had_another(job.name, at):
-            known = None, None  # Both go by name, while the rows follow a line of a crontab.
-        result = max(filter(None, (*known, read_result(rows, at))), key=lambda each: each.rank, default=None)
-        last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
-        row = find_result(rows, at)
-        if row is not None and row.key.scheduled_at is None:
-            # A manual run has succeeded. The last attempt may have no row.
-            return OccurrenceEnd(OccurrenceStatus.SUCCESS, last, None)
-        status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
-        is_skip = status is OccurrenceStatus.SKIPPED
-        return OccurrenceEnd(status, last, explain_skip(row) if row is not None and is_skip else None)
-
-    def _explain_wait(self, name: str, at: EpochSeconds) -> str | None:
-        """Return why an attempt of the occurrence waits for an admission rule, or None if none does."""
-        waits = (each.wait for each in self._queue.list_waiters(name) if each.key.scheduled_at == at)
-        return next((wait.reason for wait in waits if wait), None)
-
-
-def explain_skip(row: RunRecord) -> str:
-    """Return the reason of a skip in words."""
-    return row.skip_detail or because(row.skip_reason or "")

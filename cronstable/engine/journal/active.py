@@ -162,16 +162,6 @@ class ActiveRuns:
 
     # -- ending runs --------------------------------------------------------------------------------------------------
 
-    def cancel(self, job: str, by: str, ids: Container[str] | None) -> int:
-        """Request the end of runs of ``job`` for the caller with the label ``by``, and return their number.
-
-        ``ids`` selects runs by the id of their first attempt. None selects all.
-        """
-        runs = [run for run in self.list_runs(job) if ids is None or (run.first_run_id or run.key.run_id) in ids]
-        for active in runs:
-            active.cancellation.request("cancelled", by=by)
-        return len(runs)
-
     def end(self, job: str, run_id: str, reason: str, *, grace: Seconds | None = None) -> None:
         """Request the end of one run. Its record shows ``reason``. See ``Cancellation.request`` for ``grace``."""
         if (active := self.find(job, run_id)) is not None:

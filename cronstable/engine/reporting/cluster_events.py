@@ -24,10 +24,6 @@ LEADERLESS_AFTER: Final[Seconds] = 15.0
 """How long nobody may lead. An election takes less."""
 NEVER_JOINED: Final = "it has had no contact since its election started"
 WRITES_WAIT: Final = "writes to its state store wait in memory, and a restart can lose them"
-STORE_RETURN_TIME: Final[Seconds] = 30.0
-"""How much longer than the election the state store may take to work again."""
-MAX_HOLD: Final[Seconds] = 90.0
-"""How long the failure of a state store waits for a failing election to lose its quorum."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -44,16 +40,10 @@ class ClusterEvents:
         self._is_announced = False
         self._checks = 0  # in a row without a leader and without an event
         self._outage = Outage()
-        self._is_failing = False  # the election has no quorum, or its store has an error
-        self._lost_at = -math.inf  # the last boot time at which an announced loss of the quorum lasted
-
-    def covers_store_failure(self, failing_for: Seconds) -> bool:
-        """Return True while a failing state store needs no message, because ``quorum_loss`` tells of that outage.
-
-        One database often holds both the lease and the state.
-        """
-        is_told = self._host.clock.now().boot < self._lost_at + STORE_RETURN_TIME
-        return self._reports.is_selected("quorum_loss") and (is_told or (self._is_failing and failing_for < MAX_HOLD))
+        self.is_failing = False
+        """True if the election has no quorum, or its store has an error."""
+        self.lost_at = -math.inf
+        """The last boot time at which an announced loss of the quorum lasted."""
 
     async def run(self) -> None:
         """Announce the election's events until cancelled."""
@@ -88,9 +78,9 @@ class ClusterEvents:
         # A node that does not elect has only its quorum to get back.
         is_sound = is_led or (not self._cluster.elects and (view is None or is_quorate))
         now = self._host.clock.now()
-        self._is_failing = view is not None and (not is_quorate or view.store_error is not None)
+        self.is_failing = view is not None and (not is_quorate or view.store_error is not None)
         if self._outage.is_open and view is not None and not is_quorate:
-            self._lost_at = now.boot
+            self.lost_at = now.boot
         if self._outage.is_open and self._outage.check(now.boot, is_failing=not is_sound):
             self._reports.announce(HealthChange("quorum_recovery", current.node, now.wall, host=current.hostname))
         if is_led or not self._cluster.elects:

@@ -10,11 +10,12 @@ import anyio
 from attrs import define
 
 from cronstable.engine.journal.log_stores import LogStores
-from cronstable.engine.state.output_archive import ArchivedRun, ArchiveReader
+from cronstable.engine.state.output_archive import ArchivedRun
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import StoredLog
+from cronstable_builtin.cluster_view.output.archive_reader import ArchiveReader
 from cronstable_builtin.cluster_view.output.remote_copies import RemoteCopies
 from cronstable_builtin.cluster_view.rules.messages import Sender
 from cronstable_builtin.cluster_view.runs.replica import Replica

@@ -17,7 +17,6 @@ from msgspec import structs
 from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.recent_output import truncate_line
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.output_archive import ArchiveReader
 from cronstable.model.clock import Seconds
 from cronstable.model.output import ADD_LOGS, NO_END, explain_inner_gap, explain_lost_output, explain_missing_output
 from cronstable.model.printable import strip_controls
@@ -26,6 +25,7 @@ from cronstable.plugin.contract.cluster_runs import OutputPage, RunLog
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import StoredLog
 from cronstable.system.bounded_dict import BoundedDict
+from cronstable_builtin.cluster_view.output.archive_reader import ArchiveReader
 from cronstable_builtin.cluster_view.output.catalog import LogCatalog
 from cronstable_builtin.cluster_view.output.log_copies import NO_LOG, NearCopies, is_known, pick, wrap_saved
 from cronstable_builtin.cluster_view.output.messages import AskLogs, AskOutput, LogList

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
@@ -74,3 +76,9 @@ def record(
         is_same = old is not None and old.status.count == status.count
         after[status.token] = old if old and is_same else ReceivedStatus(status, boot, loaded_at, old is not None)
     return after
+
+
+def compute_pause_digest(pause_set: PauseSet) -> str:
+    """Return a text that is equal for equal sets."""
+    text = json.dumps([pause_set.floor, *(change.id for change in pause_set.changes)])
+    return hashlib.sha256(text.encode()).hexdigest()[:12] if pause_set.changes or pause_set.floor else ""

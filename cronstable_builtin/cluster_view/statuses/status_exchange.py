@@ -39,6 +39,7 @@ from cronstable_builtin.cluster_view.rules.node_status import (
     DifferenceNotice,
     NodeStatus,
     ReceivedStatus,
+    compute_pause_digest,
 )
 from cronstable_builtin.cluster_view.statuses.differences import Differences
 from cronstable_builtin.cluster_view.statuses.transports import (
@@ -257,7 +258,7 @@ class StatusExchange:
     def _compose(self) -> NodeStatus:
         boot, others, pause_set = self._boot(), self.list_statuses(), self._pauses.pause_set
         if pause_set is not self._pause_set:
-            self._pause_set, self._digest = pause_set, pause_set.compute_digest()
+            self._pause_set, self._digest = pause_set, compute_pause_digest(pause_set)
             self._announce_pauses_until = boot + ANNOUNCE_FOR
         peers, job_set = frozenset(self.peers.list_peers()), self._current.config.job_set_id
         if job_set != self._job_set or not peers <= self._known_peers:

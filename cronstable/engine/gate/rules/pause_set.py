@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
@@ -29,11 +28,6 @@ class PauseSet(Struct, frozen=True, array_like=True):
     def has(self, change: PauseChange) -> bool:
         """Return True if the set holds ``change``."""
         return any(each.id == change.id for each in self.changes)
-
-    def compute_digest(self) -> str:
-        """Return a text that is equal for equal sets."""
-        text = json.dumps([self.floor, *(change.id for change in self.changes)])
-        return hashlib.sha256(text.encode()).hexdigest()[:12] if self.changes or self.floor else ""
 
 
 def measure(change: PauseChange) -> int:
