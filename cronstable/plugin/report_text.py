@@ -90,11 +90,15 @@ def format_short_message(report: Report, reason: str, stdout: str | None, stderr
     """Return the report for a chat, with at most ``CHAT_LINES`` last lines of its output. stderr gets half or more."""
     out, err = (split_lines(strip_controls(text or "").rstrip()) for text in (stdout, stderr))
     err_count = min(len(err), max(CHAT_LINES // 2, CHAT_LINES - len(out)))
-    tails = out[max(0, len(out) - CHAT_LINES + err_count) :], err[len(err) - err_count :]
-    stdout, stderr = ("\n".join(_cut_middle(line, CHAT_LINE_LENGTH) for line in lines) for lines in tails)
+    stdout, stderr = _format_tail(out, CHAT_LINES - err_count), _format_tail(err, err_count)
     is_cut = (stdout, stderr) != ("\n".join(out), "\n".join(err))
     reason = _cut_middle(" ".join(strip_controls(reason).split()), LONG_OUTPUT)
     return format_message(report, reason, stdout, stderr, is_cut=is_cut)
+
+
+def _format_tail(lines: list[str], count: int) -> str:
+    kept = lines if len(lines) <= count else ["[... earlier lines omitted ...]", *lines[-count:]]
+    return "\n".join(_cut_middle(line, CHAT_LINE_LENGTH) for line in kept)
 
 
 def _cut_middle(line: str, length: int) -> str:

@@ -219,6 +219,7 @@ def test_a_chat_gets_twenty_last_lines_and_the_way_to_the_rest(out, err, shown):
         assert [line for line in lines if line.startswith(f"{name} ")] == [
             f"{name} {n}" for n in range(count - kept, count)
         ]
+        assert (f"{name}:\n[... earlier lines omitted ...]\n" in found["short_message"]) == (kept < count)
     labels = {line.partition(": ")[0] for line in lines}
     assert labels >= {"job", "error", "to repair", "details", "to read the log"}
     assert found["message"].count("\nstd") > 20 + sum(map(bool, shown))
