@@ -396,11 +396,15 @@ def _format_summary(summary: Row) -> list[Cell]:
     if isinstance(health := summary.get("health"), dict):
         counts = {**counts, **{key: health.get(key) for key in _TROUBLE}}
     keys = ("running", "waiting", *_TROUBLE, "paused", "disabled")
+    if summary.get("to_repair"):  # It includes the occurrences of the jobs that are undone.
+        counts = {**counts, "undone": None}
     notes = {"running": f" ({counts['active_runs']} runs)"} if counts.get("active_runs") else {}
     words = ", ".join(f"{counts[key]} {_WORDS.get(key, key)}{notes.get(key, '')}" for key in keys if counts.get(key))
     total = format_count(counts.get("total", 0), "job")
     lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
     lines += [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
+    if isinstance(count := summary.get("to_repair"), int):
+        lines.append(Cell(f"{count:,} to repair, see `cronstable audit --to-repair`", BAD))
     conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
     if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
         lines.append(_format_cluster(cluster, conditions))

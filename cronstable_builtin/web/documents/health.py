@@ -6,6 +6,7 @@ import math
 from collections import Counter
 from dataclasses import replace as replace_fields
 from functools import cached_property
+from itertools import takewhile
 from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
@@ -28,8 +29,8 @@ from cronstable.api import (
     Series,
     Trigger,
 )
-from cronstable_builtin.web.documents.account.period import describe_undone
 from cronstable_builtin.web.documents.account.repairs import RepairAdvisor
+from cronstable_builtin.web.documents.account.undone import describe_undone
 from cronstable_builtin.web.documents.admission import find_retries, find_waiting
 from cronstable_builtin.web.documents.as_json import SPREAD, describe_run, format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
@@ -39,6 +40,7 @@ HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "undon
 
 _PlacedSeries: TypeAlias = tuple[str | None, Series]
 """A series and its node, which is None unless each node runs the job for itself."""
+_PlacedRow: TypeAlias = tuple[str | None, RunRecord]
 
 LISTED_SERIES: Final = 10
 MIN_LATE_JOBS: Final = 20
@@ -50,18 +52,22 @@ RECENT: Final = 30.0
 class JobHealth(Struct, frozen=True):
     """A job's health. ``incident`` is the row that needs a person. ``note`` says that the job is held or has no node.
 
-    ``undone`` is the job's field of that name.
+    ``undone`` and ``to_repair`` are the job's fields of those names. ``to_repair`` counts the occurrences that the job
+    owes, or else the ``unrecovered`` rows. Each of those comes with its node if every node runs the job for itself.
     """
 
     name: HealthName
     incident: RunRecord | None = None
     note: str | None = None
     undone: Json = None
+    to_repair: int = 0
+    unrecovered: tuple[_PlacedRow, ...] = ()
 
     def describe(self) -> dict[str, Json]:
-        """Return the fields ``health``, ``incident`` and ``undone`` of a job."""
+        """Return the fields ``health``, ``incident``, ``undone`` and ``to_repair`` of a job."""
         fields: dict[str, Json] = {"health": self.name, **({"health_note": self.note} if self.note else {})}
         fields |= {} if self.undone is None else {"undone": self.undone}
+        fields |= {"to_repair": self.to_repair} if self.to_repair else {}
         if (run := self.incident) is None:
             return fields
         names = {"run_id": run.key.run_id or None, "scheduled_at": format_time(run.key.nominal_time), "node": run.node}
@@ -89,7 +95,7 @@ class HealthJudge:
         """Return the job's worst condition. A new run does not hide a failure until it has succeeded."""
         runs = get_job_runs(self._snapshot, job, self._node)
         trouble = self._find_trouble(job, runs) if job.options.enabled or is_on_other_node(job) else None
-        if describe_removal(job) and trouble is None and (undone := self._list_undone(job)):
+        if describe_removal(job) and trouble is None and (undone := self.list_undone(job)):
             trouble = JobHealth("undone", undone[0][1].row)
         if job.options.on_nodes and job.options.enabled and not any(map(job.options.runs_on, self._nodes or ())):
             note = f"no node that matches {', '.join(job.options.on_nodes)} is up"
@@ -99,25 +105,42 @@ class HealthJudge:
         return JobHealth("running") if runs.running else _OK
 
     def judge_in_detail(self, job: Job) -> JobHealth:
-        """Like ``judge``, but also list the job's undone occurrences."""
-        health, undone = self.judge(job), self._list_undone(job)
+        """Like ``judge``, but also say what is to repair, and list the job's undone occurrences."""
+        health, undone = self._judge_repairs(job), self.list_undone(job)
         return (
             replace(health, undone=_describe_series(self._snapshot, self._advisor, job, undone)) if undone else health
         )
+
+    def _judge_repairs(self, job: Job) -> JobHealth:
+        health = self.judge(job)
+        if undone := self.list_undone(job):
+            return replace(health, to_repair=sum(series.count for _, series in undone))
+        if (incident := health.incident) is None:
+            return health
+        runs, rows = get_job_runs(self._snapshot, job, self._node), dict[str | None, RunRecord]()
+        for node, part in runs.nodes.items() or [(None, runs)]:
+            state, is_worst = self._judge_state(job, part), node in (None, incident.node)
+            row = incident if is_worst else state.failure or state.missed
+            if row is not None and _needs_person(job, part, state, health.name if is_worst else "failing"):
+                rows[node] = row
+        return replace(health, to_repair=len(rows), unrecovered=tuple(rows.items()))
 
     @cached_property
     def _advisor(self) -> RepairAdvisor:
         return RepairAdvisor(self._snapshot)
 
-    def _list_undone(self, job: Job) -> list[_PlacedSeries]:
+    def list_undone(self, job: Job) -> list[_PlacedSeries]:
+        """Return the series that the job owes, oldest first."""
         if job.name not in self._snapshot.undone:
             return []
         retry = self._retries.get(job.name)
         return _list_series(self._snapshot, job, self._node, None if retry is None else retry[1].scheduled_at)
 
-    def count(self) -> dict[str, Json]:
-        """Return the number of jobs with each health that occurs."""
-        return {**Counter(self.judge(job).name for job in add_removed(self._snapshot).jobs.values())}
+    def summarize(self) -> dict[str, Json]:
+        """Return the fields ``health`` and ``to_repair`` of GET /summary."""
+        found = [self._judge_repairs(job) for job in add_removed(self._snapshot).jobs.values()]
+        total = sum(each.to_repair for each in found)
+        return {"health": {**Counter(each.name for each in found)}, **({"to_repair": total} if total else {})}
 
     def _find_trouble(self, job: Job, runs: JobRuns) -> JobHealth | None:
         waiting = self._waiting.get(job.name, ())
@@ -130,7 +153,7 @@ class HealthJudge:
             return JobHealth("retrying", state.failure)
         if (incident := state.incident) is not None:
             return JobHealth("missed" if incident is state.missed else "failing", incident, state.note)
-        if undone := self._list_undone(job):
+        if undone := self.list_undone(job):
             return JobHealth("undone", undone[0][1].row)
         is_due = job.schedule.timed and job.name not in self._snapshot.paused and not runs.running
         if (is_due and job.options.cluster_policy in self._stopped) or self._lacks_parent(job, runs):
@@ -184,6 +207,26 @@ class HealthJudge:
                     queue.append(parent.name)
                 parents[name].append(histories[parent.name])
         return histories[job.name].is_dismissed(row)
+
+
+def _needs_person(job: Job, runs: JobRuns, state: JobState, health: HealthName) -> bool:
+    """Return False for an incident that is still within the job's retries or its ``alert.afterFailures``."""
+    limit = max(1, _read_number(job, "alert", "afterFailures"))
+    if health == "stuck" or (health != "retrying" and (limit == 1 or state.held is not None)):
+        return True
+    if runs.streak >= limit * (max(0, _read_number(job, "onFailure", "retry", "maximumRetries")) + 1):
+        return True
+    closing = (RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.DISMISSAL)
+    rows = takewhile(lambda row: row.kind not in closing, reversed(runs.history))
+    failed = (row for row in rows if row.missed or row.outcome in (Outcome.FAILURE, Outcome.UNKNOWN))
+    return sum(row.occurrences for row in failed if not row.key.attempt) - (health == "retrying") >= limit
+
+
+def _read_number(job: Job, section: str, *keys: str) -> int:
+    value = job.options.raw.get(section)
+    for key in keys:
+        value = value.get(key) if isinstance(value, dict) else None
+    return int(value) if isinstance(value, int | float) else 0
 
 
 def _list_series(snapshot: HostSnapshot, job: Job, node: str | None, retried: int | None) -> list[_PlacedSeries]:

@@ -14,8 +14,10 @@ from typing import Final
 import anyio
 from aiohttp import web
 
-from cronstable.api import JobHistory, RunLogs, RunRecord
-from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest
+from cronstable.api import HostSnapshot, JobHistory, Json, RunLogs, RunRecord
+from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
+from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
+from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
 from cronstable_builtin.web.server.responses import fail, parse_limit, parse_number, parse_time
@@ -55,6 +57,7 @@ _OF_AUDIT: Final = (
         "each", "List up to N single occurrences of each job", {"type": "integer", "minimum": 1, "maximum": MAX_EACH}
     ),
 )
+_OF_REPAIRS: Final = tuple(each for each in (*_PERIOD, *_OF_AUDIT) if each.name in ("job", "without", "since", "from"))
 _FILTERS: Final = (
     Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999}),
     Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
@@ -78,26 +81,45 @@ class PeriodEndpoints:
         cuts, each = _parse_cuts(request), parse_number(request, "each", 1, MAX_EACH)
         if last - first >= MAX_DAYS * DAY and each is None:
             fail(400, f"an audit covers at most {MAX_DAYS} days; choose a shorter period")
-        without = set(request.query.getall("without", ()))
-        names = [name for name in await self._select_with_removed(request) if name not in without]
+        names, unmatched = await self._select_with_removed(request, self._context.host.snapshot())
         if len(names) * max(0 if cuts is None else len(cuts) + 1, each or 0) > MAX_CELLS:
             fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
         snapshot = await self._context.refresh_runs()
         document = AuditDocument(snapshot, AuditRequest(first, last, cuts, each))
-        document.add_differences(request.query.getall("job", ["*"]))
+        document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
         await self._read(names, first, MAX_RUNS, document.add)
         is_for_people = cuts is None and each is None
         if is_for_people and "to" not in request.query and first > (year := max(0, last - (MAX_DAYS - 1) * DAY)):
             await self._read([*document.needing_each], year, MAX_RUNS, partial(document.add_older, year))
         if is_for_people and snapshot.run_logs is not None:
-            document.errors = await _read_errors(snapshot.run_logs, document.list_failures()[:ERRORS_READ])
-        return await self._context.respond_from_thread(document.describe)
+            document.undone.errors = await _read_errors(snapshot.run_logs, document.undone.list_failures())
+        return await self._context.respond_from_thread(lambda: document.describe() | unmatched)
 
-    async def _select_with_removed(self, request: web.Request) -> list[str]:
-        """Return the jobs that the request names. The look-up of removed ones also reads the other nodes' edits."""
-        snapshot = self._context.host.snapshot()
+    @get("/audit/to-repair", "List the work that needs a person", "ToRepair", 400, 404, 504, query=_OF_REPAIRS)
+    async def _get_to_repair(self, request: web.Request) -> web.Response:
+        first, last = _parse_period(request, self._context.wall, DAY)
+        snapshot = add_removed(await self._context.refresh_runs())
+        names, unmatched = await self._select_with_removed(request, snapshot)
+        document = ToRepairDocument(snapshot, names, first)
+        document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
+        await self._read(names, last, 1, document.add_newest)
+        await self._read([*document.to_read], 0, MAX_RUNS, document.add)
+        if snapshot.run_logs is not None:
+            document.undone.errors = await _read_errors(snapshot.run_logs, document.undone.list_failures())
+        return await self._context.respond_from_thread(lambda: document.describe() | unmatched)
+
+    async def _select_with_removed(
+        self, request: web.Request, snapshot: HostSnapshot
+    ) -> tuple[list[str], dict[str, Json]]:
+        """Return the jobs that the request selects, and the field ``unmatched``.
+
+        The look-up of removed jobs also reads the other nodes' edits.
+        """
         removed = () if snapshot.histories is None else await snapshot.histories.list_removed()
-        return _select_jobs(request, dict.fromkeys((*snapshot.jobs, *removed)))
+        jobs, without = dict.fromkeys((*snapshot.jobs, *removed)), dict.fromkeys(request.query.getall("without", ()))
+        unmatched: list[Json] = [name for name in without if name not in jobs]
+        names = [name for name in _select_jobs(request, jobs) if name not in without]
+        return names, {"unmatched": unmatched} if unmatched else {}
 
     @get("/runs", "List the runs and skips of all jobs", "RunList", 400, 404, 504, query=(*_PERIOD, *_FILTERS))
     async def _get_runs(self, request: web.Request) -> web.Response:
@@ -134,7 +156,7 @@ class PeriodEndpoints:
 
 
 async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str, str]:
-    """Return the last line of stderr of each failure whose output is at hand, by run id."""
+    """Return the last line of stderr of the first failures whose output is at hand, by run id."""
     errors: dict[str, str] = {}
 
     async def read(row: RunRecord) -> None:
@@ -147,7 +169,7 @@ async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str
 
     with anyio.move_on_after(ERROR_TIMEOUT):
         async with anyio.create_task_group() as tasks:
-            for row in failures:
+            for row in failures[:ERRORS_READ]:
                 tasks.start_soon(read, row)
     return errors
 

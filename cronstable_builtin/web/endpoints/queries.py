@@ -75,7 +75,7 @@ class QueryEndpoints:
     async def _get_summary(self, request: web.Request) -> web.Response:
         snapshot, node = await self._context.read_cluster(request)
         summary = cluster_runs.summarize_cluster(snapshot, self._context.wall, node)
-        summary |= {"health": HealthJudge(snapshot, node).count(), **count_nodes(snapshot)}
+        summary |= HealthJudge(snapshot, node).summarize() | count_nodes(snapshot)
         summary = add_delay(summary, snapshot, self._context.wall)
         return respond_json(admission.add_admission(summary, snapshot, node))
 

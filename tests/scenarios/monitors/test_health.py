@@ -192,4 +192,4 @@ async def test_a_failing_job_that_only_another_node_has_is_counted():
         await site.start("b")
         await site.wait_until(120)
         await a.snapshot().cluster_runs.refresh()
-        assert HealthJudge(a.snapshot(), None).count() == {"ok": 1, "failing": 1}
+        assert HealthJudge(a.snapshot(), None).summarize() == {"health": {"ok": 1, "failing": 1}, "to_repair": 1}

@@ -48,9 +48,8 @@ class RepairAdvisor:
 
     def describe(self, history: JobHistory, series: Series) -> dict[str, Json]:
         """Return the field ``repair``. For a skipped child, it is the repair of the ancestor."""
-        if series.blocked_by is not None:
-            series = series.blocked_by
-            history = _find_ancestor(history, series.job)
+        if (root := series.blocked_by) is not None and (ancestor := self._find_ancestor(history, root.job)):
+            history, series = ancestor, root
         job, node = history.job, self._choose_node(history)
         if obstacle := self._find_obstacle(history, series, node):
             span = _name_span(job, series.first, series.last)
@@ -82,6 +81,27 @@ class RepairAdvisor:
                 "dismiss", job, [*span, "--succeeded", *named.get("dismiss", ()), *where]
             )
         return fields
+
+    def describe_untimed(self, action: str, job: Job, node: str | None, note: str) -> dict[str, Json]:
+        """Return the field ``repair`` for ``logs``, or for a ``dismiss`` that closes the job's incident on ``node``."""
+        is_here = action == "logs" or node == self._snapshot.node_name or node not in self._present
+        address = None if is_here or node is None else self._addresses.get(node)
+        values = {"--reason": "checked" if action == "dismiss" else None, "--node": node, "--url": address}
+        command = _format_command(
+            action, job, [word for name, value in values.items() if value for word in (name, value)]
+        )
+        return {"node": node, "here": is_here, "address": address, "command": command, "note": note}
+
+    def _find_ancestor(self, history: JobHistory, name: str) -> JobHistory | None:
+        """Return an ancestor's history. It has no rows if the child's skip has left the history."""
+        found = {history.job.name: history}
+        for each in (queue := [history]):
+            queue += (
+                found.setdefault(parent.job.name, parent) for parent in each.parents if parent.job.name not in found
+            )
+            queue += filter(None, [each.former])
+        job = self._snapshot.jobs.get(name)
+        return found.get(name, None if job is None else JobHistory(job, (), history.node))
 
     def _choose_node(self, history: JobHistory) -> str | None:
         """Return the node that must get the command. A job with ``onNodes`` may have moved to another."""
@@ -211,11 +231,3 @@ def _name_span(job: Job, first: int, last: int) -> list[str]:
 def _format_command(action: str, job: Job, options: list[str]) -> str:
     words = [*options, "--", job.name] if job.name.startswith("-") else [job.name, *options]
     return shlex.join(["cronstable", action, *words])
-
-
-def _find_ancestor(history: JobHistory, name: str) -> JobHistory:
-    found = {history.job.name: history}
-    for each in (queue := [history]):
-        queue += (found.setdefault(parent.job.name, parent) for parent in each.parents if parent.job.name not in found)
-        queue += filter(None, [each.former])
-    return found[name]

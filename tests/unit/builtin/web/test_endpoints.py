@@ -127,6 +127,7 @@ async def test_summary_counts_jobs_and_names_the_next(serve: Any, host: Any, mak
     async with serve() as call:
         reply = await call("GET", "/summary")
     assert reply.json == {
+        "to_repair": 1,
         "version": "2.0.0",
         "node_name": "node-a",
         "generated_at": "2027-01-15T08:00:00+00:00",
@@ -165,6 +166,7 @@ async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, mak
     assert short == [{name: value for name, value in one.json.items() if name != "schedule_words"}] * 2
     assert (wrong.status, wrong.json) == (400, {"error": "words must be true or false, not 'yes'"})
     assert one.json == {
+        "to_repair": 1,
         "name": "back up",
         "enabled": True,
         "schedule": "37 20 * * *",

@@ -1,0 +1,199 @@
+"""Writes the answers of GET /audit and GET /audit/to-repair as text."""
+
+from __future__ import annotations
+
+import shlex
+import textwrap
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import tzinfo
+from typing import Final, TypeAlias
+
+import click
+
+from cronstable.cli.terminal import convert_times, format_time, sanitize
+from cronstable.model.job import Json
+from cronstable.model.printable import format_count
+from cronstable.plugin.report_text import CHAT_LINE_LENGTH
+from cronstable_builtin.remote.client import to_rows
+from cronstable_builtin.remote.history.period import (
+    find_common_zone,
+)
+from cronstable_builtin.remote.start_options import read_time
+from cronstable_builtin.remote.time_of_day import find_zone
+
+Row: TypeAlias = Mapping[str, Json]
+
+MAX_OWED_LINES: Final = 4
+MAX_NAMES: Final = 5
+MAX_LEFT_OUT: Final = 10
+SAME_EDIT: Final = 3600
+"""Histories that begin for one reason within so many seconds share a line."""
+COUNTS: Final = {"due": "due", "done": "done", "left_out": "left out on purpose", "not_done": "not done"}
+RARE_COUNTS: Final = {"open": "still open", "unknown": "unknown"}
+REMEDIES: Final = {
+    "trimmed": "raise `state.maxRunsPerJob`",
+    "restart": "add a `state` section",
+    "edited": "check that work by hand",
+}
+"""The ends of a history that may hide undone work."""
+
+
+def format_account(
+    account: Row, selection: Sequence[str], options: Mapping[str, str], *, is_until_now: bool
+) -> Iterator[str]:
+    """Yield the totals, what is not done or left out, and what the account lacks.
+
+    ``options`` make each printed command reach the same node. ``selection`` holds the arguments that chose the jobs,
+    for the command that lists older work.
+    """
+    zone = find_common_zone(to_rows(account.get("jobs")))
+    end = "now" if is_until_now else format_time(account.get("to"), zone)
+    yield click.style(f"{format_time(account.get('from'), zone)} to {end}: {_format_totals(account)}", bold=True)
+    yield from _format_undone(to_rows(account.get("undone")), options)
+    if account.get("truncated"):
+        yield "only the newest series of each job are listed; an earlier --to shows the others"
+    for older in to_rows([account.get("older")]):
+        count = f"{older['count']:,} older occurrences are" if older["count"] != 1 else "1 older occurrence is"
+        yield click.style(f"{count} still not done", fg="red", bold=True)
+        command = ["cronstable", "audit", "--from", str(older.get("first")), *selection]
+        yield _format_command(shlex.join(command), {"here": True}, options)
+    yield from _format_left_out(to_rows(account.get("omitted")))
+    yield from _format_holes(account)
+
+
+def format_repairs(document: Row, options: Mapping[str, str]) -> Iterator[str]:
+    """Yield what needs a person. The owed work and the total come last, because a chat gets only the last lines."""
+    for row in to_rows(document.get("incidents")):
+        name, repair = click.style(_name(row.get("job"), row.get("node")), fg="red", bold=True), _get_repair(row)
+        cause = sanitize(f"{row.get('text')}; {repair.get('note')}")
+        yield f"{name}  {format_time(row.get('at'), find_zone(row))}  {cause}"
+        yield _format_command(repair.get("command"), repair, options)
+    undone, owed = to_rows(document.get("undone")), _get_owed(document)
+    last = {str(_get_repair(row).get("command")) for row in undone if row.get("job") in owed}
+    yield from _format_undone(sorted(undone, key=lambda row: _get_repair(row).get("command") in last), options)
+    if document.get("truncated"):
+        yield "only the newest series of each job are listed; the others follow once those are repaired"
+    yield from _format_holes(document)
+    yield from _format_owed(document)
+    yield click.style(f"{document['to_repair']:,} to repair", bold=True)
+
+
+def format_summary(account: Row) -> Iterator[str]:
+    """Yield the owed work and the totals of a period, for the end of a long report."""
+    yield from _format_owed(account)
+    older = "".join(f", and {each['count']:,} from before the period" for each in to_rows([account.get("older")]))
+    yield f"in all: {account['not_done']:,} not done{older}"
+
+
+def _format_totals(account: Row) -> str:
+    words = COUNTS | {key: text for key, text in RARE_COUNTS.items() if account[key]}
+    return ", ".join(f"{account[key]:,} {text}" for key, text in words.items())
+
+
+def _format_owed(document: Row) -> list[str]:
+    """Return the number of occurrences that each job owes, in lines that a chat does not shorten."""
+    text = ", ".join(f"{sanitize(name)} ({count:,})" for name, count in _get_owed(document).items())
+    return textwrap.wrap(
+        text, CHAT_LINE_LENGTH, initial_indent="owed: ", max_lines=MAX_OWED_LINES, break_on_hyphens=False
+    )
+
+
+def _get_owed(document: Row) -> Row:
+    return next(iter(to_rows([document.get("owed")])), {})
+
+
+def _get_repair(row: Row) -> Row:
+    return next(iter(to_rows([row.get("repair")])), {})
+
+
+def _format_holes(account: Row) -> Iterator[str]:
+    yield from _format_beginnings(account, find_common_zone(to_rows(account.get("jobs"))))
+    for problem in problems if isinstance(problems := account.get("problems"), list) else ():
+        yield click.style(f"the account is incomplete: {sanitize(problem)}", fg="red")
+
+
+def _format_beginnings(account: Row, zone: tzinfo | None) -> Iterator[str]:
+    """Yield a line for each group of jobs whose history does not cover the period."""
+    found = [(entry, each) for entry in to_rows(account.get("jobs")) for each in to_rows([entry.get("history")])]
+    groups: list[tuple[Row, list[str]]] = []
+    for entry, history in sorted(found, key=lambda pair: (str(pair[1].get("text")), str(pair[1].get("begins")))):
+        if not groups or not _is_same_beginning(groups[-1][0], history):
+            groups.append((history, []))
+        groups[-1][1].append(_name(entry.get("name"), entry.get("node")))
+    for first, names in ((first, sorted(names)) for first, names in groups):
+        more = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
+        start = (
+            "" if (begins := first.get("begins")) is None else f"the history begins at {format_time(begins, zone)}: "
+        )
+        text, reason = str(first.get("text")), str(first.get("reason"))
+        if reason == "new" and text.endswith(" then"):
+            start, text = "", f"{text.removesuffix(' then')} at {format_time(begins, zone)}"
+        remedy = f"; {REMEDIES[reason]}" if reason in REMEDIES else ""
+        yield sanitize(f"{', '.join(names[:MAX_NAMES])}{more}: {start}{text}{remedy}")
+
+
+def _is_same_beginning(first: Row, other: Row) -> bool:
+    distance = (read_time(other.get("begins")) or 0) - (read_time(first.get("begins")) or 0)
+    return first.get("text") == other.get("text") and distance <= (SAME_EDIT if first.get("reason") == "new" else 0)
+
+
+def _format_left_out(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield which occurrences were left out on purpose, and why. Children are counted with their ancestor."""
+    roots = {(row.get("job"), row.get("text")) for row in rows if row.get("with") is None}
+    shown = [row for row in rows if (row.get("with"), row.get("text")) not in roots]
+    for row in shown[-MAX_LEFT_OUT:]:
+        children = sum((each.get("with"), each.get("text")) == (row.get("job"), row.get("text")) for each in rows)
+        cause = f"{row['with']}: {row.get('text')}" if row.get("with") else row.get("text")
+        end = f", with {children} {'child' if children == 1 else 'children'}" if children else ""
+        yield f"left out: {_name(row.get('job'), row.get('node'))}  {_format_times(row)}  {sanitize(cause)}{end}"
+    if len(shown) > MAX_LEFT_OUT:
+        yield f"left out: {format_count(len(shown) - MAX_LEFT_OUT, 'earlier line')} more; --json has all"
+
+
+def _name(job: Json, node: Json) -> str:
+    return sanitize(job if node is None else f"{job} on {node}")
+
+
+def _format_undone(undone: Sequence[Row], options: Mapping[str, str]) -> Iterator[str]:
+    """Yield each series with its cause, and its repair on a line of its own."""
+    names = [_name(row.get("job"), row.get("node")) for row in undone]
+    width, printed = min(40, max(map(len, names), default=0)), set[str]()
+    for name, row in zip(names, undone, strict=True):
+        repair = _get_repair(row)
+        command = _format_command(repair.get("command"), repair, options)
+        is_shown, facts = command in printed, [convert_times(str(row.get("text")), find_zone(row))]
+        printed.add(command)
+        if row.get("error"):
+            facts[0] += f" ({row['error']})"
+        if isinstance(blocks := row.get("blocks"), list) and blocks:
+            facts.append(f"blocks {', '.join(map(str, blocks))}")
+        facts.append(
+            f"the repair of {repair.get('job')} also repairs it" if is_shown else str(repair.get("note") or "")
+        )
+        cause = sanitize("; ".join(filter(None, facts)))
+        yield f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row)}  {cause}"
+        if not is_shown and repair.get("confirm"):
+            yield from (
+                "  if it has succeeded:",
+                _format_command(repair["confirm"], repair, options),
+                "  if it has not:",
+            )
+        if not is_shown:
+            yield command
+
+
+def _format_times(row: Row) -> str:
+    first, last = (format_time(row.get(key), find_zone(row)) for key in ("first", "last"))
+    return first if row.get("count") == 1 else f"{first} to {last} ({row.get('count'):,} occurrences)"
+
+
+def _format_command(command: Json, repair: Row, options: Mapping[str, str]) -> str:
+    """Return the line of a command, with the options that reach the node of the ``repair``."""
+    words = shlex.split(str(command))
+    is_passed_on = words[1:2] == ["rerun"] and "--node" in words and not repair.get("address")
+    if not (repair.get("here") or is_passed_on):
+        address = {} if repair.get("address") else {"--url": f"URL-OF-{repair['node']}"}
+        options = address | {name: value for name, value in options.items() if name == "--token-file"}
+    end = words.index("--") if "--" in words else len(words)
+    text = shlex.join([*words[:end], *(word for pair in options.items() for word in pair), *words[end:]])
+    return f"    {text if text.isprintable() else sanitize(text)}"
