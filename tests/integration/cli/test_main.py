@@ -13,6 +13,24 @@ from cronstable.cli.registry import list_commands
 pytestmark = pytest.mark.slow
 
 GOOD = "jobs:\n  - name: a\n    command: 'true'\n    schedule: '* * * * *'\n"
+ON_DEMAND = (
+    "aiosmtplib apprise celery fsspec holidays httpx icalendar jinja2 kubernetes oncalendar opentelemetry "
+    "prometheus_client psycopg redis sentry_sdk"
+)
+"""The libraries of plugins, which only a configuration or a request that uses them may load."""
+LIST_MODULES = """
+import os, sys
+from cronstable.cli import main
+
+os.environ["OWN_PID"] = str(os.getpid())
+main()
+print(*sys.modules)
+"""
+
+
+def list_loaded_modules(*arguments: str) -> set[str]:
+    command = [sys.executable, "-c", LIST_MODULES, *arguments]
+    return set(subprocess.check_output(command, text=True, timeout=60).split())
 
 
 def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
@@ -38,12 +56,20 @@ def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
 )
 def test_a_command_loads_only_what_it_uses(tmp_path: Path, arguments: str, unused: str) -> None:
     (file := tmp_path / "a.yaml").write_text(GOOD)
-    code = "import sys; from cronstable.cli import main; main(); print(*sys.modules)"
-    command = [sys.executable, "-c", code, *arguments.format(file=file).split()]
-    loaded = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout.split()
-    libraries = "cronstable.engine aiohttp httpx jinja2 psycopg redis celery apprise holidays oncalendar kubernetes"
+    loaded = list_loaded_modules(*arguments.format(file=file).split())
     assert "cronstable.cli.main" in loaded
-    assert sorted(set(loaded).intersection([*unused.split(), *libraries.split()])) == []
+    assert loaded.intersection(f"{unused} {ON_DEMAND} cronstable.engine aiohttp psutil".split()) == set()
+
+
+@pytest.mark.parametrize("has_web", [False, True])
+def test_a_daemon_that_runs_one_command_loads_only_what_it_uses(tmp_path: Path, has_web: bool) -> None:
+    web = "web: {listen: ['http://127.0.0.1:0']}\n" if has_web else ""
+    (file := tmp_path / "a.yaml").write_text(web + "jobs: [{name: stop, command: kill $OWN_PID, schedule: '@reboot'}]")
+    loaded = list_loaded_modules("-c", str(file))
+    unused = "click rich cronstable.testing cronstable_builtin.remote.client cronstable_builtin.simulator.engine"
+    assert "cronstable_builtin.control.feature" in loaded
+    assert ("aiohttp" in loaded) == has_web
+    assert loaded.intersection(f"{unused} {ON_DEMAND}".split()) == set()
 
 
 @pytest.mark.parametrize(
