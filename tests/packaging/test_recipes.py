@@ -160,14 +160,16 @@ def test_the_sync_alerts_once_and_recovers_with_any_run(open_recipe, shell, tmp_
     recipe.set_up()
 
     (tmp_path / "broken-sync-orders").touch()
-    for night in recipe.night_before, recipe.last_night:
-        recipe.fail_night("sync", night)
-    assert recipe.list_outcomes("sync") == ["failure"] * 6 + ["success"]
+    for night in recipe.third_night, recipe.night_before, recipe.last_night:
+        recipe.expect_messages()
+        # A rerun does not count towards afterFailures.
+        shell.run(f"cronstable run sync --scheduled-at {night} --wait && exit 1 || true")
+    assert recipe.list_outcomes("sync") == ["failure"] * 9 + ["success"]
 
     (tmp_path / "broken-sync-orders").unlink()
     assert "sync-orders is broken" in recipe.reader.follow("Repair a failed night")
     recipe.expect_messages("'sync' is failing", "'sync' has recovered")
-    assert " 0 not done" in shell.run("cronstable audit --since 2d --without sync")
+    assert shell.run("cronstable audit --to-repair") == "0 to repair\n"
     assert not recipe.reader.unused
 
 
@@ -179,11 +181,11 @@ def test_the_audit_reports_a_failed_night_until_it_is_repaired(open_recipe, shel
     recipe.fail_night("export", recipe.night_before)
     recipe.expect_messages("'export' is failing")
     recipe.fail_night("morning-audit", recipe.last_night)
-    recipe.expect_messages("'export' is failing", "'morning-audit' is failing")
+    recipe.expect_messages("'export' is failing", "'morning-audit' failed")
     assert f"cronstable rerun export --scheduled-at {recipe.night_before[:-1]}+00:00\n" in chat.texts[1]
 
     (tmp_path / "broken-export").unlink()
     recipe.reader.follow("Repair a failed night")
     assert recipe.list_outcomes("morning-audit") == ["success", "failure", "success"]
-    assert " 0 not done" in shell.run("cronstable audit --since 2d"), "the failed audit is repaired too"
+    assert shell.run("cronstable audit --to-repair") == "0 to repair\n", "the failed audit is repaired too"
     assert not recipe.reader.unused
