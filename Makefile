@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint lint-ansible format typecheck quick test test-slow test-release coverage mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot snapshot-excused clean
+.PHONY: help venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -100,6 +100,23 @@ test-slow: $(READY) ## run the other tests of CI: real daemons, servers and brow
 
 test-release: $(READY) ## run the tests that repeat others on more backends or with real daemons; CI leaves them out
 	$(PYTEST) -n $(WORKERS) -m release $(PYTEST_ARGS)
+ifeq ($(PYTEST_ARGS),)
+	$(MAKE) test-newest
+endif
+
+CONDA ?= micromamba
+CHECK_CONDA = command -v $(CONDA) >/dev/null || { echo "$(CONDA) is not installed: install it, or use CONDA=conda"; exit 1; }
+CONDA_CREATE = $(CONDA) create --yes --quiet --override-channels --channel conda-forge
+SERVER_TESTS := plugins/cronstable-postgres plugins/cronstable-redis tests/live/test_postgres.py tests/live/test_redis_and_consul.py
+
+# Each run installs the servers again, so that they are the newest. Under root, PostgreSQL runs as another user, who must
+# be able to read their folder. Valkey's package also has the name redis-server, which the tests look for first.
+test-newest: $(READY) ## run the part of test-release on the newest PostgreSQL and Valkey of conda-forge
+	@$(CHECK_CONDA)
+	folder=$$(mktemp -d /tmp/cronstable-servers-XXXXXX) && trap 'rm -rf "$$folder"' EXIT && chmod 755 "$$folder" && \
+	$(CONDA_CREATE) --prefix "$$folder/env" postgresql valkey-server && \
+	"$$folder/env/bin/postgres" --version && "$$folder/env/bin/redis-server" --version && \
+	PATH="$$folder/env/bin:$$PATH" $(PYTEST) -n $(WORKERS) -m "not endurance" $(SERVER_TESTS) $(PYTEST_ARGS)
 
 # The report is also written if a test fails.
 coverage: $(READY) ## write the branch coverage of the unit tests and scenarios to build/coverage; select with PYTEST_ARGS
@@ -150,13 +167,12 @@ endurance-repeats: $(READY)
 
 # The directory whose bin/ holds the programs of Kubernetes and helm. It is filled on first use.
 KUBERNETES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/cronstable/kubernetes
-CONDA ?= micromamba
 # Runs a command on a private node with real pods.
 ON_NODE = $(BIN)/python plugins/cronstable-k8s/tests/node/run.py $(KUBERNETES)
 
 $(KUBERNETES)/bin/kubelet:
-	@command -v $(CONDA) >/dev/null || { echo "$(CONDA) is not installed: install it, or use CONDA=conda"; exit 1; }
-	$(CONDA) create --yes --quiet --prefix $(KUBERNETES) --override-channels --channel conda-forge \
+	@$(CHECK_CONDA)
+	$(CONDA_CREATE) --prefix $(KUBERNETES) \
 	  kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm
 
 $(KUBERNETES)/runtime/.ready: | $(KUBERNETES)/bin/kubelet

@@ -13,7 +13,9 @@ import psutil
 import psycopg
 
 _DEBIAN = sorted(map(str, Path("/usr/lib/postgresql").glob("*/bin")), reverse=True)
-SEARCH_PATH = os.pathsep.join([*_DEBIAN, *os.get_exec_path(), "/usr/sbin"])
+# A server on PATH comes first. Debian puts only wrappers of the clients there.
+_ON_PATH = [folder for folder in os.get_exec_path() if shutil.which("initdb", path=folder)]
+SEARCH_PATH = os.pathsep.join([*_ON_PATH, *_DEBIAN, *os.get_exec_path(), "/usr/sbin"])
 # PostgreSQL and pgbouncer refuse to run as root.
 USER = "nobody" if os.geteuid() == 0 else None
 
