@@ -34,7 +34,7 @@ TESTED = {
     "gossip.md": set(read_blocks("docs/install/gossip.md")),  # so does test_gossip_cluster.py
 }
 UNTESTED = {
-    "README.md": {"Test"},  # this suite itself, which includes the demo
+    "README.md": {"Try it"},  # this suite itself, which includes the demo
     "one-machine.md": {"Start", "Build", "Run"},  # they change the machine's services, or need a container engine
 }
 
