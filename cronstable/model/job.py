@@ -609,7 +609,7 @@ _RUNS: Final = (
     JobKey(
         "onlyIfLastSucceeded",
         InId.ALWAYS,
-        _flag("After a failed or interrupted run, skip the job until a manual run succeeds."),
+        _flag("After a run that did not succeed, skip the job until a success or a `dismiss` without a time."),
         default=False,
     ),
     JobKey(
