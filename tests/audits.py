@@ -3,13 +3,12 @@
 import json
 from datetime import datetime
 from functools import cache
-from pathlib import Path
 from types import SimpleNamespace
 
 from jsonschema import Draft202012Validator
 from multidict import MultiDict
 
-import cronstable_builtin.web
+from cronstable_builtin.web.documents.openapi import build_schemas
 from cronstable_builtin.web.endpoints.periods import PeriodEndpoints
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.routes import collect_routes
@@ -18,14 +17,14 @@ COUNTS = ("done", "left_out", "not_done", "open", "unknown")
 
 
 @cache
-def _make_validator(name):
-    schemas = json.loads(Path(cronstable_builtin.web.__file__).with_name("components.json").read_text())
+def _make_validator(kind):
+    name, schemas = kind.__name__.removesuffix("Json"), build_schemas([kind])
     return Draft202012Validator({"$ref": f"#/components/schemas/{name}", "components": {"schemas": schemas}})
 
 
-def check_document(name, document):
-    """Raise an error unless a response fits the schema of that name."""
-    _make_validator(name).validate(document)
+def check_document(kind, document):
+    """Raise an error unless a response fits the schema of that type."""
+    _make_validator(kind).validate(document)
 
 
 async def ask(node, path, query=()):

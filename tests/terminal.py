@@ -51,11 +51,17 @@ async def type_in(node, line):
 
     def select_node(*, url, **_):
         name = node.name if url is None else url.removeprefix("URL-OF-")
-        chosen = [each for each in node.fleet.nodes if each.name == name][-1]
+        chosen, declared = [each for each in node.fleet.nodes if each.name == name][-1], []
 
         class Client(NodeClient):
             def _exchange(self, method, path, body=b"", timeout=None, accept=None, key=None):
-                return await_on_loop(_request, chosen, method, path, body, key)
+                answer = await_on_loop(_request, chosen, method, path, body, key)
+                declared.append(_find_route(chosen, method, path)[0].response)
+                return answer
+
+            def _parse_object(self, kind, status, body):
+                assert status != 200 or kind is declared[-1], "the command expects another type than the route's"
+                return super()._parse_object(kind, status, body)
 
         return Client(name, None)
 
@@ -80,7 +86,7 @@ async def type_in(node, line):
     return Result(codes[0], output.getvalue())
 
 
-async def _request(node, method, path, body, key):
+def _find_route(node, method, path):
     if not hasattr(node, "api"):
         node.api = Api(
             node.host, WebSettings(listen=()), AccessControl((), (), node.clock, node.host.log), TlsContexts()
@@ -89,7 +95,11 @@ async def _request(node, method, path, body, key):
     matches = (
         (each, re.fullmatch(each.path.replace("{name}", "(?P<name>[^/]+)"), url.path)) for each in node.api.routes
     )
-    route, match = next(pair for pair in matches if pair[1] and pair[0].method == method)
+    return next(pair for pair in matches if pair[1] and pair[0].method == method)
+
+
+async def _request(node, method, path, body, key):
+    (route, match), url = _find_route(node, method, path), urlsplit(path)
 
     async def read():
         return body

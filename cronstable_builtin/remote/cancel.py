@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import click
 
 from cronstable.cli.terminal import sanitize, show_json
-from cronstable.model.job import Json
 from cronstable.model.printable import format_count
+from cronstable_builtin.answers.actions import CancelledJson, CancelledOnNodeJson
 from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 
@@ -31,20 +29,21 @@ def cancel_command(job: str, node: NodeClient, all_nodes: bool, as_json: bool) -
     Exit code: 0 on success, 1 if the job is not running, a node with a run does not confirm or the request fails, 2 for
     wrong usage.
     """
-    response = node.post(build_job_path(job, "/cancel?allNodes=true" if all_nodes else "/cancel"))
+    response = node.post(CancelledJson, build_job_path(job, "/cancel?allNodes=true" if all_nodes else "/cancel"))
     if as_json:
         show_json(response)
     else:
-        click.echo(f"cancelled {job}: {', '.join(map(_describe, to_rows(response.get('nodes')) or [response]))}")
+        parts = [*map(_describe, to_rows(response.get("nodes")))] or [_describe(response)]
+        click.echo(f"cancelled {job}: {', '.join(parts)}")
     if note := response.get("note"):
         click.echo(f"cronstable: {sanitize(note)}", err=True)
     if response.get("unconfirmed"):
         click.get_current_context().exit(1)
 
 
-def _describe(part: Mapping[str, Json]) -> str:
+def _describe(part: CancelledJson | CancelledOnNodeJson) -> str:
     count, retry = part.get("instances"), "the waiting retry" if part.get("retry") else ""
-    waiting = format_count(part["waiting"], "waiting attempt") if part.get("waiting") else ""
+    waiting = format_count(attempts, "waiting attempt") if (attempts := part.get("waiting")) else ""
     runs = format_count(count, "run") if count or not (retry or waiting) else ""
-    where = f" on {sanitize(part['node'])}" if "node" in part else ""
+    where = f" on {sanitize(node)}" if (node := part.get("node")) else ""
     return " and ".join(filter(None, (runs, retry, waiting))) + where

@@ -7,10 +7,10 @@ import http.client
 import json
 import socket
 import ssl
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeGuard, TypeVar, cast
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 import click
@@ -21,6 +21,12 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.plugin.keepalive import list_keepalive_options
 from cronstable.plugin.text_files import read_leniently
+from cronstable_builtin.answers.common import Answer, ErrorJson
+from cronstable_builtin.answers.runs import RunRowJson, RunsJson
+
+if TYPE_CHECKING:
+    from cronstable_builtin.answers.events import LogEndJson, LogGapJson, LogStartJson, StartedEventJson, UnfinishedJson
+    from cronstable_builtin.answers.logs import LogLineJson
 
 NODE_TIMEOUT: Final[Seconds] = 10.0
 """Socket timeout of a query, in seconds."""
@@ -39,6 +45,11 @@ LOOPBACK_FOR_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": 
 RECONNECT_INTERVAL: Final[Seconds] = 1.0
 MAX_RECONNECTS: Final = 60
 
+_Answer = TypeVar("_Answer", bound=Answer)
+_Object = TypeVar("_Object", bound=Mapping[str, object])
+
+EventData: TypeAlias = "LogStartJson | LogLineJson | LogGapJson | UnfinishedJson | LogEndJson | StartedEventJson"
+"""The data of the events that commands read. The name of an event says which it has."""
 Opener: TypeAlias = Callable[[Seconds], http.client.HTTPConnection]
 """A function that creates an unopened connection with the given timeout."""
 
@@ -50,7 +61,7 @@ class NodeError(click.ClickException):
 class ErrorResponse(NodeError):
     """An error response from the node. ``status`` is its HTTP status, and ``document`` its body."""
 
-    def __init__(self, message: str, status: int, document: dict[str, Json]) -> None:
+    def __init__(self, message: str, status: int, document: ErrorJson) -> None:
         super().__init__(message)
         self.status = status
         self.document = document
@@ -67,7 +78,7 @@ class Message(Struct, frozen=True):
     """
 
     event: str
-    data: dict[str, Json]
+    data: EventData
     id: str
     has_next: bool = False
 
@@ -98,7 +109,10 @@ class _UnixConnection(http.client.HTTPConnection):
 
 @dataclass(frozen=True, slots=True)
 class NodeClient:
-    """A client for one node. ``label`` names the node in messages. ``prefix`` is prepended to each path."""
+    """A client for one node. ``label`` names the node in messages. ``prefix`` is prepended to each path.
+
+    An answer is taken for the type ``kind`` unchecked, because another release has more or fewer fields.
+    """
 
     label: str
     open: Opener = field(repr=False)
@@ -108,37 +122,39 @@ class NodeClient:
     token_source: str = ""
     """The file or variable that ``token`` came from."""
 
-    def get(self, path: str, timeout: Seconds = NODE_TIMEOUT) -> dict[str, Json]:
+    def get(self, kind: type[_Answer], path: str, timeout: Seconds = NODE_TIMEOUT) -> _Answer:
         """Fetch the JSON object at ``path``, or raise ``NodeError``."""
-        return self._parse_object(*self._exchange("GET", path, timeout=timeout))
+        return self._parse_object(kind, *self._exchange("GET", path, timeout=timeout))
 
-    def get_rows(self, path: str) -> list[dict[str, Json]]:
+    def get_rows(self, kind: type[_Answer], path: str) -> list[_Answer]:
         """Fetch the list of JSON objects at ``path``, or raise ``NodeError``."""
         status, body = self._exchange("GET", path)
         rows = _parse_json(body)
         if status != http.HTTPStatus.OK or not isinstance(rows, list):
-            self._parse_object(status, body)
+            self._parse_object(ErrorJson, status, body)
             raise NodeError(self._describe_bad_response(status))
         return to_rows(rows)
 
-    def get_runs(self, job: str, query: str = "") -> list[dict[str, Json]]:
+    def get_runs(self, job: str, query: str = "") -> list[RunRowJson]:
         """Fetch the run history of a job, newest first."""
-        return to_rows(self.get(build_job_path(job, f"/runs{query}")).get("runs"))
+        return to_rows(self.get(RunsJson, build_job_path(job, f"/runs{query}")).get("runs"))
 
     def get_bytes(self, path: str, kind: str) -> bytes:
         """Fetch the body at ``path`` in the media type ``kind``, or raise ``NodeError``."""
         status, body = self._exchange("GET", path, accept=kind)
         if status != http.HTTPStatus.OK:
-            self._parse_object(status, body)
+            self._parse_object(ErrorJson, status, body)
         return body
 
-    def post(self, path: str, body: dict[str, Json] | None = None, key: str | None = None) -> dict[str, Json]:
+    def post(
+        self, kind: type[_Answer], path: str, body: dict[str, Json] | None = None, key: str | None = None
+    ) -> _Answer:
         """Post an action with the idempotency ``key``.
 
         Return the JSON response, or raise ``ErrorResponse`` if it fails.
         """
         content = b"" if body is None else json.dumps(body).encode("ascii")
-        return self._parse_object(*self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
+        return self._parse_object(kind, *self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
 
     def stream(self, path: str, after: str = "", idle: Seconds | None = None) -> Generator[Message, None, None]:
         """Yield the events that follow the ID ``after``, until the node closes the stream.
@@ -153,7 +169,7 @@ class NodeClient:
             sock, response = self._send(connection, "GET", path, b"", headers)
             with closing(response):
                 if response.status != http.HTTPStatus.OK:
-                    self._parse_object(response.status, response.read(MAX_RESPONSE_BYTES))
+                    self._parse_object(ErrorJson, response.status, response.read(MAX_RESPONSE_BYTES))
                     raise NodeError(self._describe_bad_response(response.status))
                 sock.settimeout(STREAM_TIMEOUT)
                 with closing(_parse_events(response)) as messages:
@@ -209,8 +225,8 @@ class NodeClient:
             return headers | ({} if self.token is None else {"X-Cronstable-Token": self.token})
         return {"Accept": accept} | ({} if self.token is None else {"Authorization": f"Bearer {self.token}"})
 
-    def _parse_object(self, status: int, body: bytes) -> dict[str, Json]:
-        document = _parse_json(body)
+    def _parse_object(self, kind: type[_Answer], status: int, body: bytes) -> _Answer:
+        document: ErrorJson | None = _parse_json(body)
         if not isinstance(document, dict):
             raise NodeError(self._describe_bad_response(status))
         if status == http.HTTPStatus.UNAUTHORIZED and self.token is not None and self.token_source:
@@ -218,7 +234,7 @@ class NodeClient:
         if status != http.HTTPStatus.OK:
             hint = "; --token-file names a file with a token" if status == http.HTTPStatus.UNAUTHORIZED else ""
             raise ErrorResponse(f"{self.label}: {document.get('error', f'status {status}')}{hint}", status, document)
-        return document
+        return cast("_Answer", document)
 
     def _describe_bad_response(self, status: int) -> str:
         if status == http.HTTPStatus.UNAUTHORIZED:
@@ -232,9 +248,18 @@ class NodeClient:
         return ConnectionLost(f"{self.label} cannot be reached: {error or type(error).__name__}{hint}")
 
 
-def to_rows(value: Json) -> list[dict[str, Json]]:
+def _is_object(value: _Object | None) -> TypeGuard[_Object]:
+    return isinstance(value, dict)
+
+
+def to_object(value: _Object | None) -> _Object:
+    """Return a JSON object. Any other value gives an empty one, so read the result with ``get``."""
+    return value if _is_object(value) else cast("_Object", {})
+
+
+def to_rows(value: Sequence[_Object | None] | None) -> list[_Object]:
     """Return the objects in a JSON list. Any other value gives an empty list."""
-    return [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
+    return [row for row in value if _is_object(row)] if isinstance(value, list) else []
 
 
 def build_job_path(job: str, rest: str = "") -> str:
@@ -242,12 +267,11 @@ def build_job_path(job: str, rest: str = "") -> str:
     return f"/jobs/{quote(job, safe='')}{rest}"
 
 
-def _parse_json(body: bytes) -> Json:
+def _parse_json(body: bytes) -> Any:
     try:
-        parsed: Json = json.loads(body)
+        return json.loads(body)
     except ValueError:
         return None
-    return parsed
 
 
 def _parse_events(response: http.client.HTTPResponse) -> Generator[Message, None, None]:
@@ -268,9 +292,9 @@ def _parse_events(response: http.client.HTTPResponse) -> Generator[Message, None
             yield Message(event, document, position, number < len(found))
 
 
-def _parse_data(data: str) -> dict[str, Json]:
+def _parse_data(data: str) -> EventData:
     try:
-        parsed: Json = msgspec.json.decode(data)
+        parsed: EventData | None = msgspec.json.decode(data)
     except msgspec.DecodeError:
         parsed = _parse_json(data.encode())  # This one is slower, but accepts lone surrogates.
     return parsed if isinstance(parsed, dict) else {}

@@ -17,7 +17,9 @@ from cronstable.cron.lengths import parse_length
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.answers.actions import DrainedJson, PausedJson
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
 from cronstable_builtin.remote.pause_effects import list_effects
 from cronstable_builtin.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
@@ -80,8 +82,8 @@ def pause_command(
         moment, is_local = _parse_until(node, None if selection else jobs[0], until)
         body["until"] = moment.astimezone(UTC).isoformat()
         local = f" ({moment.astimezone(moment.tzinfo):%a %H:%M %Z})" if is_local else ""
-    response = node.post("/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
-    paused = next(iter(to_rows([response.get("paused")])), {})
+    response = node.post(PausedJson, "/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
+    paused = to_object(response.get("paused"))
     end = format_time(paused.get("until")) if paused else ""
     _print(response, as_json, f"paused {_name_jobs(jobs, response)}{f' until {end}{local}' if end else ''}")
     if not as_json:
@@ -107,7 +109,7 @@ def resume_command(jobs: tuple[str, ...], node: NodeClient, is_all: bool, strict
     Exit code: 0 even if a job was not paused, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
     selection = _select(node, jobs, is_all)
-    response = node.post("/resume", selection) if selection else node.post(build_job_path(jobs[0], "/resume"))
+    response = node.post(PausedJson, "/resume" if selection else build_job_path(jobs[0], "/resume"), selection or None)
     _print(response, as_json, f"resumed {_name_jobs(jobs, response)}")
     return int(strict and response.get("confirmed") is False)
 
@@ -124,7 +126,7 @@ def _select(node: NodeClient, jobs: Sequence[str], is_all: bool) -> dict[str, Js
     return {"jobs": [job for job in jobs if job not in patterns], "patterns": [*patterns]}
 
 
-def _name_jobs(jobs: Sequence[str], response: dict[str, Json]) -> str:
+def _name_jobs(jobs: Sequence[str], response: PausedJson) -> str:
     count = response.get("count")
     return jobs[0] if count is None else format_count(count, "job")
 
@@ -146,7 +148,7 @@ def drain_command(node: NodeClient, wait: bool, force: bool, as_json: bool) -> N
     Exit code: 0 on success, 1 if the node is the last candidate, its backend cannot drain or the request fails, 2 for
     wrong usage.
     """
-    response = node.post("/drain", {"force": force})
+    response = node.post(DrainedJson, "/drain", {"force": force})
     name = sanitize(response.get("node"))
     if wait and not response.get("idle"):
         click.echo(f"drained {name}; waiting for {_count_runs(response)}", err=True)
@@ -155,11 +157,11 @@ def drain_command(node: NodeClient, wait: bool, force: bool, as_json: bool) -> N
     _print(response, as_json, f"drained {name}, which {'is ' if response.get('idle') else ''}{activity}")
 
 
-def _wait_until_idle(node: NodeClient, name: Json) -> dict[str, Json]:
+def _wait_until_idle(node: NodeClient, name: str | None) -> DrainedJson:
     others = 0
     while others < MAX_OTHER_ANSWERS:
         threading.Event().wait(POLL_INTERVAL)
-        answer = node.get("/drain/status")
+        answer = node.get(DrainedJson, "/drain/status")
         others = 0 if answer.get("node") == name else others + 1
         if not others and not answer.get("drained"):
             raise NodeError(f"{sanitize(name)} was undrained or restarted before it was idle")
@@ -168,7 +170,7 @@ def _wait_until_idle(node: NodeClient, name: Json) -> dict[str, Json]:
     raise NodeError(f"{node.label} does not lead to {sanitize(name)} any more; use that node's own address")
 
 
-def _count_runs(response: dict[str, Json]) -> str:
+def _count_runs(response: DrainedJson) -> str:
     return format_count(response.get("running"), "run")
 
 
@@ -183,11 +185,11 @@ def undrain_command(node: NodeClient, as_json: bool) -> None:
 
     Exit code: 0 even if the node was not drained, 1 if the request fails, 2 for wrong usage.
     """
-    response = node.post("/undrain")
+    response = node.post(DrainedJson, "/undrain")
     _print(response, as_json, f"undrained {sanitize(response.get('node'))}")
 
 
-def _print(response: dict[str, Json], as_json: bool, text: str) -> None:
+def _print(response: PausedJson | DrainedJson, as_json: bool, text: str) -> None:
     if as_json:
         show_json(response)
     else:
@@ -213,7 +215,7 @@ def _parse_until(node: NodeClient, job: str | None, text: str) -> tuple[datetime
     if wanted.tzinfo is not None:
         zone: tzinfo | None = wanted.tzinfo
     elif job is not None:
-        zone = get_job_zone(node.get(build_job_path(job)))
+        zone = get_job_zone(node.get(JobJson, build_job_path(job)))
     else:
         hint = wanted.isoformat("T", "seconds") if isinstance(wanted, datetime) else text
         raise click.UsageError(f"--until: several jobs may have several time zones (hint: {hint}Z is UTC)")

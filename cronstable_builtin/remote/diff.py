@@ -21,8 +21,10 @@ from cronstable.model.definition import Definition, define_calendars, definition
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import JOB_KEYS, InId, Job, Json
 from cronstable.model.printable import format_count
+from cronstable_builtin.answers.audit import AuditJson
+from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson
 from cronstable_builtin.audit.rules.undone import list_counted
-from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
 from cronstable_builtin.remote.diff_moves import explain_move
 from cronstable_builtin.remote.diff_renames import Successors, find_successors, read_old_schedule, to_mapping
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
@@ -108,10 +110,12 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     from cronstable_builtin.remote.source_locations import KeyLocator
 
     config = require_config(path)
-    running, configured = node.get("/definitions"), config.job_set_id
+    running, configured = node.get(DefinitionsJson, "/definitions"), config.job_set_id
     difference = compare(running, config.jobs, configured, node.token, config.calendars)
     locator = KeyLocator(config.section_files)
-    losses = [*_list_losses(difference, node.get_rows("/jobs"))] if difference.removed or difference.changed else []
+    losses = (
+        [*_list_losses(difference, node.get_rows(JobJson, "/jobs"))] if difference.removed or difference.changed else []
+    )
     losses += _list_left_behind(node, difference)
     losses += _list_moves(node, running, config, difference)
     losses += _list_unreported(difference.added, config.jobs)
@@ -125,7 +129,7 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     return DIFFERENT if difference else 0
 
 
-def _list_losses(difference: Difference, entries: Iterable[Mapping[str, Json]]) -> Iterator[str]:
+def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator[str]:
     """Yield the pending retries that the edit would end, and the histories that it would hide."""
     changed = {job.name for job, changes in difference.changed if any(_ends_retry(job, each) for each in changes)}
     # All commands follow a line of a crontab, but only the audit follows another rename.
@@ -149,18 +153,18 @@ def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]
     if not (names := {*difference.successors.ended, *difference.successors.renamed, *_list_moved(difference)}):
         return
     query: Query = [("job", name) for name in sorted(names)] if len(names) <= MAX_NAMES_ASKED else []
-    account, counts = fetch_period(node, "/audit", [*query, ("since", AUDITED_SECONDS)]), Counter[str]()
+    account, counts = fetch_period(node, AuditJson, "/audit", [*query, ("since", AUDITED_SECONDS)]), Counter[str]()
     for older in to_rows([account.get("older")]):
-        account = fetch_period(node, "/audit", [*query, ("from", str(older.get("first")))])
+        account = fetch_period(node, AuditJson, "/audit", [*query, ("from", str(older.get("first")))])
     for entry in to_rows(account.get("jobs")):
-        counts[str(entry.get("name"))] += count if isinstance(count := entry.get("not_done"), int) else 0
+        counts[str(entry.get("name"))] += entry.get("not_done") or 0
     for name in sorted(name for name in names if counts[name]):
         work, since = format_count(counts[name], "occurrence"), account.get("from")
         remedy = f"repair or dismiss that first; see `cronstable audit {shlex.quote(name)} --from {since}`"
         yield f"{name}: the edit leaves {work} behind as not done; {remedy}"
 
 
-def _list_moves(node: NodeClient, running: Mapping[str, Json], config: Config, difference: Difference) -> Iterator[str]:
+def _list_moves(node: NodeClient, running: DefinitionsJson, config: Config, difference: Difference) -> Iterator[str]:
     """Yield a warning for each job that needs each occurrence, if its new schedule adds or drops one."""
     jobs = {job.name: job for job in config.jobs}
     counted, read_now = set(list_counted(jobs, config.rules)), cache(partial(read_node_time, node))
@@ -184,7 +188,7 @@ def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]
 
 
 def _is_reported(job: Job) -> bool:
-    hooks = to_rows([job.options.raw.get(key) for key in ("alert", "onFailure", "onPermanentFailure")])
+    hooks = (to_mapping(job.options.raw.get(key)) for key in ("alert", "onFailure", "onPermanentFailure"))
     return any(hook.get("report") for hook in hooks)
 
 
@@ -195,7 +199,7 @@ def _ends_retry(job: Job, change: KeyChange) -> bool:
 
 
 def compare(
-    running: Mapping[str, Json],
+    running: DefinitionsJson,
     wanted: tuple[Job, ...],
     job_set_id: str,
     token: str | None,
@@ -224,10 +228,10 @@ def compare(
 
 
 def _compare_job(
-    running: Mapping[str, Json], job: Job, definition: Definition, key: bytes | None
+    running: DefinitionJson, job: Job, definition: Definition, key: bytes | None
 ) -> tuple[list[KeyChange], list[str]]:
     """Return the job's changed keys, and the masked keys that cannot be compared. ``key`` seals masked values."""
-    old, seals = to_mapping(running.get("keys")), to_mapping(running.get("hidden"))
+    old, seals = to_mapping(running.get("keys")), to_object(running.get("hidden"))
     old_source = str(running.get("source"))
     changes = [one for one in _find_changes(old, definition.keys) if not _is_copied(one, old_source, job.source)]
     unknown = []

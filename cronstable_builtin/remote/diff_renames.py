@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -19,10 +19,9 @@ from cronstable.cron.forms import parse_schedule_text
 from cronstable.model.definition import definitions, seal
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, JobOptions, Json
+from cronstable_builtin.answers.jobs import DefinitionJson
 from cronstable_builtin.audit.rules.versions import WORK_KEYS, find_renames
-
-Row: TypeAlias = Mapping[str, Json]
-"""A job of GET /definitions."""
+from cronstable_builtin.remote.client import to_object
 
 _LINE_OPTIONS: Final = JobOptions(from_crontab=True)
 
@@ -43,7 +42,7 @@ def to_mapping(value: Json) -> Mapping[str, Json]:
     return value if isinstance(value, dict) else {}
 
 
-def read_old_schedule(row: Row) -> Schedule:
+def read_old_schedule(row: DefinitionJson) -> Schedule:
     """Return the schedule of a running job, without its calendars. One that cannot be read here has no times."""
     keys, name = to_mapping(row.get("keys")), str(row.get("name"))
     written = to_mapping(keys.get("schedule")) or {"line": keys.get("schedule")}
@@ -57,7 +56,7 @@ def read_old_schedule(row: Row) -> Schedule:
         return Schedule.parse("@manual", job_name=name, zone=zone)
 
 
-def find_successors(before: Mapping[str, Row], jobs: Sequence[Job], key: bytes | None) -> Successors:
+def find_successors(before: Mapping[str, DefinitionJson], jobs: Sequence[Job], key: bytes | None) -> Successors:
     """Return what becomes of the running jobs. ``key`` seals hidden values."""
     found, names = Successors(), {job.name for job in jobs}
     crontabs = {_name_file(job.source) for job in jobs if job.options.from_crontab}
@@ -73,7 +72,7 @@ def _name_file(source: str) -> str:
     return os.path.basename(source).rpartition(":")[0]
 
 
-def _follow_lines(found: Successors, rows: Mapping[str, Row], jobs: Sequence[Job]) -> None:
+def _follow_lines(found: Successors, rows: Mapping[str, DefinitionJson], jobs: Sequence[Job]) -> None:
     """Variables are hidden, so the lines that differ only in them are taken in their order."""
     old = {}
     for name, row in rows.items():
@@ -93,7 +92,9 @@ def _follow_lines(found: Successors, rows: Mapping[str, Row], jobs: Sequence[Job
             found.doubtful.append(name)
 
 
-def _follow_work(found: Successors, gone: Mapping[str, Row], added: Sequence[Job], key: bytes | None) -> None:
+def _follow_work(
+    found: Successors, gone: Mapping[str, DefinitionJson], added: Sequence[Job], key: bytes | None
+) -> None:
     names = [*WORK_KEYS, *{job.runner for job in added if job.runner}]
     sources = [*(str(row.get("source")) for row in gone.values()), *(job.source for job in added)]
     folders = sorted({os.path.join(os.path.dirname(each), "") for each in sources}, key=len, reverse=True)
@@ -105,7 +106,7 @@ def _follow_work(found: Successors, gone: Mapping[str, Row], added: Sequence[Job
         new[job.name] = visible, hidden
         candidates.setdefault(visible, []).append(hidden)
     for old_name, row in gone.items():
-        visible, seals = _describe_work(to_mapping(row.get("keys")), names, folders), to_mapping(row.get("hidden"))
+        visible, seals = _describe_work(to_mapping(row.get("keys")), names, folders), to_object(row.get("hidden"))
         for hidden in candidates.get(visible, ()):
             if key is None or all(seal(key, old_name, name, value) == seals.get(name) for name, value in hidden):
                 old[old_name] = visible, hidden

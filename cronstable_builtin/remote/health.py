@@ -11,8 +11,9 @@ import click
 from cronstable.cli.schedule_tools import Length
 from cronstable.cli.terminal import sanitize
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Json
 from cronstable.system.clock import SystemClock
+from cronstable_builtin.answers.node import HealthJson
+from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, node_options
 
@@ -59,18 +60,18 @@ def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as
 def _fetch_cause(node: NodeClient) -> str:
     """Return what is wrong with the node's peers, backend or output, or nothing if the caller may not see that."""
     try:
-        conditions = to_rows(node.get("/summary").get("conditions", []))
+        conditions = to_rows(node.get(SummaryJson, "/summary").get("conditions", []))
     except NodeError:
         return ""
     return sanitize("; ".join(str(row.get("message")) for row in conditions if row.get("reason") in _CAUSES))
 
 
-def _poll(node: NodeClient, path: str, wait: Seconds, *, strict: bool) -> dict[str, Json]:
+def _poll(node: NodeClient, path: str, wait: Seconds, *, strict: bool) -> HealthJson:
     clock = SystemClock()
     deadline = clock.now().boot + wait
     while True:
         try:
-            answer = node.get(path)
+            answer = node.get(HealthJson, path)
             if not (strict and answer.get("problems")) or clock.now().boot >= deadline:
                 return answer
         except NodeError:

@@ -32,9 +32,11 @@ from cronstable.cli.terminal import (
     show_table,
 )
 from cronstable.model.decision import is_missed
-from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.answers.jobs import HealthName, JobJson, NodeRunsJson
+from cronstable_builtin.answers.runs import RunJson
+from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson
+from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable_builtin.remote.time_of_day import choose_shown_zone
 from cronstable_builtin.remote.waiting import (
@@ -47,7 +49,12 @@ from cronstable_builtin.remote.waiting import (
     name_outcome,
 )
 
-Row = Mapping[str, Json]
+
+class _JobRow(JobJson, total=False):
+    """A job, or its part on ``node`` if it runs on every node."""
+
+    node: str
+
 
 _STATES: Final = {
     "stuck": BAD, "failed": BAD, "interrupted": BAD, "missed": BAD, "not done": BAD, "retrying": BAD, "blocked": BAD,
@@ -56,7 +63,7 @@ _STATES: Final = {
 }  # fmt: skip
 """The colour of each job state, in the order in which ``status`` lists them."""
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
-_TROUBLE: Final = ("stuck", "failing", "missed", "undone", "retrying", "blocked")
+_TROUBLE: Final[tuple[HealthName, ...]] = ("stuck", "failing", "missed", "undone", "retrying", "blocked")
 """The values of a job's health that need a person."""
 _WORDS: Final = {"undone": "not done"}
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
@@ -89,12 +96,13 @@ def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None
         entries = _order_chains(entries)
     headings = ["JOB", "SCHEDULE", "WHEN", "NEXT", "COMMAND"]
     rows = [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries]
-    for heading, key in (("AFTER", "parents"), ("POOL", "pools")) if is_terminal() else ():
-        if any(entry.get(key) for entry in entries):
-            insert_column(headings, rows, heading, [Cell(sanitize(", ".join(_list(each, key)))) for each in entries])
+    parents, pools = [each.get("parents") for each in entries], [each.get("pools") for each in entries]
+    for heading, names in (("AFTER", parents), ("POOL", pools)) if is_terminal() else ():
+        if any(names):
+            insert_column(headings, rows, heading, [Cell(sanitize(", ".join(each or ()))) for each in names])
     if _is_cluster(entries):
         insert_column(headings, rows, "LAST", [_format_last(entry) for entry in entries])
-    if any("runner" in entry for entry in entries):
+    if any(entry.get("runner") for entry in entries):
         insert_column(headings, rows, "RUNNER", [Cell(sanitize(entry.get("runner", "command"))) for entry in entries])
     optional = ("COMMAND", "RUNNER", "SCHEDULE", "LAST")
     show_table(headings, rows, stack=(*optional, "WHEN", "AFTER", "POOL"), optional=optional)
@@ -137,7 +145,10 @@ def status_command(
         _watch(context, node, ran_on, patterns, interval)
         return
     while True:
-        summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
+        summary, entries = (
+            node.get(SummaryJson, f"/summary{build_query(node=ran_on)}"),
+            _fetch_jobs(node, ran_on, patterns),
+        )
         if as_json:
             show_json({"summary": summary, "jobs": entries})
         else:
@@ -161,7 +172,10 @@ def _watch(
     with Live(console=console, auto_refresh=False, screen=True) as live:
         while True:
             try:
-                summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
+                summary, entries = (
+                    node.get(SummaryJson, f"/summary{build_query(node=ran_on)}"),
+                    _fetch_jobs(node, ran_on, patterns),
+                )
                 lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
                 headings, rows = _build_status_table(entries, read_clock(context))
                 header, *jobs = render_table(
@@ -178,14 +192,10 @@ def _watch(
             threading.Event().wait(interval)
 
 
-def _list(entry: Row, key: str) -> list[str]:
-    return [str(each) for each in names] if isinstance(names := entry.get(key), list) else []
-
-
-def _order_chains(entries: Sequence[dict[str, Json]]) -> list[dict[str, Json]]:
+def _order_chains(entries: Sequence[JobJson]) -> list[JobJson]:
     """Return the jobs with each child right below the last of its parents."""
     by_name = {str(entry.get("name")): entry for entry in entries}
-    missing = {name: {*_list(entry, "parents")} & by_name.keys() for name, entry in by_name.items()}
+    missing = {name: set(entry.get("parents") or ()) & by_name.keys() for name, entry in by_name.items()}
     children: dict[str, list[str]] = {}
     for name in reversed(by_name):
         for parent in missing[name]:
@@ -200,45 +210,43 @@ def _order_chains(entries: Sequence[dict[str, Json]]) -> list[dict[str, Json]]:
     return [by_name[name] for name in {**ordered, **dict.fromkeys(by_name)}]
 
 
-def _is_cluster(entries: Sequence[Row]) -> bool:
-    return any("runs_source" in entry for entry in entries)
+def _is_cluster(entries: Sequence[JobJson]) -> bool:
+    return any(entry.get("runs_source") for entry in entries)
 
 
-def _split_by_node(entry: Row) -> list[Row]:
+def _split_by_node(entry: JobJson) -> list[_JobRow]:
     """Return one entry per node for a job that runs on every node, or else the entry itself."""
     nodes = to_rows(entry.get("nodes"))
-    if len(nodes) < 2:
-        return [entry]
-    per_node = ("running", "running_on", "failure_streak", "retry", "queued", "health", "incident", "undone")
-    shared, waiting = {key: entry[key] for key in entry if key not in per_node}, to_rows(entry.get("waiting", []))
-    retries = {str(retry.get("node")): {"retry": retry} for retry in to_rows([entry.get("retry")])}
-    trouble = {
-        str(run.get("node")): {"incident": run, "health": entry.get("health")}
-        for run in to_rows([entry.get("incident")])
-    }
-    return [
-        shared
-        | part
-        | trouble.get(str(part.get("node")), {})
-        | {"waiting": [row for row in waiting if row.get("node") == part.get("node")]}
-        | retries.get(str(part.get("node")), {})
-        for part in nodes
-    ]
+    return [{**entry}] if len(nodes) < 2 else [_select_node(entry, part) for part in nodes]
 
 
-def _name_nodes(entry: Row) -> str:
+def _select_node(entry: JobJson, part: NodeRunsJson) -> _JobRow:
+    node = part.get("node")
+    waiting = [each for each in to_rows(entry.get("waiting")) if each.get("node") == node]
+    row: _JobRow = {**entry, "running": False, "running_on": [], "queued": False, **part, "waiting": waiting}
+    row.pop("undone", None)
+    if to_object(entry.get("retry")).get("node") != node:
+        row.pop("retry", None)
+    if to_object(entry.get("incident")).get("node") != node:
+        row.pop("incident", None)
+        row.pop("health", None)
+    return row
+
+
+def _name_nodes(entry: _JobRow) -> str:
     """Return the nodes on which a job is running or waiting, or else the node of its last run."""
-    runs = to_rows(entry.get("running_on") or entry.get("waiting") or [entry.get("last_run") or dict(entry)])
-    return sanitize(", ".join(sorted({str(run.get("node") or "") for run in runs})))
+    runs = entry.get("running_on") or entry.get("waiting") or ()
+    nodes = [run.get("node") for run in runs] or [(entry.get("last_run") or entry).get("node")]
+    return sanitize(", ".join(sorted({node or "" for node in nodes})))
 
 
-def _format_last(entry: Row) -> Cell:
+def _format_last(entry: JobJson) -> Cell:
     parts = [(_get_state(part), _name_nodes(part)) for part in _split_by_node(entry)]
     text = ", ".join(f"{state} on {nodes}" if nodes else state for state, nodes in parts)
     return Cell(text, _STATES.get(_get_state(entry), ""))
 
 
-def _get_state(entry: Row) -> str:
+def _get_state(entry: JobJson) -> str:
     """Return the label for the STATE column of a job."""
     last = entry.get("last_run")
     if (health := entry.get("health")) in _TROUBLE:
@@ -266,14 +274,14 @@ def _get_state(entry: Row) -> str:
     return _OUTCOME_STATES.get(outcome, outcome)
 
 
-def _get_shown_run(entry: Row) -> Row:
+def _get_shown_run(entry: JobJson) -> RunJson:
     """Return the row that explains a job's state. A job that is ``undone`` runs again, and shows its last run."""
-    keys = ("last_run", "incident") if entry.get("health") == "undone" else ("incident", "last_run")
-    return next((run for key in keys if isinstance(run := entry.get(key), dict)), {})
+    last, incident = entry.get("last_run"), entry.get("incident")
+    return to_object((last or incident) if entry.get("health") == "undone" else (incident or last))
 
 
-def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:
-    entries = node.get_rows(f"/jobs{build_query(words='true', node=ran_on)}")
+def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[JobJson]:
+    entries = node.get_rows(JobJson, f"/jobs{build_query(words='true', node=ran_on)}")
     if not patterns:
         return entries
     matches = [e for e in entries if any(fnmatchcase(str(e.get("name")), pattern) for pattern in patterns)]
@@ -282,7 +290,7 @@ def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -
     return matches
 
 
-def _format_job(entry: Row) -> list[Cell]:
+def _format_job(entry: JobJson) -> list[Cell]:
     zone, words = entry.get("timezone"), str(entry.get("schedule_words") or "")
     # Scripts read the piped text, which leaves out UTC and local time.
     if zone not in (None, "UTC") or (is_terminal() and entry.get("schedule") not in ("@reboot", "@manual")):
@@ -290,7 +298,7 @@ def _format_job(entry: Row) -> list[Cell]:
     return [Cell(sanitize(entry.get("name")), "bold"), Cell(sanitize(entry.get("schedule"))), Cell(sanitize(words))]
 
 
-def _format_next(entry: Row) -> Cell:
+def _format_next(entry: JobJson) -> Cell:
     left = entry.get("scheduled_in")
     if entry.get("enabled") is False:
         return Cell("removed" if entry.get("removed") else "disabled", DIM)
@@ -302,7 +310,7 @@ def _format_next(entry: Row) -> Cell:
     return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
 
 
-def _format_next_start(entry: Row, now: float) -> Cell:
+def _format_next_start(entry: JobJson, now: float) -> Cell:
     """Return when the job will really start next. A pause can make that later than its schedule, and a retry sooner."""
     left = due if isinstance(due := entry.get("scheduled_in"), int | float) else math.inf
     for pause in to_rows([entry.get("paused")]):
@@ -314,7 +322,7 @@ def _format_next_start(entry: Row, now: float) -> Cell:
     return _format_next(entry)
 
 
-def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], list[list[Cell]]]:
+def _build_status_table(entries: Sequence[JobJson], now: float) -> tuple[list[str], list[list[Cell]]]:
     ranks = {state: rank for rank, state in enumerate(_STATES)}
     unknown_rank = ranks["ok"] - 0.5  # A state from a newer node sorts just before "ok".
     parts = [part for entry in entries for part in _split_by_node(entry)]
@@ -326,13 +334,13 @@ def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], 
     return headings, rows
 
 
-def _format_status(entry: Row, now: float) -> list[Cell]:
+def _format_status(entry: JobJson, now: float) -> list[Cell]:
     state, run = _get_state(entry), _get_shown_run(entry)
     code = run.get("exit_code")
     return [
         Cell(state, _STATES.get(state, "")),
         Cell(sanitize(entry.get("name")), "bold"),
-        Cell(format_age(run.get("started_at" if state == "stuck" else "finished_at"), now)),
+        Cell(format_age(run.get("started_at") if state == "stuck" else run.get("finished_at"), now)),
         Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
         Cell(format_duration(run.get("duration"))),
         _format_next_start(entry, now),
@@ -340,25 +348,25 @@ def _format_status(entry: Row, now: float) -> list[Cell]:
     ]
 
 
-def _describe_active(entry: Row, now: float) -> Iterator[str]:
+def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
     """Yield the age of the oldest active run, and the names of the runs in their engine."""
     if not (runs := to_rows(entry.get("running_on"))):
         return
-    yield from (f"running as {run['handle']}" for run in runs if "handle" in run)
+    yield from (f"running as {run['handle']}" for run in runs if run.get("handle") is not None)
     started, usual = parse_time(runs[0].get("started_at")), format_duration(entry.get("usual_duration"))
     again = " again" if entry.get("health") in _TROUBLE[1:] else ""
     age = "" if started is None else f" for {format_span(now - started.timestamp())}"
     yield f"running{again}{age}{usual and f', usually {usual}'}{f', and {len(runs) - 1} more' if runs[1:] else ''}"
 
 
-def _describe_undone(entry: Row) -> Iterator[str]:
+def _describe_undone(entry: JobJson) -> Iterator[str]:
     for undone in to_rows([entry.get("undone")]):
-        first = next(iter(to_rows(undone.get("series"))), {}).get("first")
+        first = next((each.get("first") for each in to_rows(undone.get("series"))), None)
         since = format_time(first, choose_shown_zone(entry))
         yield f"{undone.get('count')} not done, see `cronstable audit --since {since}`"
 
 
-def _format_note(entry: Row, run: Row, now: float) -> str:
+def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
     paused, sla = entry.get("paused"), entry.get("sla")
     notes = [*_describe_active(entry, now), *_describe_undone(entry)]
     if entry.get("health_note"):
@@ -388,19 +396,22 @@ def _format_note(entry: Row, run: Row, now: float) -> str:
     return "; ".join(notes)
 
 
-def _format_summary(summary: Row) -> list[Cell]:
-    jobs, cluster, reload = summary.get("jobs"), summary.get("cluster"), summary.get("reload")
-    counts = jobs if isinstance(jobs, dict) else {}
-    if isinstance(runs := summary.get("runs"), dict):
-        counts = {**counts, "running": runs.get("running"), "active_runs": runs.get("active_runs")}
-    if isinstance(health := summary.get("health"), dict):
-        counts = {**counts, **{key: health.get(key) for key in _TROUBLE}}
-    keys = ("running", "waiting", *_TROUBLE, "paused", "disabled")
+def _count_jobs(summary: SummaryJson) -> str:
+    """Return how many jobs are in each state that is worth a word."""
+    jobs, health = to_object(summary.get("jobs")), summary.get("health")
+    active = summary.get("runs") or jobs
+    counts = {"running": active.get("running"), "waiting": jobs.get("waiting")}
+    counts |= {"failing": jobs.get("failing")} if health is None else {key: health.get(key) for key in _TROUBLE}
+    counts |= {"paused": jobs.get("paused"), "disabled": jobs.get("disabled")}
     if summary.get("to_repair"):  # It includes the occurrences of the jobs that are undone.
-        counts = {**counts, "undone": None}
-    notes = {"running": f" ({counts['active_runs']} runs)"} if counts.get("active_runs") else {}
-    words = ", ".join(f"{counts[key]} {_WORDS.get(key, key)}{notes.get(key, '')}" for key in keys if counts.get(key))
-    total = format_count(counts.get("total", 0), "job")
+        counts["undone"] = None
+    notes = {"running": f" ({runs} runs)"} if (runs := active.get("active_runs")) else {}
+    return ", ".join(f"{count} {_WORDS.get(key, key)}{notes.get(key, '')}" for key, count in counts.items() if count)
+
+
+def _format_summary(summary: SummaryJson) -> list[Cell]:
+    runs, cluster, reload = summary.get("runs"), summary.get("cluster"), summary.get("reload")
+    total, words = format_count(to_object(summary.get("jobs")).get("total", 0), "job"), _count_jobs(summary)
     lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
     lines += [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
     if isinstance(count := summary.get("to_repair"), int):
@@ -420,7 +431,7 @@ def _format_summary(summary: Row) -> list[Cell]:
     return lines
 
 
-def _join_store_errors(conditions: Row) -> Row:
+def _join_store_errors(conditions: Mapping[str, str | None]) -> Mapping[str, str | None]:
     """Return the conditions with one error for both stores, if they are one server."""
     cluster, state = (str(conditions.get(key, "")).partition(": ")[2] for key in ("cluster-store", "state-store"))
     if not cluster or cluster != state:
@@ -429,19 +440,19 @@ def _join_store_errors(conditions: Row) -> Row:
     return {reason: text for reason, text in joined.items() if reason != "state-store"}
 
 
-def _format_nodes(nodes: Row, summary: Row) -> Cell:
+def _format_nodes(nodes: NodeCountsJson, summary: SummaryJson) -> Cell:
     parts = [f"{nodes.get('up')} of {format_count(nodes.get('total', 0), 'node')} up"]
     for row in to_rows(nodes.get("silent")):
         since, now = parse_time(row.get("since")), parse_time(summary.get("generated_at"))
         day = "" if since and now and since.date() == now.date() else "%Y-%m-%d "
         parts.append(f"{row.get('node')} silent{f' since {since:{day}%H:%M} UTC' if since else ''}")
-    parts += [f"{name} drained" for name in drained] if isinstance(drained := nodes.get("drained"), list) else []
+    parts += [f"{name} drained" for name in nodes.get("drained") or ()]
     if any(row.get("reason") == "node-unreachable" for row in to_rows(summary.get("conditions"))):
         return Cell(sanitize("; ".join(["a peer cannot reach this node", *parts])), BAD)
     return Cell(sanitize("; ".join(parts)), GOOD if nodes.get("up") == nodes.get("total") else BAD)
 
 
-def _format_cluster(cluster: Row, conditions: Row) -> Cell:
+def _format_cluster(cluster: ClusterSummaryJson, conditions: Mapping[str, str | None]) -> Cell:
     is_blocked = "blocked" in conditions or "conflict" in conditions
     if cluster.get("elect_leader") is False:
         return Cell("no election: every node runs every job", WARNING)

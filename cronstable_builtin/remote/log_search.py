@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import tzinfo
 from itertools import islice
 from typing import Final
@@ -12,8 +12,8 @@ from msgspec import Struct, field
 
 from cronstable.cli.terminal import format_time, sanitize, sanitize_output
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Json
 from cronstable.model.printable import format_count
+from cronstable_builtin.answers.logs import LogMatchJson, LogPageJson, LogSearchJson
 from cronstable_builtin.remote.client import (
     NodeClient,
     build_job_path,
@@ -34,21 +34,21 @@ DOCUMENT_TIMEOUT: Final[Seconds] = 120.0
 """For one answer, the node may have to wait for several others that are idle or dead."""
 
 
-def fetch_log_document(node: NodeClient, job: str, route: str, /, **query: str | int | None) -> dict[str, Json]:
-    """Fetch a page of a log or of a search, or raise ``NodeError``."""
-    return node.get(build_job_path(job, f"/logs/{route}{build_query(**query)}"), DOCUMENT_TIMEOUT)
+def fetch_log_page(node: NodeClient, job: str, /, **query: str | int | None) -> LogPageJson:
+    """Fetch a page of a log, or raise ``NodeError``."""
+    return node.get(LogPageJson, build_job_path(job, f"/logs/page{build_query(**query)}"), DOCUMENT_TIMEOUT)
 
 
 class _SearchSummary(Struct):
     """What the pages of a search say besides their matches. ``left_out`` has the ids of runs by the reason."""
 
     searched: int = 0
-    left_out: dict[str, list[Json]] = field(default_factory=dict)
+    left_out: dict[str, list[str | None]] = field(default_factory=dict)
     has_failed: bool = False
     hint: str = ""
 
-    def add(self, page: Mapping[str, Json]) -> None:
-        self.searched += count if isinstance(count := page.get("searched"), int) else 0
+    def add(self, page: LogSearchJson) -> None:
+        self.searched += page.get("searched") or 0
         self.hint = str(page.get("hint") or self.hint)
         for run in to_rows(page.get("unsearched")):
             self.left_out.setdefault(str(run.get("detail")), []).append(run.get("run_id"))
@@ -93,7 +93,7 @@ class LogSearch(Struct, kw_only=True):
         writer.notify(f"no match in {scope}{summary.hint and f'; {summary.hint}'}")
         return TROUBLE if summary.left_out else NOT_FOUND
 
-    def _fetch_pages(self) -> Iterator[dict[str, Json]]:
+    def _fetch_pages(self) -> Iterator[LogSearchJson]:
         query: dict[str, str | int | None] = {
             "text": self.text,
             "ignore_case": "true" if self.ignore_case else None,
@@ -102,18 +102,19 @@ class LogSearch(Struct, kw_only=True):
             "limit": min(self.limit or MATCHES_PER_REQUEST, MATCHES_PER_REQUEST),
         }
         while True:
-            yield (page := fetch_log_document(self.node, self.job, "search", **query))
+            path = build_job_path(self.job, f"/logs/search{build_query(**query)}")
+            yield (page := self.node.get(LogSearchJson, path, DOCUMENT_TIMEOUT))
             if not page.get("next"):
                 return
             query["cursor"] = str(page["next"])
 
-    def _format_match(self, match: Mapping[str, Json]) -> str:
-        when = format_time(match.get("at" if self.times else "started_at") or match.get("at"), self.zone)
+    def _format_match(self, match: LogMatchJson) -> str:
+        when = format_time((None if self.times else match.get("started_at")) or match.get("at"), self.zone)
         place = sanitize(f"{match.get('run_id')}  {when}  {match.get('number')}")
         return f"{place}: {sanitize_output(str(match.get('line', '')))}"
 
 
-def _name_runs(runs: list[Json]) -> str:
+def _name_runs(runs: list[str | None]) -> str:
     """Name the runs, up to the verb. None stands for runs whose ids are unknown."""
     known = [str(run) for run in dict.fromkeys(runs) if run]
     if not known:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import threading
 from collections import deque
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
@@ -18,24 +18,30 @@ from msgspec.structs import replace
 from cronstable.cli.registry import FAILED
 from cronstable.cli.terminal import convert_times, format_time, is_terminal, parse_time, sanitize_output
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Json
+from cronstable_builtin.answers.events import LogStartJson
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.logs import LineTextJson, LogPageJson
+from cronstable_builtin.answers.runs import ActiveRunJson, RunRowJson
+from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import (
     MAX_RECONNECTS,
     RECONNECT_INTERVAL,
     ConnectionLost,
     ErrorResponse,
+    EventData,
     Message,
     NodeClient,
     NodeError,
     build_job_path,
+    to_object,
     to_rows,
 )
-from cronstable_builtin.remote.log_search import TROUBLE, LogSearch, fetch_log_document
+from cronstable_builtin.remote.log_search import TROUBLE, LogSearch, fetch_log_page
 from cronstable_builtin.remote.log_writer import LineWriter
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable_builtin.remote.run_ids import expand_run_id, require_run
 from cronstable_builtin.remote.time_of_day import find_zone
-from cronstable_builtin.remote.waiting import name_outcome
+from cronstable_builtin.remote.waiting import AnyRun, name_outcome
 
 IDLE_TIMEOUT: Final[Seconds] = 1.0
 """Seconds without a new line after which ``logs`` without ``-f`` stops reading an active run."""
@@ -102,7 +108,7 @@ class _RunPrinter(Struct, kw_only=True):
 
     options: _LogOptions
     writer: LineWriter
-    summary: Mapping[str, Json]  # the node's, or empty with ``follow``
+    summary: SummaryJson  # the node's, or empty with ``follow``
     is_first: bool  # False for the later runs that ``follow`` shows
     zone: tzinfo | None  # for ``times``
     shown: str = ""  # the id of the run, once the stream has named it
@@ -110,7 +116,7 @@ class _RunPrinter(Struct, kw_only=True):
     _has_ended: bool = False
     _has_cut_line: bool = False
     _cutoff: datetime | None = None
-    _checked_time: Json = None  # many lines in a row have the same time
+    _checked_time: str | None = None  # many lines in a row have the same time
     _hint: str = ""  # what the job does not keep
     _told: set[str] = field(default_factory=set)  # the sentences of hints that were printed
 
@@ -156,7 +162,7 @@ class _RunPrinter(Struct, kw_only=True):
         if is_first:
             self._show(newer)
         options = self.options
-        page = fetch_log_document(options.node, options.job, "page", run=self.shown, node=options.ran_on, last=1)
+        page = fetch_log_page(options.node, options.job, run=self.shown, node=options.ran_on, last=1)
         self._show_unfinished(to_rows(page.get("unfinished")))
 
     def _show(self, message: Message) -> None:
@@ -166,21 +172,21 @@ class _RunPrinter(Struct, kw_only=True):
             self._has_cut_line = self.writer.is_short = True
             self.writer.notify(f"line {message.data.get('number')} is the first that is cut: {reason}")
 
-    def _write(self, line: Mapping[str, Json], *, has_time: bool) -> None:
+    def _write(self, line: EventData | LineTextJson, *, has_time: bool, is_unfinished: bool = False) -> None:
         if self.options.as_json:
-            self.writer.add(json.dumps(line))
+            self.writer.add(json.dumps({**line, "unfinished": True} if is_unfinished else line))
             return
         when = f"{format_time(line.get('at'), self.zone)}  " if has_time else ""
         self.writer.add(when + sanitize_output(str(line.get("line", ""))), is_stderr=line.get("stream") == "stderr")
 
-    def _show_unfinished(self, lines: Sequence[Mapping[str, Json]]) -> None:
+    def _show_unfinished(self, lines: Sequence[LineTextJson]) -> None:
         if self.options.follow:
             self.writer.draw([str(line.get("line", "")) for line in lines])
             return
         for line in lines:
-            self._write({**line, "unfinished": True}, has_time=self.options.times)
+            self._write(line, has_time=self.options.times, is_unfinished=True)
 
-    def _begin(self, run: dict[str, Json]) -> None:
+    def _begin(self, run: EventData) -> None:
         node, job, follow = self.options.node, self.options.job, self.options.follow
         self.shown, self.in_cluster = str(run.get("run_id") or ""), "node" in run
         if (note := run.get("note")) and self.is_first and not self.options.run_id:
@@ -195,34 +201,34 @@ class _RunPrinter(Struct, kw_only=True):
         if follow:
             self._explain("", self._hint)
 
-    def _print_heading(self, other: Json) -> None:
+    def _print_heading(self, other: str | None) -> None:
         node, job = self.options.node, self.options.job
         history = [] if self.options.follow else node.get_runs(job, build_query(node=self.options.ran_on))
         if heading := _format_heading(history, self.shown, other, self._fetch_handle(history)):
             in_zone = bool(history) and is_terminal()
             self.writer.notify(convert_times(heading, _fetch_zone(node, job)) if in_zone else heading)
 
-    def _fetch_handle(self, history: Sequence[Mapping[str, Json]]) -> Json:
+    def _fetch_handle(self, history: Sequence[RunRowJson]) -> str | None:
         """Return the runner's name for the shown run, which says where it ran."""
-        rows = history
+        rows: Sequence[AnyRun | ActiveRunJson] = history
         if not any(row.get("run_id") == self.shown for row in rows):
             with suppress(_JobRemoved, NodeError):
                 entry = _fetch_job(self.options.node, self.options.job, self.options.ran_on)
                 rows = [*to_rows(entry.get("running_on")), *to_rows([entry.get("last_run")])]
         return next((row.get("handle") for row in rows if row.get("run_id") == self.shown), None)
 
-    def _add_hints(self, text: str, *hints: Json) -> str:
+    def _add_hints(self, text: str, *hints: str | None) -> str:
         """Return ``text`` with those sentences of the node's hints that were not printed yet."""
         sentences = dict.fromkeys(sentence for hint in hints if hint for sentence in str(hint).split(". "))
         new = [sentence for sentence in sentences if sentence not in self._told]
         self._told.update(new)
         return "; ".join(filter(None, (text, *new)))
 
-    def _explain(self, text: str, *hints: Json) -> None:
+    def _explain(self, text: str, *hints: str | None) -> None:
         if notice := self._add_hints(text, *hints):
             self.writer.notify(notice)
 
-    def _end(self, end: dict[str, Json]) -> None:
+    def _end(self, end: EventData) -> None:
         options = self.options
         if options.run_id and end.get("reason") == "no-output":
             require_run(options.node, options.job, options.run_id)
@@ -307,7 +313,7 @@ def _search(options: _LogOptions, text: str, zone: tzinfo | None) -> int:
 def _print_runs(options: _LogOptions, zone: tzinfo | None) -> None:
     """Print the log of one run, and with ``follow`` those of the later runs."""
     node, job, writer = options.node, options.job, LineWriter(options.output)
-    summary = {} if options.follow else node.get("/summary")
+    summary = to_object(None if options.follow else node.get(SummaryJson, "/summary"))
     earlier = deque[str](maxlen=100)
     stream = _open_first_log(options, writer)
     while True:
@@ -334,14 +340,17 @@ def _open_first_log(options: _LogOptions, writer: LineWriter) -> Generator[Messa
     if (options.tail, options.from_line, options.limit, options.output) == (None,) * 4:
         yield from _stream_log(options, options.run_id)
         return
-    end = fetch_log_document(options.node, options.job, "page", run=options.run_id, node=options.ran_on, last=1)
-    run_id, total = str(end.get("run_id") or ""), _get_number(end, "total")
+    end = fetch_log_page(options.node, options.job, run=options.run_id, node=options.ran_on, last=1)
+    run_id, total = str(end.get("run_id") or ""), end.get("total") or 0
     after = (options.from_line or 1) - 1 if options.tail is None else total - options.tail
     if after <= 0 or not total:
         yield from _stream_log(options, run_id or options.run_id)
         return
     # A stream that begins after a line has no "run" event.
-    yield Message("run", {key: end[key] for key in ("run_id", "node", "hint") if end.get(key)}, "")
+    start = LogStartJson(run_id=run_id, started_at=end.get("started_at"), hint=end.get("hint"))
+    if ran_on := end.get("node"):
+        start["node"] = ran_on
+    yield Message("run", start, "")
     if after >= total and options.from_line and not options.follow:
         writer.notify(f"run {run_id}: the log ends at line {total}")
     else:
@@ -349,15 +358,11 @@ def _open_first_log(options: _LogOptions, writer: LineWriter) -> Generator[Messa
         yield from _stream_log(options, run_id, position)
 
 
-def _get_number(document: Mapping[str, Json], key: str) -> int:
-    return number if isinstance(number := document.get(key), int) else 0
-
-
 def _fetch_zone(node: NodeClient, job: str) -> tzinfo | None:
-    return find_zone(node.get(build_job_path(job, "?removed=true")))
+    return find_zone(node.get(JobJson, build_job_path(job, "?removed=true")))
 
 
-def _format_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json, handle: Json) -> str:
+def _format_heading(history: Sequence[RunRowJson], run_id: str, other: str | None, handle: str | None) -> str:
     """Say which run is shown, unless it is this node's command and nothing has happened to the job since."""
     at = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
     if other is None and handle is None and not at:
@@ -370,7 +375,7 @@ def _format_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: J
     return text
 
 
-def _explain_end(end: dict[str, Json], shown: str) -> str:
+def _explain_end(end: EventData, shown: str) -> str:
     """Return why the output is missing or incomplete, or "" if it is not."""
     reason = end.get("reason")
     if detail := end.get("detail"):
@@ -451,25 +456,25 @@ class _LogStream(Struct):
             self.run_id = str(message.data.get("run_id") or "") or self.run_id
         return True
 
-    def _read_pages(self) -> Generator[Message, None, Mapping[str, Json]]:
+    def _read_pages(self) -> Generator[Message, None, LogPageJson]:
         """Yield the lines that the node has now after the last one, and the gaps between them. Return the last page."""
         options, is_saved = self.options, SAVED_LINE in self.last
         run_id, _, position = self.last.rpartition(SAVED_LINE if is_saved else ":")
         run_id, after, end = run_id or self.run_id or "", int(position or 0), None
         prefix = f"{run_id}{SAVED_LINE if is_saved else ':'}"
         query: dict[str, str | int | None] = {"run": run_id, "node": options.ran_on, "saved": str(is_saved).lower()}
-        page: Mapping[str, Json] = {}
+        page: LogPageJson | None = None
         while run_id and (end is None or after < end):
-            page = fetch_log_document(options.node, options.job, "page", **query, after=after, limit=PAGE_LINES)
+            page = fetch_log_page(options.node, options.job, **query, after=after, limit=PAGE_LINES)
             lines = to_rows(page.get("lines"))
-            end = (end or _get_number(page, "total")) if lines else after
+            end = (end or page.get("total") or 0) if lines else after
             for line in lines:
-                if (number := _get_number(line, "number")) > after + 1:
+                if (number := line.get("number") or 0) > after + 1:
                     cause = page.get("detail") or page.get("hint")
                     yield Message("gap", {"from": after + 1, "to": number - 1, "hint": cause}, self.last)
                 after, self.last = number, f"{prefix}{number}"
                 yield Message("line", line, self.last, has_next=line is not lines[-1])
-        return page
+        return to_object(page)
 
     def _expects_more(self) -> bool:
         """Return True if the stream was silent only because the node is slow."""
@@ -485,7 +490,7 @@ class _LogStream(Struct):
         return True
 
 
-def _end_active_log(page: Mapping[str, Json]) -> Iterator[Message]:
+def _end_active_log(page: LogPageJson) -> Iterator[Message]:
     """Yield what the last page of an active run's log has besides its lines."""
     if page.get("unfinished"):
         yield Message("unfinished", {"lines": page["unfinished"]}, "")
@@ -501,12 +506,12 @@ def _is_over(node: NodeClient, job: str, run_id: str | None) -> bool:
         entry = _fetch_job(node, job, None)
     except _JobRemoved:
         return True
-    return not any(entry.get(key) for key in ("running", "running_on", "queued"))
+    return not (entry.get("running") or entry.get("running_on") or entry.get("queued"))
 
 
-def _fetch_job(node: NodeClient, job: str, ran_on: str | None) -> dict[str, Json]:
+def _fetch_job(node: NodeClient, job: str, ran_on: str | None) -> JobJson:
     try:
-        return node.get(build_job_path(job, build_query(node=ran_on, removed="true")))
+        return node.get(JobJson, build_job_path(job, build_query(node=ran_on, removed="true")))
     except ErrorResponse as error:
         if error.status == HTTPStatus.NOT_FOUND and str(error.document.get("error")).startswith("there is no job"):
             raise _JobRemoved from None

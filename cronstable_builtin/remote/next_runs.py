@@ -26,8 +26,8 @@ from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.schedule_tools import Fire, format_rfc3339, parse_start, read_iso
 from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.cron.expression import ClockMark
-from cronstable.model.job import Json
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError
+from cronstable_builtin.answers.schedules import OccurrenceJson, PreviewJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_object
 from cronstable_builtin.remote.node_options import EPILOG, JOB, URL_VARIABLE, build_query, select_node
 
 PAGE_SIZE: Final = 1000
@@ -88,16 +88,16 @@ def next_command(
 def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, parse_error: str) -> Preview:
     """Fetch the occurrences of a job from a node, page by page."""
 
-    def fetch(count: int, after: int | None) -> dict[str, Json]:
+    def fetch(count: int, after: int | None) -> PreviewJson:
         try:
             since = None if after is None else format_rfc3339(after)
-            return node.get(f"/schedule/preview{build_query(job=name, count=count, after=since)}")
+            return node.get(PreviewJson, f"/schedule/preview{build_query(job=name, count=count, after=since)}")
         except ErrorResponse as refused:
             if refused.status != HTTPStatus.NOT_FOUND:
                 raise
             raise NodeError(f"{node.label} has no job {name!r}, and as an expression: {parse_error}") from None
 
-    after, rows = None, list[Json]()
+    after, rows = None, list[OccurrenceJson]()
     if query.after is not None:
         is_local = (moment := read_iso(query.after)) is not None and moment.tzinfo is None
         after = parse_start(query.after, _find_zone(fetch(1, None).get("timezone")) if is_local else UTC)
@@ -115,10 +115,11 @@ def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, pars
     return Preview(title, [_parse_fire(row, display_zone) for row in rows], str(document.get("resolved")))
 
 
-def _parse_fire(row: Json, display_zone: tzinfo | None) -> Fire:
+def _parse_fire(row: OccurrenceJson, display_zone: tzinfo | None) -> Fire:
     """Parse an occurrence from GET /schedule/preview. Keep the node's UTC offset if ``display_zone`` is None."""
-    match row:
-        case {"at": str(at), "local": str(local), "mark": str(mark)}:
+    fields = to_object(row)
+    match fields.get("at"), fields.get("local"), fields.get("mark"):
+        case str(at), str(local), str(mark):
             local_time = datetime.fromisoformat(local)
             moment = local_time if display_zone is None else local_time.astimezone(display_zone)
             return Fire(
@@ -127,7 +128,7 @@ def _parse_fire(row: Json, display_zone: tzinfo | None) -> Fire:
     raise NodeError("unexpected response to GET /schedule/preview")
 
 
-def _find_zone(name: Json) -> tzinfo | None:
+def _find_zone(name: str | None) -> tzinfo | None:
     """Return the named time zone, which supplies abbreviations such as CET, or None if this host lacks it."""
     if str(name) in UTC_NAMES:
         return UTC

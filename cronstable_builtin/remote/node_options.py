@@ -15,6 +15,7 @@ from click.shell_completion import CompletionItem
 
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.required_config import require_config
+from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import (
     ErrorResponse,
     NodeClient,
@@ -23,7 +24,6 @@ from cronstable_builtin.remote.client import (
     create_client,
     create_socket_client,
     read_token,
-    to_rows,
 )
 
 URL_VARIABLE: Final = "CRONSTABLE_URL"
@@ -99,8 +99,10 @@ def _read_web_section(path: str) -> tuple[str, str | None]:
     first = listen[0] if isinstance(listen, list) and listen else listen
     if not isinstance(first, str):
         raise NodeError(f"{path} has no web.listen, so its daemon cannot be reached")
-    labelled = (row for row in to_rows(web.get("authTokens")) if "control" in str(row.get("scopes")))
-    files = (row.get("fromFile") for row in (*to_rows([web.get("authToken")]), *labelled) if not row.get("value"))
+    tokens = given if isinstance(given := web.get("authTokens"), list) else []
+    labelled = (row for row in tokens if isinstance(row, dict) and "control" in str(row.get("scopes")))
+    rows = (row for row in (web.get("authToken"), *labelled) if isinstance(row, dict))
+    files = (row.get("fromFile") for row in rows if not row.get("value"))
     return first, next((file for file in files if isinstance(file, str) and file), None)
 
 
@@ -109,7 +111,7 @@ def is_pattern(node: NodeClient, text: str) -> bool:
     if set(text).isdisjoint("*?["):
         return False
     try:
-        node.get(build_job_path(text))
+        node.get(JobJson, build_job_path(text))
     except ErrorResponse as error:
         # A token may be allowed to control jobs, but not to view them.
         return error.status == HTTPStatus.NOT_FOUND or "*" in text
@@ -125,7 +127,7 @@ class JobName(click.types.StringParamType):
         """Return the job names that start with ``incomplete``. Errors give an empty list."""
         given = {key: ctx.params.get(key) for key in ("url", "socket", "config", "token_file")}
         try:
-            names = [str(row.get("name")) for row in select_node(**given).get_rows("/jobs")]
+            names = [str(row.get("name")) for row in select_node(**given).get_rows(JobJson, "/jobs")]
         except (click.ClickException, OSError, ValueError):
             names = _load_job_names(given["config"])
         return [CompletionItem(name) for name in names if name.startswith(incomplete)]

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Mapping
+from typing import Final, Literal
 
 import click
 
 from cronstable.cli.terminal import sanitize
-from cronstable.model.job import Json
+from cronstable_builtin.answers.actions import StartedJson
 from cronstable_builtin.remote.client import ErrorResponse
 
-_QUERIES: Final = {"overlaps": "onOverlap", "repeats": "onRepeat"}
+_QUERIES: Final[Mapping[Literal["overlaps", "repeats"], str]] = {"overlaps": "onOverlap", "repeats": "onRepeat"}
 """The query parameter that causes each kind of refusal, by the field that marks it."""
 
 
-def start_with_consent(post: Callable[[dict[str, str]], dict[str, Json]], *, yes: bool) -> dict[str, Json]:
+def start_with_consent(post: Callable[[dict[str, str]], StartedJson], *, yes: bool) -> StartedJson:
     """Return the response to a start. ``post`` sends the request with the given query.
 
     A user at a terminal is asked before an overlap or a repeat, unless ``yes`` is set. Anyone else gets a warning.

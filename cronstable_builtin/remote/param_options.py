@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 import click
 
@@ -14,6 +14,7 @@ from cronstable.config.validation.params import InvalidParams, accept_values
 from cronstable.model.job import JobOptions, Json
 from cronstable.model.runs import Params
 from cronstable.plugin.text_files import MAX_SMALL_FILE_BYTES, read_secret_file, read_stream
+from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
 
 SOURCES: Final = "file:PATH, env:VARIABLE, stdin or prompt"
@@ -69,7 +70,7 @@ def param_options(command: F) -> F:
 
 
 def read_params(
-    node: NodeClient, entry: Mapping[str, Json], given: Mapping[str, str], sources: Mapping[str, str]
+    node: NodeClient, entry: JobJson, given: Mapping[str, str], sources: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the values of both options for the job's ``entry``, and warn of a secret among the arguments."""
     if twice := given.keys() & sources.keys():
@@ -108,12 +109,13 @@ def _read_value(name: str, source: str) -> str:
     return value
 
 
-def read_param_options(entry: Mapping[str, Json]) -> JobOptions:
+def read_param_options(entry: JobJson) -> JobOptions:
     """Return options that declare the parameters of a job's ``entry``."""
-    return JobOptions(raw={"params": {str(param.get("name")): param for param in to_rows(entry.get("params"))}})
+    params = {str(param.get("name")): param for param in to_rows(entry.get("params"))}
+    return JobOptions(raw={"params": cast("Json", params)})
 
 
-def check_params(node: NodeClient, entry: Mapping[str, Json], given: Mapping[str, str]) -> Params:
+def check_params(node: NodeClient, entry: JobJson, given: Mapping[str, str]) -> Params:
     """Return the values that differ from the defaults in the job's ``entry``, or raise ``NodeError``.
 
     The node cannot be left to check them, because a job without parameters ignores them.

@@ -7,9 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
-from cronstable.model.job import Json, OnMissed
+from cronstable.model.job import OnMissed
 from cronstable.model.printable import format_count
-from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
+from cronstable_builtin.answers.jobs import DefinitionsJson, JobJson, PauseStateJson
+from cronstable_builtin.answers.schedules import PreviewJson
+from cronstable_builtin.remote.client import NodeClient, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import build_query
 from cronstable_builtin.remote.start_options import read_time
 
@@ -17,12 +19,12 @@ MAX_JOBS_NAMED: Final = 20
 MAX_TIMES_NAMED: Final = 10
 
 
-def list_effects(node: NodeClient, patterns: Sequence[str], pause: Mapping[str, Json]) -> Iterator[str]:
+def list_effects(node: NodeClient, patterns: Sequence[str], pause: PauseStateJson) -> Iterator[str]:
     """Yield the notes on a ``pause`` of the jobs that match the ``patterns``."""
-    entries = {str(row.get("name")): row for row in node.get_rows("/jobs")}
+    entries = {str(row.get("name")): row for row in node.get_rows(JobJson, "/jobs")}
     parents, children = dict[str, list[str]](), dict[str, list[str]]()
     for name, row in entries.items():
-        for parent in map(str, names) if isinstance(names := row.get("parents"), list) else ():
+        for parent in row.get("parents") or ():
             parents.setdefault(name, []).append(parent)
             children.setdefault(parent, []).append(name)
     globs = [each for each in patterns if each not in entries]
@@ -54,22 +56,25 @@ def _follow(names: Iterable[str], links: Mapping[str, Sequence[str]]) -> list[st
 def _select_run_all(node: NodeClient, names: Sequence[str]) -> Iterator[str]:
     is_few = len(names) <= MAX_JOBS_NAMED
     for path in [build_job_path(name, "/definition") for name in names] if is_few else ["/definitions"]:
-        for row in to_rows(node.get(path).get("jobs")):
-            if any(keys.get("onMissed") == OnMissed.RUN_ALL for keys in to_rows([row.get("keys")])):
+        for row in to_rows(node.get(DefinitionsJson, path).get("jobs")):
+            if to_object(row.get("keys")).get("onMissed") == OnMissed.RUN_ALL:
                 yield str(row.get("name"))
 
 
-def _may_be_due(entry: Mapping[str, Json], within: float) -> bool:
+def _may_be_due(entry: JobJson, within: float) -> bool:
     wait = entry.get("scheduled_in")
     return bool(entry.get("enabled")) and not (isinstance(wait, int | float) and wait > within)
 
 
 def _warn_of_skips(
-    node: NodeClient, job: str, pause: Mapping[str, Json], *, is_paused: bool, has_children: bool
+    node: NodeClient, job: str, pause: PauseStateJson, *, is_paused: bool, has_children: bool
 ) -> Iterator[str]:
     """Yield a warning if the job is due during the pause. Unless it ``is_paused``, its rules decide whether it runs."""
     query = build_query(job=job, after=str(pause.get("since")), count=str(MAX_TIMES_NAMED + 1))
-    coming, end = to_rows(node.get(f"/schedule/preview{query}").get("next")), read_time(pause.get("until")) or 0
+    coming, end = (
+        to_rows(node.get(PreviewJson, f"/schedule/preview{query}").get("next")),
+        read_time(pause.get("until")) or 0,
+    )
     if times := [str(each.get("local")) for each in coming if (read_time(each.get("at")) or 0) < end]:
         is_cut = len(times) > MAX_TIMES_NAMED
         named = f"all from {times[0]} until it ends" if is_cut else ", ".join(times)

@@ -8,8 +8,14 @@ from urllib.parse import urlencode
 import click
 
 from cronstable.cli.terminal import BUSY, DIM, WARNING, Cell, format_time, sanitize, show_json, show_table
-from cronstable.model.job import Json
 from cronstable.model.printable import format_count
+from cronstable_builtin.answers.schedules import (
+    BusyMinuteJson,
+    DuplicateGroupJson,
+    DuplicatesJson,
+    PressureJson,
+    SuggestionsJson,
+)
 from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 
@@ -27,11 +33,11 @@ def pressure_command(node: NodeClient, count: int, as_json: bool) -> None:
 
     Exit code: 0 on success, 1 if the request fails, 2 for wrong usage.
     """
-    document = node.get(f"/schedule/pressure?count={count}")
+    document = node.get(PressureJson, f"/schedule/pressure?count={count}")
     if as_json:
         show_json(document)
         return
-    minutes = [number for number in _to_list(document.get("minutes")) if isinstance(number, int)]
+    minutes = document.get("minutes") or []
     until = format_time(document.get("until"))
     busy = format_count(sum(1 for number in minutes if number), "minute")
     click.echo(f"{format_count(sum(minutes), 'start')} in {busy} until {until}")
@@ -55,7 +61,7 @@ def duplicates_command(node: NodeClient, as_json: bool) -> None:
 
     Exit code: 0 even if there are duplicates, 1 if the request fails, 2 for wrong usage.
     """
-    document = node.get("/schedule/duplicates")
+    document = node.get(DuplicatesJson, "/schedule/duplicates")
     if as_json:
         show_json(document)
         return
@@ -91,7 +97,9 @@ def suggest_command(node: NodeClient, every: str, zone: str, count: int, as_json
 
     Exit code: 0 on success, 1 if the request fails or the time zone is unknown, 2 for wrong usage.
     """
-    document = node.get(f"/schedule/suggest?{urlencode({'every': every, 'timezone': zone, 'count': count})}")
+    document = node.get(
+        SuggestionsJson, f"/schedule/suggest?{urlencode({'every': every, 'timezone': zone, 'count': count})}"
+    )
     if as_json:
         show_json(document)
         return
@@ -126,14 +134,10 @@ def calendar_command(job: str | None, node: NodeClient, days: int, limit: int) -
         click.echo(f"note: {sanitize(notice[1].decode('utf-8', 'replace'))}", err=True)
 
 
-def _warn_if_incomplete(document: dict[str, Json]) -> None:
+def _warn_if_incomplete(document: PressureJson | SuggestionsJson) -> None:
     if document.get("whole") is False:
         click.echo("note: there are too many schedules to count them all, so the figures are too low", err=True)
 
 
-def _to_list(value: Json) -> list[Json]:
-    return value if isinstance(value, list) else []
-
-
-def _format_names(row: dict[str, Json]) -> str:
-    return ", ".join(sanitize(name) for name in _to_list(row.get("jobs")))
+def _format_names(row: BusyMinuteJson | DuplicateGroupJson) -> str:
+    return ", ".join(sanitize(name) for name in row.get("jobs") or ())

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 from contextlib import closing
-from functools import partial
 
 import click
 
@@ -13,6 +12,10 @@ from cronstable.cli.terminal import convert_times, format_duration, format_time,
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
 from cronstable.system.clock import SystemIds
+from cronstable_builtin.answers.actions import StartedJson
+from cronstable_builtin.answers.common import Answer
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.runs import RunRowJson
 from cronstable_builtin.remote.client import (
     MAX_RECONNECTS,
     RECONNECT_INTERVAL,
@@ -21,6 +24,7 @@ from cronstable_builtin.remote.client import (
     NodeClient,
     NodeError,
     build_job_path,
+    to_object,
     to_rows,
 )
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options
@@ -72,7 +76,8 @@ def run_command(
     """
     moment = None if when is None else parse_moment(when)
     ask = not yes and can_ask()
-    entry = node.get(build_job_path(job)) if params or sources or moment is not None or ask else {}
+    needs_entry = params or sources or moment is not None or ask
+    entry = to_object(node.get(JobJson, build_job_path(job)) if needs_entry else None)
     params = read_params(node, entry, params, sources)
     if ask and moment is None and not params:
         _offer_repair(entry)
@@ -80,17 +85,17 @@ def run_command(
     if params:
         check_params(node, entry, params)
         body["params"] = {**params}
-    post, started = partial(node.post, body=body or None), f"started {job}"
+    key, started = None, f"started {job}"
     if moment is not None:
         at = format_rfc3339(_choose_time(node, job, entry, moment, force=force, ask=ask))
         # Without a key of its own, a second start for the same time would count as a repeated delivery.
-        post = partial(node.post, body=body | {"scheduledAt": at}, key=SystemIds().token(16))
+        body["scheduledAt"], key = at, SystemIds().token(16)
         started += f" for {format_time(at, choose_shown_zone(entry))}"
 
-    def start(query: dict[str, str]) -> dict[str, Json]:
+    def start(query: dict[str, str]) -> StartedJson:
         forced = build_query(**query, force="true" if force else None)
         try:
-            return post(build_job_path(job, f"/start{forced}"))
+            return node.post(StartedJson, build_job_path(job, f"/start{forced}"), body or None, key)
         except ErrorResponse as error:
             if error.document.get("admission"):
                 raise NodeError(f"{sanitize(error.message)} (--force)") from None
@@ -113,18 +118,16 @@ def run_command(
     return 0 if outcome == "success" else 1
 
 
-def _offer_repair(entry: dict[str, Json]) -> None:
+def _offer_repair(entry: JobJson) -> None:
     """Ask before a run without a time if the job has undone work, which that run does not repair."""
-    series = (each for undone in to_rows([entry.get("undone")]) for each in to_rows(undone.get("series")))
+    series = to_rows(to_object(entry.get("undone")).get("series"))
     if (repair := next((found for each in series for found in to_rows([each.get("repair")])), None)) is not None:
         click.echo(f"The job has work that is not done. To repair it: {sanitize(repair.get('command'))}", err=True)
         if not click.confirm("Start a new run instead?", err=True):
             raise click.ClickException("not started")
 
 
-def _choose_time(
-    node: NodeClient, job: str, entry: dict[str, Json], moment: TimeArgument, *, force: bool, ask: bool
-) -> int:
+def _choose_time(node: NodeClient, job: str, entry: JobJson, moment: TimeArgument, *, force: bool, ask: bool) -> int:
     """Return the Unix time that ``moment`` stands for, and warn or refuse if the job was not due then."""
     now = read_node_time(node)
     at, is_due = resolve_moment(node, job, entry, moment, now)
@@ -145,7 +148,7 @@ def _choose_time(
     return at
 
 
-def _wait_for_run(node: NodeClient, job: str, run_id: str) -> dict[str, Json]:
+def _wait_for_run(node: NodeClient, job: str, run_id: str) -> RunRowJson:
     """Wait for a run to finish and return its record. Raise ``NodeError`` if a restart of the node lost it."""
     failures, has_started, instance, restarted = 0, False, "", False
     while True:
@@ -172,12 +175,12 @@ def _wait_for_run(node: NodeClient, job: str, run_id: str) -> dict[str, Json]:
         threading.Event().wait(RECONNECT_INTERVAL)
 
 
-def _find_after_restart(node: NodeClient, job: str, run_id: str) -> dict[str, Json] | None:
+def _find_after_restart(node: NodeClient, job: str, run_id: str) -> RunRowJson | None:
     """Return a run's record after a restart of the node, or None while the job is still active.
 
     Raises ``NodeError`` if the run is lost, which happens when the node has no state store.
     """
-    entry = node.get(build_job_path(job))
+    entry = node.get(JobJson, build_job_path(job))
     if entry.get("running") or entry.get("queued") or entry.get("retry"):
         return None
     found = _find_run(node, job, run_id)  # It may have finished since the last check.
@@ -186,11 +189,11 @@ def _find_after_restart(node: NodeClient, job: str, run_id: str) -> dict[str, Js
     return found
 
 
-def _find_run(node: NodeClient, job: str, run_id: str) -> dict[str, Json] | None:
+def _find_run(node: NodeClient, job: str, run_id: str) -> RunRowJson | None:
     return next((row for row in node.get_runs(job) if row.get("run_id") == run_id), None)
 
 
-def _print_result(response: dict[str, Json], as_json: bool, text: str) -> None:
+def _print_result(response: Answer, as_json: bool, text: str) -> None:
     if as_json:
         show_json(response)
     else:

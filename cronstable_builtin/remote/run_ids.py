@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from cronstable.cli.terminal import sanitize
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.runs import ActiveRunJson, DecisionJson, DecisionsJson, RunRowJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_rows
 
 FULL_LENGTH: Final = 16
@@ -31,7 +33,9 @@ def require_run(node: NodeClient, job: str, run_id: str) -> None:
 
 def _fetch_run_ids(node: NodeClient, job: str) -> set[str]:
     # Read the history last, so that a run that ends in between is found.
-    rows = to_rows(node.get(build_job_path(job, "?removed=true")).get("running_on"))
-    rows += to_rows(node.get(build_job_path(job, f"/decisions{_ALL}")).get("decisions"))
-    rows += node.get_runs(job, _ALL)
-    return {str(row["run_id"]) for row in rows if row.get("run_id")}
+    rows: list[ActiveRunJson | DecisionJson | RunRowJson] = [
+        *to_rows(node.get(JobJson, build_job_path(job, "?removed=true")).get("running_on")),
+        *to_rows(node.get(DecisionsJson, build_job_path(job, f"/decisions{_ALL}")).get("decisions")),
+        *node.get_runs(job, _ALL),
+    ]
+    return {run_id for row in rows if (run_id := row.get("run_id"))}

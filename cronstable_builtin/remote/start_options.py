@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from datetime import datetime
 from typing import Final
 
@@ -10,7 +9,9 @@ import click
 
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import parse_time
-from cronstable.model.job import Json
+from cronstable_builtin.answers.common import ZonedJson
+from cronstable_builtin.answers.schedules import PreviewJson
+from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.node_options import build_query
 from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone
@@ -21,7 +22,7 @@ LAST_TIME: Final = 4_102_444_799
 """The end of 2099. The API takes times from 1970 to then."""
 
 
-def read_time(text: Json) -> float | None:
+def read_time(text: str | None) -> float | None:
     """Convert a timestamp of the API to Unix time. Return None if it is missing or invalid."""
     moment = parse_time(text)
     return None if moment is None else moment.timestamp()
@@ -29,7 +30,7 @@ def read_time(text: Json) -> float | None:
 
 def read_node_time(node: NodeClient) -> float:
     """Return the Unix time on the node. Its clock, and not this machine's, says which occurrences are past."""
-    if (now := read_time(node.get("/summary").get("generated_at"))) is None:
+    if (now := read_time(node.get(SummaryJson, "/summary").get("generated_at"))) is None:
         raise NodeError(f"{node.label} does not tell its time")
     return now
 
@@ -41,7 +42,9 @@ def list_occurrences(node: NodeClient, job: str, first: int, last: int, limit: i
     times: list[int] = []
     while len(times) < limit:
         count, after = min(PAGE, limit - len(times)), times[-1] if times else first - 1
-        page = node.get(f"/schedule/preview{build_query(job=job, after=format_rfc3339(after), count=count)}")
+        page = node.get(
+            PreviewJson, f"/schedule/preview{build_query(job=job, after=format_rfc3339(after), count=count)}"
+        )
         found = (read_time(row.get("at")) for row in to_rows(page.get("next")))
         inside = [int(at) for at in found if at is not None and at <= last]
         times += inside
@@ -50,9 +53,7 @@ def list_occurrences(node: NodeClient, job: str, first: int, last: int, limit: i
     return times
 
 
-def resolve_moment(
-    node: NodeClient, job: str, entry: Mapping[str, Json], moment: TimeArgument, now: float
-) -> tuple[int, bool]:
+def resolve_moment(node: NodeClient, job: str, entry: ZonedJson, moment: TimeArgument, now: float) -> tuple[int, bool]:
     """Return the Unix time that ``moment`` stands for, and whether the job is due then.
 
     A time of day, such as 02:30, selects the latest past occurrence at that time. A date selects the occurrence of

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
@@ -13,7 +12,7 @@ from msgspec import Struct
 from cronstable.cli.schedule_tools import read_iso
 from cronstable.cli.terminal import is_terminal
 from cronstable.cron.clock_changes import UTC_NAMES
-from cronstable.model.job import Json
+from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.remote.client import NodeError
 from cronstable_builtin.remote.why_not_due import is_in_dst_gap
 
@@ -82,7 +81,7 @@ def parse_moment(text: str) -> TimeArgument:
     return TimeArgument(text, None, moment.hour, moment.minute, moment.second, length, on=moment.date())
 
 
-def get_job_zone(entry: Mapping[str, Json]) -> tzinfo | None:
+def get_job_zone(entry: ZonedJson) -> tzinfo | None:
     """Return the job's time zone, or None for local time."""
     name = entry.get("timezone")
     if str(name) in UTC_NAMES:
@@ -93,15 +92,15 @@ def get_job_zone(entry: Mapping[str, Json]) -> tzinfo | None:
         raise NodeError(f"the job's time zone {name!r} is not known here; give T with an offset") from None
 
 
-def find_zone(entry: Mapping[str, Json]) -> tzinfo | None:
+def find_zone(entry: ZonedJson) -> tzinfo | None:
     """Return the job's time zone for output: None for local time, and UTC if the zone is not known here."""
     try:
-        return get_job_zone(entry) if "timezone" in entry else UTC
+        return get_job_zone({"timezone": entry.get("timezone", "UTC")})
     except NodeError:
         return UTC
 
 
-def choose_shown_zone(entry: Mapping[str, Json]) -> tzinfo | None:
+def choose_shown_zone(entry: ZonedJson) -> tzinfo | None:
     """Return the job's time zone on a terminal, because times are typed in it. Scripts get UTC."""
     return find_zone(entry) if is_terminal() else UTC
 

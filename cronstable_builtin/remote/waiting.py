@@ -2,55 +2,69 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, TypeAlias
+from collections.abc import Iterator, Sequence
+from typing import Final, NotRequired, TypeAlias
 
 from cronstable.cli.terminal import format_span, format_time, is_terminal, parse_time, sanitize
 from cronstable.model.decision import because
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure, is_interruption
-from cronstable_builtin.remote.client import to_rows
+from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
+from cronstable_builtin.answers.runs import ActiveRunJson, RunJson, RunRowJson
+from cronstable_builtin.answers.summary import PoolUseJson
+from cronstable_builtin.remote.client import to_object
 from cronstable_builtin.remote.time_of_day import choose_shown_zone
 
 MAX_POOLS_SHOWN: Final = 10
 MAX_NAMES_SHOWN: Final = 5
 
-Row: TypeAlias = Mapping[str, Json]
+
+class RunningRow(ActiveRunJson):
+    """An active run with the fields that let it stand among the finished ones."""
+
+    outcome: str
+    duration: float | None
+    fail_reason: None
+    usual_duration: NotRequired[float | None]
 
 
-def explain_reason(reason: Json, detail: Json) -> str:
+HistoryRow: TypeAlias = RunRowJson | RunningRow
+AnyRun: TypeAlias = RunJson | HistoryRow
+
+
+def explain_reason(reason: str | None, detail: Json) -> str:
     """Return the clause for a reason code and an admission rule's explanation, as the API sends them."""
     return because(str(reason), detail if isinstance(detail, str) else None)
 
 
-def explain_skip(reason: Json, detail: Json) -> str:
+def explain_skip(reason: str | None, detail: Json) -> str:
     """Return ``explain_reason``'s words. Piped output also has the code, because scripts look for it."""
     return explain_reason(reason, detail) + ("" if is_terminal() else f" ({reason})")
 
 
-def explain_end(run: Row) -> str:
+def explain_end(run: AnyRun) -> str:
     """Return why a run failed. The kernel ends a process that exhausts the memory with SIGKILL."""
     text = explain_failure(str(run.get("fail_reason") or ""))
     if not text.endswith("(SIGKILL)"):
         return text
-    peak = next((used.get("max_rss_bytes") for used in to_rows([run.get("resources")])), None)
+    peak = to_object(run.get("resources")).get("max_rss_bytes")
     return f"{text}, perhaps out of memory{f'; its peak was {peak / 2**20:,.0f} MiB' if isinstance(peak, int) else ''}"
 
 
-def name_outcome(run: Row) -> str:
+def name_outcome(run: AnyRun) -> str:
     """Return a run's outcome in the word that ``status`` has for it too."""
     is_interrupted = run.get("outcome") == "unknown" and is_interruption(str(run.get("fail_reason")))
     return "interrupted" if is_interrupted else str(run.get("outcome"))
 
 
-def name_attempt(run: Row) -> str:
+def name_attempt(run: HistoryRow | WaitingAttemptJson) -> str:
     """Return ``retry 2`` or ``rerun`` for a later attempt of an occurrence, and "" for the first."""
     if not (number := run.get("attempt")):
         return ""
     return "rerun" if run.get("trigger") in ("catchup", "manual") else f"retry {number}"
 
 
-def name_run(run: Row) -> str:
+def name_run(run: HistoryRow) -> str:
     """Like ``name_attempt``, but return ``repeat`` for a run that ``onUnfinishedClaim`` has started.
 
     Such a run has no ``started_by``. A waiting attempt never has that field, so it cannot be told in this way.
@@ -59,7 +73,7 @@ def name_run(run: Row) -> str:
     return "repeat" if is_repeat else name_attempt(run)
 
 
-def format_waiting(waiting: Sequence[Row], now: float) -> str:
+def format_waiting(waiting: Sequence[WaitingAttemptJson], now: float) -> str:
     """Describe the oldest of a job's waiting attempts, such as ``waits for orders (for 3m, missed in 27m)``."""
     first = waiting[0]
     since, deadline = parse_time(first.get("since")), parse_time(first.get("deadline"))
@@ -72,23 +86,23 @@ def format_waiting(waiting: Sequence[Row], now: float) -> str:
     return f"{first.get('detail')} ({', '.join(filter(None, facts))})"
 
 
-def format_retry(entry: Row, now: float) -> str:
+def format_retry(entry: JobJson, now: float) -> str:
     """Describe a job's pending retry, such as ``retry 1 of 3 in 9m, at 2026-11-30T02:40:00Z on node-a``, or nothing."""
     if not isinstance(retry := entry.get("retry"), dict) or (due := parse_time(retry.get("nextRetryAt"))) is None:
         return ""
     limit = "" if retry.get("maxAttempts") is None else f" of {retry['maxAttempts']}"
     left, at = due.timestamp() - now, format_time(retry.get("nextRetryAt"), choose_shown_zone(entry))
     when = f"in {format_span(left + 0.999)}, at {at}" if left > 0 else f"due since {at}"
-    where = f" on {retry['node']}" if "node" in retry and "runs_source" in entry else ""
+    where = f" on {retry['node']}" if retry.get("node") and entry.get("runs_source") else ""
     return sanitize(f"retry {retry.get('attempt')}{limit} {when}{where}")
 
 
-def format_pools(pools: Sequence[Row]) -> Iterator[str]:
+def format_pools(pools: Sequence[PoolUseJson]) -> Iterator[str]:
     """Yield a line for each pool of GET /summary. Those with a queue come first, and then those in use."""
     ordered = sorted(pools, key=lambda pool: (not pool.get("waiting"), not pool.get("active")))
     names = [pool.get("name") for pool in pools]
     for pool in ordered[:MAX_POOLS_SHOWN]:
-        active = [str(job) for job in jobs] if isinstance(jobs := pool.get("active"), list) else []
+        active = pool.get("active") or []
         node = f" on {pool.get('node')}" if names.count(pool.get("name")) > 1 else ""
         limit = "" if pool.get("limit") is None else f" of {pool['limit']}"
         shown = ", ".join([*active[:MAX_NAMES_SHOWN], *(["..."] if len(active) > MAX_NAMES_SHOWN else [])])

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
-from typing import Final, TypeAlias
+from typing import Final, TypeVar
 
 import click
 from msgspec import Struct, structs
@@ -16,10 +16,18 @@ from cronstable.model.decision import RULE_SKIPS, VERDICT_TEXTS, Reason, is_miss
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.model.runs import explain_failure
-from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.answers.cluster import ClusterJson
+from cronstable_builtin.answers.common import Answer, JsonObject
+from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
+from cronstable_builtin.answers.runs import DecisionsJson, NodeAskedJson, RunsJson
+from cronstable_builtin.answers.schedules import ExcludedJson, WhyJson
+from cronstable_builtin.answers.summary import ConditionJson
+from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import JOB, node_options
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, get_job_zone, parse_moment
 from cronstable_builtin.remote.waiting import (
+    HistoryRow,
+    RunningRow,
     explain_reason,
     explain_skip,
     format_retry,
@@ -27,7 +35,7 @@ from cronstable_builtin.remote.waiting import (
     name_outcome,
     name_run,
 )
-from cronstable_builtin.remote.why_history import HISTORY, add_history, add_waiting, find_latest, is_detail
+from cronstable_builtin.remote.why_history import HISTORY, AnyDecision, add_history, add_waiting, find_latest, is_detail
 from cronstable_builtin.remote.why_not_due import (
     fetch_latest_exclusion,
     fetch_not_due_reason,
@@ -52,25 +60,25 @@ DECISION_KEYS: Final = ("node", "scheduled_at", "decided_at", "verdict", "reason
 RUN_KEYS: Final = ("run_id", "scheduled_at", "attempt", "outcome", "duration", "fail_reason")
 NODE_KEYS: Final = ("node", "host", "self", "answered", "problem")
 
-Row: TypeAlias = Mapping[str, Json]
+_Answer = TypeVar("_Answer", bound=Answer)
 
 
 class Decisions(Struct, frozen=True):
     """A job's decisions, newest first. ``nodes`` lists the queried nodes and is empty for a single-node response."""
 
-    rows: Sequence[Row]
-    channel: Json
-    nodes: Sequence[Row]
+    rows: Sequence[AnyDecision]
+    channel: str | None
+    nodes: Sequence[NodeAskedJson]
 
-    def filter_local(self, rows: Iterable[Row]) -> list[Row]:
+    def filter_local(self, rows: Iterable[AnyDecision]) -> list[AnyDecision]:
         """Return the decisions of the contacted node."""
         local = {node["node"] for node in self.nodes if node["self"] is True}
         return [row for row in rows if not self.nodes or row["node"] in local]
 
     @property
-    def fleet(self) -> dict[str, Json]:
+    def fleet(self) -> dict[str, object]:
         """The ``--json`` keys about the queried nodes. Empty for a single-node response."""
-        return {"channel": self.channel, "nodes": [dict(node) for node in self.nodes]} if self.nodes else {}
+        return {"channel": self.channel, "nodes": self.nodes} if self.nodes else {}
 
 
 class _JobFacts(Struct, frozen=True):
@@ -79,14 +87,14 @@ class _JobFacts(Struct, frozen=True):
     node: NodeClient
     job: str
     now: float
-    entry: Row
+    entry: JobJson
     answer: Decisions
-    waiting: Sequence[Row]
+    waiting: Sequence[WaitingAttemptJson]
 
     @property
     def per_node(self) -> bool:
         """True if each node runs the job's occurrences on its own."""
-        return self.entry.get("clusterPolicy") == "EveryNode" or "nodes" in self.entry
+        return self.entry.get("clusterPolicy") == "EveryNode" or self.entry.get("nodes") is not None
 
     @property
     def has_calendars(self) -> bool:
@@ -99,14 +107,14 @@ class _Found(Struct, frozen=True):
 
     - ``decided``: the decisions that the nodes remember. ``matches``: the same, completed from the history.
     - ``history``: the job's finished runs. ``runs``: its active runs and then the history.
-    - ``excluded``: the ``--json`` key about a later time that a calendar has excluded.
+    - ``excluded``: a later time that a calendar has excluded.
     """
 
-    decided: list[Row]
-    matches: list[Row]
-    history: list[Row]
-    runs: list[Row]
-    excluded: Row = {}
+    decided: list[AnyDecision]
+    matches: list[AnyDecision]
+    history: list[HistoryRow]
+    runs: list[HistoryRow]
+    excluded: ExcludedJson | None = None
 
 
 @click.command("why")
@@ -133,7 +141,7 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
     if moment is not None and (schedule := _check_not_due(facts, found, moment)) is not None:
         if as_json:
             gaps = _describe_decisions(found.matches, found.history, facts.answer)
-            show_json({"job": job, "decisions": gaps, "schedule": dict(schedule), **facts.answer.fleet})
+            show_json({"job": job, "decisions": gaps, "schedule": schedule, **facts.answer.fleet})
         else:
             _print_lines(facts, _format_not_due_answer(facts, found, moment, schedule))
         return
@@ -150,7 +158,7 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
 
 
 def _fetch_facts(node: NodeClient, job: str, now: float) -> _JobFacts:
-    entry = node.get(build_job_path(job, "?removed=true"))
+    entry = node.get(JobJson, build_job_path(job, "?removed=true"))
     answer, waiting = _fetch_decisions(node, job), to_rows(entry.get("waiting", []))
     return _JobFacts(node, job, now, entry, structs.replace(answer, rows=add_waiting(answer.rows, waiting)), waiting)
 
@@ -179,10 +187,10 @@ def _find_at(facts: _JobFacts, moment: TimeArgument) -> _Found:
     return _Found(decided, add_history(decided, runs, spans, per_node=facts.per_node), history, runs)
 
 
-def _add_active(entry: Row, history: list[Row]) -> list[Row]:
+def _add_active(entry: JobJson, history: list[HistoryRow]) -> list[HistoryRow]:
     """Put the active runs before the history. A run that ended between the two requests is listed once."""
     ended = {row["run_id"] for row in history}
-    active: list[Row] = [
+    active: list[RunningRow] = [
         {**run, "outcome": "still running", "duration": None, "fail_reason": None}
         for run in to_rows(entry.get("running_on", []))
         if run["run_id"] not in ended
@@ -190,7 +198,7 @@ def _add_active(entry: Row, history: list[Row]) -> list[Row]:
     return [*active, *history]
 
 
-def _format_not_due_answer(facts: _JobFacts, found: _Found, moment: TimeArgument, schedule: Row) -> Iterator[str]:
+def _format_not_due_answer(facts: _JobFacts, found: _Found, moment: TimeArgument, schedule: WhyJson) -> Iterator[str]:
     """Yield the lines that say why the job was not due at ``moment``, and the gap that contains that time."""
     zone = get_job_zone(facts.entry)
     in_gap, start = moment.is_in_dst_gap(facts.now, zone), moment.get_spans(facts.now, zone)[0][0]
@@ -204,7 +212,7 @@ def _format_not_due_answer(facts: _JobFacts, found: _Found, moment: TimeArgument
 
 
 def _format_answer(facts: _JobFacts, found: _Found) -> Iterator[str]:
-    for line in format_exclusion(found.excluded.get("excluded")):
+    for line in format_exclusion(found.excluded):
         yield f"{facts.job}, {line}"
     groups = _group_by_time(found.matches)
     for group in groups[:MAX_TIMES_SHOWN]:
@@ -214,7 +222,7 @@ def _format_answer(facts: _JobFacts, found: _Found) -> Iterator[str]:
     yield from _format_unanswered(facts.answer)
 
 
-def _format_notes(facts: _JobFacts, found: _Found, conditions: Iterable[Row]) -> Iterator[str]:
+def _format_notes(facts: _JobFacts, found: _Found, conditions: Iterable[ConditionJson]) -> Iterator[str]:
     """Yield the lines about the present state of the node and the job."""
     for row in conditions:
         yield f"now on this node: {sanitize(row.get('message'))}"
@@ -226,50 +234,51 @@ def _format_notes(facts: _JobFacts, found: _Found, conditions: Iterable[Row]) ->
         yield "the nodes share no history, so this answer lacks the results of other nodes"
 
 
-def _describe_answer(facts: _JobFacts, found: _Found, conditions: list[dict[str, Json]]) -> dict[str, Json]:
+def _describe_answer(facts: _JobFacts, found: _Found, conditions: list[ConditionJson]) -> dict[str, object]:
     """Return the object that ``--json`` prints."""
     answer, added = facts.answer, [row for row in found.matches if row.get("source") == HISTORY]
     entries = _describe_decisions(found.decided, found.history, answer) + _describe_decisions(added, found.runs, answer)
-    problems: dict[str, Json] = {"conditions": [*conditions]} if conditions else {}
+    problems: dict[str, object] = {"conditions": conditions} if conditions else {}
     problems |= {"retry": facts.entry["retry"]} if format_retry(facts.entry, facts.now) else {}
-    return {"job": facts.job, "decisions": entries, **answer.fleet, **problems, **found.excluded}
+    problems |= {"excluded": found.excluded} if found.excluded else {}
+    return {"job": facts.job, "decisions": entries, **answer.fleet, **problems}
 
 
-def _describe_decisions(rows: Iterable[Row], history: list[Row], answer: Decisions) -> list[Json]:
+def _describe_decisions(rows: Iterable[AnyDecision], history: list[HistoryRow], answer: Decisions) -> list[object]:
     return [
         {
             **row,
             "because": None if row["reason"] is None else _explain(row),
-            "runs": [dict(run) for run in _find_runs(row, history, answer)],
+            "runs": _find_runs(row, history, answer),
         }
         for row in rows
     ]
 
 
-def _get_evidence(row: Row) -> Row:
-    return evidence if isinstance(evidence := row.get("evidence"), dict) else {}
+def _get_evidence(row: AnyDecision) -> JsonObject:
+    return to_object(row.get("evidence"))
 
 
-def _get_words(row: Row) -> Json:
+def _get_words(row: AnyDecision) -> Json:
     """Return an admission rule's explanation. Other decisions may have a ``detail`` too."""
     is_by_rule = str(row["reason"]) in {*RULE_SKIPS, Reason.WAITING, Reason.STARTING_DEADLINE, Reason.CANCELLED}
     return _get_evidence(row).get("detail") if is_by_rule else None
 
 
-def _explain(row: Row) -> str:
+def _explain(row: AnyDecision) -> str:
     return explain_reason(row["reason"], _get_words(row))
 
 
-def _format_also_waiting(waiting: Sequence[Row]) -> str:
+def _format_also_waiting(waiting: Sequence[WaitingAttemptJson]) -> str:
     first, more = waiting[0], f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
     due = f" due {_format_time(first['scheduled_at'])}" if first.get("scheduled_at") else ""
     return f"waiting now: the attempt{due}{more}: {sanitize(first.get('detail'))}"
 
 
-def _fetch_conditions(node: NodeClient) -> list[dict[str, Json]]:
+def _fetch_conditions(node: NodeClient) -> list[ConditionJson]:
     """Fetch the node's current conditions, such as a full store. The decisions are worth showing without them."""
     try:
-        return to_rows(node.get("/cluster").get("conditions", []))
+        return to_rows(node.get(ClusterJson, "/cluster").get("conditions", []))
     except NodeError:
         return []
 
@@ -281,26 +290,32 @@ def _print_lines(facts: _JobFacts, lines: Iterable[str]) -> None:
 
 def _fetch_decisions(node: NodeClient, job: str) -> Decisions:
     """Fetch the decisions of a node and its peers. A node that cannot query peers returns only its own."""
-    document = node.get(build_job_path(job, f"/decisions?limit={FULL_LIMIT}&fleet=true"))
-    nodes = _require_rows(document, "nodes", NODE_KEYS) if "nodes" in document else []
-    return Decisions(_require_rows(document, "decisions", DECISION_KEYS), document.get("channel"), nodes)
+    document = node.get(DecisionsJson, build_job_path(job, f"/decisions?limit={FULL_LIMIT}&fleet=true"))
+    nodes = _require_rows(document.get("nodes", []), "nodes", NODE_KEYS)
+    rows = _require_rows(document.get("decisions"), "decisions", DECISION_KEYS)
+    return Decisions(rows, document.get("channel"), nodes)
 
 
-def _fetch_history(node: NodeClient, job: str, matches: Sequence[Row], at: float = math.inf) -> list[Row]:
+def _fetch_runs(node: NodeClient, job: str, limit: int) -> list[HistoryRow]:
+    document = node.get(RunsJson, build_job_path(job, f"/runs?limit={limit}"))
+    return [*_require_rows(document.get("runs"), "runs", RUN_KEYS)]
+
+
+def _fetch_history(
+    node: NodeClient, job: str, matches: Sequence[AnyDecision], at: float = math.inf
+) -> list[HistoryRow]:
     """Fetch the job's runs, newest first. Fetch all only if the first page does not cover ``matches`` and ``at``."""
-    rows = _require_rows(node.get(build_job_path(job, f"/runs?limit={FIRST_LIMIT}")), "runs", RUN_KEYS)
+    rows = _fetch_runs(node, job, FIRST_LIMIT)
     ids = {row["run_id"] for row in rows}
     # A run that was repeated later has an old scheduled time, so only its end says how far back the page goes.
     times = (row.get("finished_at") or row["scheduled_at"] for row in rows)
     since = min((_parse_time(iso) for iso in times if isinstance(iso, str)), default=0)
     covered = all(row["run_id"] in ids or (row["run_id"] is None and _get_due_time(row) >= since) for row in matches)
     enough = len(rows) < FIRST_LIMIT or (covered and (bool(matches) or at >= since))
-    return (
-        rows if enough else _require_rows(node.get(build_job_path(job, f"/runs?limit={FULL_LIMIT}")), "runs", RUN_KEYS)
-    )
+    return rows if enough else _fetch_runs(node, job, FULL_LIMIT)
 
 
-def _check_not_due(facts: _JobFacts, found: _Found, moment: TimeArgument) -> Row | None:
+def _check_not_due(facts: _JobFacts, found: _Found, moment: TimeArgument) -> WhyJson | None:
     """Fetch the reason why the job was not due at ``moment``.
 
     Return None if it was due, or if the time is in the future and no calendar excludes it.
@@ -320,17 +335,16 @@ def _check_not_due(facts: _JobFacts, found: _Found, moment: TimeArgument) -> Row
     return matches[0] if all(result is not None for result in matches) else None
 
 
-def _require_rows(document: Mapping[str, Json], key: str, needed: Sequence[str]) -> list[Row]:
-    rows = document.get(key)
+def _require_rows(rows: list[_Answer] | None, key: str, needed: Sequence[str]) -> list[_Answer]:
     if not isinstance(rows, list):
         raise NodeError(f"the answer has no {key}: is this the API of a cronstable 2?")
-    matches: list[Row] = [row for row in rows if isinstance(row, dict) and all(name in row for name in needed)]
+    matches = [row for row in to_rows(rows) if all(name in row for name in needed)]
     if len(matches) < len(rows):
         raise NodeError(f"some {key} lack {', '.join(needed)}: is this the API of a cronstable 2?")
     return matches
 
 
-def _filter_by_time(rows: Iterable[Row], spans: list[tuple[int, int]]) -> list[Row]:
+def _filter_by_time(rows: Iterable[AnyDecision], spans: list[tuple[int, int]]) -> list[AnyDecision]:
     """Return the decisions about times within ``spans``, including those that cover several occurrences."""
     return [
         row
@@ -340,7 +354,7 @@ def _filter_by_time(rows: Iterable[Row], spans: list[tuple[int, int]]) -> list[R
     ]
 
 
-def _get_covered_range(row: Row) -> Iterator[tuple[int, int]]:
+def _get_covered_range(row: AnyDecision) -> Iterator[tuple[int, int]]:
     scheduled_at, evidence = row.get("scheduled_at"), row.get("evidence")
     if not isinstance(scheduled_at, str):
         return
@@ -349,14 +363,14 @@ def _get_covered_range(row: Row) -> Iterator[tuple[int, int]]:
     yield (int(first) if isinstance(first, int | float) and first < at else at), at
 
 
-def _get_due_time(row: Row) -> float:
+def _get_due_time(row: AnyDecision) -> float:
     """Return a decision's scheduled time as Unix time, or infinity if it has none."""
     return _parse_time(row["scheduled_at"]) if isinstance(row["scheduled_at"], str) else float("inf")
 
 
-def _group_by_time(rows: Iterable[Row]) -> list[list[Row]]:
+def _group_by_time(rows: Iterable[AnyDecision]) -> list[list[AnyDecision]]:
     """Group consecutive decisions by scheduled time. A decision without one forms its own group."""
-    groups: list[list[Row]] = []
+    groups: list[list[AnyDecision]] = []
     for row in rows:
         same = bool(groups) and row["scheduled_at"] is not None and groups[-1][0]["scheduled_at"] == row["scheduled_at"]
         if same:
@@ -366,7 +380,7 @@ def _group_by_time(rows: Iterable[Row]) -> list[list[Row]]:
     return groups
 
 
-def _find_runs(row: Row, history: list[Row], answer: Decisions) -> list[Row]:
+def _find_runs(row: AnyDecision, history: list[HistoryRow], answer: Decisions) -> list[HistoryRow]:
     """Return the ``runs`` of a decision in ``--json``, oldest first. A peer's decision has none."""
     if row.get("source") != HISTORY and not answer.filter_local([row]):
         return []
@@ -403,7 +417,7 @@ def _explain_no_match(facts: _JobFacts, moment: TimeArgument | None) -> str:
     return f"{node.label} remembers no decision about {job!r} at {format_rfc3339(start)}{since}{due}"
 
 
-def _format_group(facts: _JobFacts, group: Sequence[Row], history: list[Row]) -> Iterator[str]:
+def _format_group(facts: _JobFacts, group: Sequence[AnyDecision], history: list[HistoryRow]) -> Iterator[str]:
     """Yield the lines that describe all nodes' decisions about one scheduled time."""
     due = group[0]["scheduled_at"]
     started = {row["run_id"] for row in group}
@@ -415,19 +429,21 @@ def _format_group(facts: _JobFacts, group: Sequence[Row], history: list[Row]) ->
     yield f"{facts.job}, {_describe_cause(group[0], left)}"
     for row, runs in _assign_runs(group, left, per_node=facts.per_node):
         yield from _format_decision(row, runs, facts.answer, is_settled=group[0]["verdict"] == "run")
-    is_complete = due is None or any(row.get("source") == HISTORY or "waiting" in row for row in group)
+    is_complete = due is None or any(row.get("source") == HISTORY or row.get("waiting") for row in group)
     if not is_complete:
         yield from _format_undecided(group, facts.answer)
 
 
-def _assign_runs(group: Sequence[Row], runs: list[Row], *, per_node: bool) -> Iterator[tuple[Row, list[Row]]]:
+def _assign_runs(
+    group: Sequence[AnyDecision], runs: list[HistoryRow], *, per_node: bool
+) -> Iterator[tuple[AnyDecision, list[HistoryRow]]]:
     """Yield the decisions to show, each with its runs. Retries and repeats go with the first one that fits them."""
     started = {row["run_id"] for row in group}
     for row in group:
         if is_detail(row, group):
             continue
         others = started - {row["run_id"]}
-        candidates = [] if "waiting" in row else runs
+        candidates = [] if row.get("waiting") else runs
         own = [
             run
             for run in candidates
@@ -437,7 +453,7 @@ def _assign_runs(group: Sequence[Row], runs: list[Row], *, per_node: bool) -> It
         yield row, own
 
 
-def _format_undecided(group: Sequence[Row], answer: Decisions) -> Iterator[str]:
+def _format_undecided(group: Sequence[AnyDecision], answer: Decisions) -> Iterator[str]:
     """Yield a line for each node that answered, but has no decision in ``group``."""
     decided = {row["node"] for row in group}
     for node in answer.nodes:
@@ -449,17 +465,17 @@ def _format_undecided(group: Sequence[Row], answer: Decisions) -> Iterator[str]:
             yield f"  no decision of {node['node']} ({since})"
 
 
-def _describe_cause(row: Row, runs: Sequence[Row]) -> str:
+def _describe_cause(row: AnyDecision, runs: Sequence[HistoryRow]) -> str:
     if row["scheduled_at"] is not None:
         return f"due {_format_time(row['scheduled_at'])}"
-    run, at = runs[0] if runs else {}, _format_time(row["decided_at"])
+    run, at = to_object(runs[0] if runs else None), _format_time(row["decided_at"])
     if row["reason"] == Reason.MANUAL or run.get("trigger") == "manual":
         wanted = run.get("scheduled_at")
         return f"started by hand at {at}{'' if wanted is None else f' for {_format_time(wanted)}'}"
     return f"started at boot, at {at}" if run.get("trigger") == "reboot" else f"requested by hand or at boot, at {at}"
 
 
-def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled: bool) -> Iterator[str]:
+def _format_decision(row: AnyDecision, runs: list[HistoryRow], answer: Decisions, *, is_settled: bool) -> Iterator[str]:
     """Yield the lines about one decision and its runs. ``is_settled``: some node has started the occurrence."""
     if isinstance(waiting := row.get("waiting"), dict):
         yield from _format_held_back(row, waiting)
@@ -480,25 +496,25 @@ def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled
         yield f"    ask {other} what it did"
 
 
-def _is_routine(row: Row) -> bool:
+def _is_routine(row: AnyDecision) -> bool:
     """Return True if the decision is a start that needs no explanation."""
     return row["verdict"] == "run" and (row["reason"] is None or str(row["reason"]) in ROUTINE_STARTS)
 
 
-def _format_reason(row: Row) -> str:
+def _format_reason(row: AnyDecision) -> str:
     if row["reason"] is None or _is_routine(row):
         return ""
     return f": {sanitize(explain_skip(str(row['reason']), _get_words(row)))}"
 
 
-def _format_held_back(row: Row, waiting: Row) -> Iterator[str]:
+def _format_held_back(row: AnyDecision, waiting: WaitingAttemptJson) -> Iterator[str]:
     attempt, deadline = name_attempt(waiting), waiting.get("deadline")
     yield f"  {f'{attempt} is ' if attempt else ''}held back on {row['node']}{_format_reason(row)}"
     end = f"missed if it still waits at {_format_time(deadline)}" if deadline else "no deadline"
     yield f"    since {_format_time(row['decided_at'])}; {end}"
 
 
-def _format_runs(row: Row, runs: list[Row], answer: Decisions) -> Iterator[str]:
+def _format_runs(row: AnyDecision, runs: list[HistoryRow], answer: Decisions) -> Iterator[str]:
     """Yield a line for each of the ``runs``, and one for the decision's own run if it is not among them."""
     if row["run_id"] is not None and row["run_id"] not in [run["run_id"] for run in runs]:
         here = row.get("source") == HISTORY or bool(answer.filter_local([row]))
@@ -509,7 +525,7 @@ def _format_runs(row: Row, runs: list[Row], answer: Decisions) -> Iterator[str]:
         yield f"    run {run['run_id']}{_format_origin(run, row)}: {_format_outcome(run)}"
 
 
-def _format_all_evidence(row: Row) -> str:
+def _format_all_evidence(row: AnyDecision) -> str:
     if _is_routine(row):
         return ""
     hidden = INTERNAL_KEYS | ({"detail"} if _get_words(row) else set())
@@ -517,7 +533,7 @@ def _format_all_evidence(row: Row) -> str:
     return ", ".join(f"{name}: {_format_evidence(name, value)}" for name, value in shown)
 
 
-def _find_node_to_ask(row: Row, answer: Decisions) -> Json:
+def _find_node_to_ask(row: AnyDecision, answer: Decisions) -> Json:
     """Return the node to which a skip left the occurrence, or None if that node has answered itself."""
     evidence = _get_evidence(row)
     other = evidence.get("owner") or evidence.get("leader")
@@ -532,7 +548,7 @@ def _format_unanswered(answer: Decisions) -> Iterator[str]:
             yield f"no answer from {node['node'] or node['host']}: {node['problem']}"
 
 
-def _format_origin(run: Row, decision: Row) -> str:
+def _format_origin(run: HistoryRow, decision: AnyDecision) -> str:
     """Return what sets a run apart from the decision under which it is listed."""
     parts = [name_run(run)] if run["attempt"] else []
     if run.get("started_by"):
@@ -542,7 +558,7 @@ def _format_origin(run: Row, decision: Row) -> str:
     return f" ({', '.join(parts)})" if parts else ""
 
 
-def _format_outcome(run: Row) -> str:
+def _format_outcome(run: HistoryRow) -> str:
     outcome, duration, reason = name_outcome(run), run["duration"], run["fail_reason"]
     elapsed = f" in {format_duration(duration)}" if isinstance(duration, int | float) else ""
     cause = explain_failure(str(reason)).removeprefix(f"{outcome}: ") if reason and reason != outcome else ""
@@ -565,7 +581,7 @@ def _format_unix_time(seconds: float) -> str:
         return str(seconds)
 
 
-def _format_time(iso: Json) -> str:
+def _format_time(iso: str | None) -> str:
     """Format an API timestamp in whole seconds."""
     return format_rfc3339(_parse_time(iso)) if isinstance(iso, str) else str(iso)
 

@@ -2,22 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Final, TypeAlias
+from typing import Final, NotRequired, TypeAlias
 
 from cronstable.cli.terminal import parse_time
 from cronstable.model.decision import SILENT_SKIPS, Reason, is_missed
 from cronstable.model.job import Json
+from cronstable_builtin.answers.common import JsonObject
+from cronstable_builtin.answers.jobs import WaitingAttemptJson
+from cronstable_builtin.answers.runs import DecisionJson, MissedJson
+from cronstable_builtin.remote.waiting import HistoryRow
 
 HISTORY: Final = "history"
 """The ``source`` of a decision that was made from a history row."""
 
-Row: TypeAlias = Mapping[str, Json]
+
+class DerivedDecision(MissedJson):
+    """A decision that the command has made from a row of the history, or from an attempt that is ``waiting``."""
+
+    node: str | None
+    scheduled_at: str | None
+    decided_at: str | None
+    verdict: str
+    reason: str | None
+    evidence: JsonObject
+    run_id: str | None
+    provisional: bool
+    source: NotRequired[str]
+    waiting: NotRequired[WaitingAttemptJson]
+
+
+AnyDecision: TypeAlias = DecisionJson | DerivedDecision
 Spans: TypeAlias = Sequence[tuple[int, int]]
 
 
-def add_history(decisions: Sequence[Row], history: Sequence[Row], spans: Spans, *, per_node: bool) -> list[Row]:
+def add_history(
+    decisions: Sequence[AnyDecision], history: Sequence[HistoryRow], spans: Spans, *, per_node: bool
+) -> list[AnyDecision]:
     """Return the ``decisions`` about ``spans``, completed by the ``history``, newest first.
 
     For each time, the cluster's verdict comes first. With ``per_node``, each node has its own occurrences.
@@ -25,7 +47,7 @@ def add_history(decisions: Sequence[Row], history: Sequence[Row], spans: Spans, 
     runs = [row for row in reversed(history) if _is_run(row) and _find_overlap(row, spans) is not None]
     skips = [row for row in history if row["outcome"] == "skipped" and _find_overlap(row, spans) is not None]
 
-    def place(row: Row) -> tuple[int | None, str]:
+    def place(row: AnyDecision | HistoryRow) -> tuple[int | None, str]:
         return _read_time(row["scheduled_at"]), str(row.get("node")) if per_node else ""
 
     found = [row for row in decisions if not any(_is_about(skip, row) for skip in skips)]
@@ -44,7 +66,9 @@ def add_history(decisions: Sequence[Row], history: Sequence[Row], spans: Spans, 
     return sorted(found, key=lambda row: (-(place(row)[0] or 0), _rank(row)))
 
 
-def find_latest(decisions: Sequence[Row], history: Sequence[Row], *, per_node: bool) -> list[Row]:
+def find_latest(
+    decisions: Sequence[AnyDecision], history: Sequence[HistoryRow], *, per_node: bool
+) -> list[AnyDecision]:
     """Return the verdicts on the latest occurrence or manual run. ``decisions`` are the remembered ones about it."""
     rows = [row for row in history if _is_run(row) or row["outcome"] == "skipped"]
     known = {row["run_id"] for row in decisions} - {None}
@@ -60,7 +84,7 @@ def find_latest(decisions: Sequence[Row], history: Sequence[Row], *, per_node: b
     return add_history(decisions, history, [(at, at + 1)], per_node=per_node)
 
 
-def add_waiting(decisions: Sequence[Row], waiting: Sequence[Row]) -> list[Row]:
+def add_waiting(decisions: Sequence[AnyDecision], waiting: Sequence[WaitingAttemptJson]) -> list[AnyDecision]:
     """Replace past decisions to wait by the attempts that wait now on any node, with their current reasons."""
     found = [row for row in decisions if row["reason"] != Reason.WAITING]
     if not waiting:
@@ -75,41 +99,41 @@ def add_waiting(decisions: Sequence[Row], waiting: Sequence[Row]) -> list[Row]:
             "evidence": {"detail": row.get("detail")},
             "run_id": None,
             "provisional": True,
-            "waiting": dict(row),
+            "waiting": row,
         }
         for row in waiting
     ]
     return sorted(found, key=lambda row: -_get_due_time(row))
 
 
-def is_detail(row: Row, group: Sequence[Row]) -> bool:
+def is_detail(row: AnyDecision, group: Sequence[AnyDecision]) -> bool:
     """Return True if the row is a follower's routine skip, and the group also has the occurrence's real verdict."""
     return row["reason"] in SILENT_SKIPS and any(other["reason"] not in SILENT_SKIPS for other in group)
 
 
-def _rank(row: Row) -> int:
+def _rank(row: AnyDecision) -> int:
     return 0 if row["verdict"] == "run" else 2 if row["reason"] in SILENT_SKIPS else 1
 
 
-def _get_due_time(row: Row) -> int:
+def _get_due_time(row: AnyDecision | HistoryRow) -> int:
     """Return the last scheduled time that a row covers. Without one, return the time at which it began."""
     times = (row.get(key) for key in ("skipped_until", "scheduled_at", "decided_at", "started_at", "finished_at"))
     return _read_time(next(filter(None, times), None)) or 0
 
 
-def _is_dismissal(row: Row) -> bool:
+def _is_dismissal(row: HistoryRow) -> bool:
     return row.get("skip_reason") == Reason.DISMISSED
 
 
-def _is_manual(row: Row) -> bool:
-    return Reason.MANUAL in (row.get("trigger"), row.get("reason")) or "started_by" in row
+def _is_manual(row: AnyDecision | HistoryRow) -> bool:
+    return Reason.MANUAL in (row.get("trigger"), row.get("reason")) or row.get("started_by") is not None
 
 
-def _is_run(row: Row) -> bool:
+def _is_run(row: HistoryRow) -> bool:
     return row["run_id"] is not None and row["outcome"] != "skipped"
 
 
-def _is_about(gap: Row, decision: Row) -> bool:
+def _is_about(gap: HistoryRow, decision: AnyDecision) -> bool:
     """Return True if the decision is the one that recorded this gap. It is dated by the gap's end."""
     same = (decision["reason"], decision["node"]) == (gap.get("skip_reason"), gap.get("node"))
     first, last, at = (
@@ -118,13 +142,13 @@ def _is_about(gap: Row, decision: Row) -> bool:
     return same and first is not None and last is not None and first <= (at or 0) <= last
 
 
-def _is_told_by(skip: Row, decision: Row) -> bool:
+def _is_told_by(skip: HistoryRow, decision: AnyDecision) -> bool:
     """Return True if the decision records the same skip as the row. The decision has more detail."""
     same = (decision["reason"], decision["node"]) == (skip.get("skip_reason"), skip.get("node"))
-    return same and "skipped_until" not in skip and decision["scheduled_at"] == skip["scheduled_at"]
+    return same and not skip.get("skipped_until") and decision["scheduled_at"] == skip["scheduled_at"]
 
 
-def _find_overlap(row: Row, spans: Spans) -> int | None:
+def _find_overlap(row: HistoryRow, spans: Spans) -> int | None:
     """Return the first time within ``spans`` that the row covers, or None."""
     first = _read_time(row["scheduled_at"])
     if first is None:
@@ -133,21 +157,22 @@ def _find_overlap(row: Row, spans: Spans) -> int | None:
     return next((max(first, start) for start, end in spans if first < end and start <= last), None)
 
 
-def _to_decision(row: Row, verdict: str, at: Json) -> Row:
+def _to_decision(row: HistoryRow, verdict: str, at: str | None) -> DerivedDecision:
     evidence: dict[str, Json] = {}
     if (last := _read_time(row.get("skipped_until"))) is not None:
         evidence = {"count": row.get("skipped_count"), "first": _read_time(row["scheduled_at"]), "last": last}
     if _is_dismissal(row):
         evidence["by"] = row.get("started_by")
-    if row.get("skip_detail"):
-        evidence["detail"] = row["skip_detail"]
+    if detail := row.get("skip_detail"):
+        evidence["detail"] = detail
+    missed: MissedJson = {"missed": True} if is_missed(str(row.get("skip_reason"))) else {}
     return {
         "node": row.get("node"),
         "scheduled_at": at,
         "decided_at": row.get("started_at") or row.get("finished_at"),
         "verdict": verdict,
         "reason": Reason.MANUAL.value if _is_manual(row) and not _is_dismissal(row) else row.get("skip_reason"),
-        **({"missed": True} if is_missed(str(row.get("skip_reason"))) else {}),
+        **missed,
         "evidence": evidence,
         "run_id": row["run_id"],
         "provisional": False,
@@ -155,6 +180,6 @@ def _to_decision(row: Row, verdict: str, at: Json) -> Row:
     }
 
 
-def _read_time(iso: Json) -> int | None:
+def _read_time(iso: str | None) -> int | None:
     moment = parse_time(iso)
     return None if moment is None else int(moment.timestamp())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import Final
@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import sanitize
-from cronstable.model.job import Json
+from cronstable_builtin.answers.schedules import ExcludedJson, OccurrenceJson, WhyJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 
 COLUMNS: Final = {"day": "day of the month or week"}
@@ -23,13 +23,13 @@ MARKS: Final = {
 }
 
 
-def fetch_not_due_reason(node: NodeClient, job: str, start: int, end: int) -> Mapping[str, Json] | None:
+def fetch_not_due_reason(node: NodeClient, job: str, start: int, end: int) -> WhyJson | None:
     """Fetch the node's explanation of why ``job`` is not due at the Unix time ``start``.
 
     Return None if the job is due in the range [start, end), or if the node no longer has the job.
     """
     try:
-        response = node.get(f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(start)}")
+        response = node.get(WhyJson, f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(start)}")
     except ErrorResponse as refusal:
         if refusal.status == HTTPStatus.NOT_FOUND:
             return None
@@ -41,13 +41,15 @@ def fetch_not_due_reason(node: NodeClient, job: str, start: int, end: int) -> Ma
     return None if due else response
 
 
-def fetch_latest_exclusion(node: NodeClient, job: str, after: int, now: int) -> dict[str, Json]:
-    """Return ``{"excluded": ...}`` if the job's latest past time is excluded and later than ``after``, or else {}."""
-    found = node.get(f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(now + 1)}").get("previous_excluded")
-    return {"excluded": found} if (_parse_time(found) or 0) > after else {}
+def fetch_latest_exclusion(node: NodeClient, job: str, after: int, now: int) -> ExcludedJson | None:
+    """Return the job's latest past time if it is excluded and later than ``after``."""
+    found = node.get(WhyJson, f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(now + 1)}").get(
+        "previous_excluded"
+    )
+    return found if (_parse_time(found) or 0) > after else None
 
 
-def format_exclusion(excluded: Json) -> Iterator[str]:
+def format_exclusion(excluded: ExcludedJson | None) -> Iterator[str]:
     """Yield a line for each calendar entry that excludes an occurrence."""
     at = _parse_time(excluded)
     if at is None or not isinstance(excluded, dict):
@@ -64,7 +66,7 @@ def is_in_dst_gap(wall: datetime) -> bool:
 
 
 def format_not_due(
-    job: str, asked: str, response: Mapping[str, Json], *, in_gap: bool, is_day: bool = False, is_future: bool = False
+    job: str, asked: str, response: WhyJson, *, in_gap: bool, is_day: bool = False, is_future: bool = False
 ) -> Iterator[str]:
     """Yield lines that name the mismatching columns, calendar or clock change, and the nearest occurrences."""
     yield f"{job}, {asked}"
@@ -81,11 +83,11 @@ def format_not_due(
         if mismatches := [COLUMNS.get(name, name) for name, fits in results if fits is False and name not in ignored]:
             yield f"  does not match: {', '.join(mismatches)}"
     yield from (f"  {line}" for line in format_exclusion(response.get("excluded")))
-    for name, title in (("previous", "before"), ("next", "after")):
-        yield f"  due {title}: {_format_occurrence(response.get(name))}"
+    yield f"  due before: {_format_occurrence(response.get('previous'))}"
+    yield f"  due after: {_format_occurrence(response.get('next'))}"
 
 
-def _format_occurrence(value: Json) -> str:
+def _format_occurrence(value: OccurrenceJson | None) -> str:
     at = _parse_time(value)
     if at is None or not isinstance(value, dict):
         return "never"
@@ -94,7 +96,7 @@ def _format_occurrence(value: Json) -> str:
     return f"{format_rfc3339(at)} ({value.get('local')}{note})"
 
 
-def _parse_time(value: Json) -> int | None:
+def _parse_time(value: OccurrenceJson | ExcludedJson | None) -> int | None:
     text = value.get("at") if isinstance(value, dict) else None
     if not isinstance(text, str):
         return None

@@ -8,6 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from playwright.sync_api import expect
 
+from cronstable_builtin.answers.node import WhoamiJson
 from cronstable_builtin.remote.client import NodeError, create_client
 from tests.browser.conftest import confirm
 
@@ -77,7 +78,7 @@ def test_the_dashboard_needs_the_password_once_and_then_the_token(proxy, open_pa
 
 def test_the_command_line_takes_the_password_from_the_url(proxy):
     address = f"127.0.0.1:{proxy.server_port}"
-    assert create_client(f"http://joe:p%77@{address}", "act").get("/whoami")["label"] == "ops"
+    assert create_client(f"http://joe:p%77@{address}", "act").get(WhoamiJson, "/whoami")["label"] == "ops"
     with pytest.raises(NodeError, match="if a proxy needs a password") as refused:
-        create_client(f"http://joe:mistyped@{address}", "act").get("/whoami")
+        create_client(f"http://joe:mistyped@{address}", "act").get(WhoamiJson, "/whoami")
     assert "mistyped" not in refused.value.message

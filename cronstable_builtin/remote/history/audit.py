@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 import click
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.terminal import show_json
-from cronstable.model.job import Json
 from cronstable.plugin.report_text import CHAT_LINES
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
+from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, JobBeginningJson, ToRepairJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_object, to_rows
 from cronstable_builtin.remote.history.audit_text import (
     COUNTS,
     RARE_COUNTS,
     REMEDIES,
-    Row,
     format_account,
     format_repairs,
     format_summary,
@@ -88,55 +87,63 @@ def audit_command(
         # A job that fails by this command's exit code would otherwise fail each later audit too.
         query.append(("without", caller))
     query += [("without", name) for name in without]
-    account = _fetch_repairs(node, query) if to_repair else fetch_period(node, "/audit", query)
-    if not all(isinstance(account.get(key), int) for key in (["to_repair"] if to_repair else COUNTS | RARE_COUNTS)):
+    options = _list_node_options(context.params, node)
+    account: AuditJson | ToRepairJson
+    if to_repair:
+        account = _fetch_repairs(node, query)
+        counts, lines = [account.get("to_repair")], format_repairs(account, options)
+    else:
+        account = fetch_period(node, AuditJson, "/audit", query)
+        counts = [account.get(key) for key in COUNTS | RARE_COUNTS]
+        selection = [*(f"--without={name}" for name in without), *(["--", *patterns] if patterns else [])]
+        lines = format_account(account, selection, options, is_until_now=last is None)
+        lines = _add_summary(lines, account) if caller else lines
+    if not all(isinstance(count, int) for count in counts):
         raise NodeError(f"{node.label} has sent no account: is this the API of a cronstable 2?")
     _warn_of_unmatched(account, without)
-    options = _list_node_options(context.params, node)
     if as_json:
         show_json(account)
-    elif to_repair:
-        click.echo("\n".join(format_repairs(account, options)))
     else:
-        selection = [*(f"--without={name}" for name in without), *(["--", *patterns] if patterns else [])]
-        lines = [*format_account(account, selection, options, is_until_now=last is None)]
-        # A job's report in a chat has only the last lines, and stderr may take half of them.
-        lines += format_summary(account) if caller and len(lines) > CHAT_LINES // 2 else ()
         click.echo("\n".join(lines))
     return _choose_exit_code(account, allow_short_history=allow_short_history)
 
 
-def _fetch_repairs(node: NodeClient, query: Query) -> dict[str, Json]:
+def _add_summary(lines: Iterable[str], account: AuditJson) -> Iterator[str]:
+    """A job's report in a chat has only the last lines, and stderr may take half of them."""
+    yield from (shown := [*lines])
+    if len(shown) > CHAT_LINES // 2:
+        yield from format_summary(account)
+
+
+def _fetch_repairs(node: NodeClient, query: Query) -> ToRepairJson:
     path = "/audit/to-repair"
     try:
-        return fetch_period(node, path, query)
+        return fetch_period(node, ToRepairJson, path, query)
     except ErrorResponse as error:
         if error.document.get("error") != f"there is no {path}":
             raise
         raise NodeError(f"{node.label} is older than 2.6: upgrade it, or leave out --to-repair") from None
 
 
-def _warn_of_unmatched(account: Row, without: Sequence[str]) -> None:
-    for name in names if isinstance(names := account.get("unmatched"), list) else ():
+def _warn_of_unmatched(account: AuditJson | ToRepairJson, without: Sequence[str]) -> None:
+    for name in account.get("unmatched") or ():
         if name in without:
             click.echo(
                 f"cronstable: --without leaves nothing out, because no job has the exact name {name!r}", err=True
             )
 
 
-def _choose_exit_code(account: Row, *, allow_short_history: bool) -> int:
+def _choose_exit_code(account: AuditJson | ToRepairJson, *, allow_short_history: bool) -> int:
     if any(account.get(key) for key in ("to_repair", "not_done", "older")):
         return FAILED
-    return INCOMPLETE if account.get("problems") or (_lacks_rows(account) and not allow_short_history) else OK
+    is_short = any(map(_lacks_rows, to_rows(account.get("jobs"))))
+    return INCOMPLETE if account.get("problems") or (is_short and not allow_short_history) else OK
 
 
-def _lacks_rows(account: Row) -> bool:
+def _lacks_rows(entry: AuditJobJson | JobBeginningJson) -> bool:
     """Return True if rows of the period are gone. The unknown first seconds of a new cluster have theirs."""
-    for entry in to_rows(account.get("jobs")):
-        reason = next((each.get("reason") for each in to_rows([entry.get("history")])), None)
-        if str(reason) in REMEDIES or (entry.get("unknown") and reason != "new-cluster"):
-            return True
-    return False
+    reason = to_object(entry.get("history")).get("reason")
+    return reason in REMEDIES or bool(entry.get("unknown") and reason != "new-cluster")
 
 
 def _list_node_options(given: Mapping[str, object], node: NodeClient) -> dict[str, str]:

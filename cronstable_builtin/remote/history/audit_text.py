@@ -6,30 +6,39 @@ import shlex
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import tzinfo
-from typing import Final, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 import click
 
 from cronstable.cli.terminal import convert_times, format_time, sanitize
-from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.plugin.report_text import CHAT_LINE_LENGTH
-from cronstable_builtin.remote.client import to_rows
+from cronstable_builtin.answers.audit import (
+    AccountJson,
+    AuditJson,
+    AuditSeriesJson,
+    BeginningJson,
+    CommandJson,
+    OmittedJson,
+    SpanJson,
+    ToRepairJson,
+)
+from cronstable_builtin.remote.client import to_object, to_rows
 from cronstable_builtin.remote.history.period import (
     find_common_zone,
 )
 from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
 
-Row: TypeAlias = Mapping[str, Json]
+_CountWords: TypeAlias = dict[Literal["due", "done", "left_out", "not_done", "open", "unknown"], str]
 
 MAX_OWED_LINES: Final = 4
 MAX_NAMES: Final = 5
 MAX_LEFT_OUT: Final = 10
 SAME_EDIT: Final = 3600
 """Histories that begin for one reason within so many seconds share a line."""
-COUNTS: Final = {"due": "due", "done": "done", "left_out": "left out on purpose", "not_done": "not done"}
-RARE_COUNTS: Final = {"open": "still open", "unknown": "unknown"}
+COUNTS: Final[_CountWords] = {"due": "due", "done": "done", "left_out": "left out on purpose", "not_done": "not done"}
+RARE_COUNTS: Final[_CountWords] = {"open": "still open", "unknown": "unknown"}
 REMEDIES: Final = {
     "trimmed": "raise `state.maxRunsPerJob`",
     "restart": "add a `state` section",
@@ -39,7 +48,7 @@ REMEDIES: Final = {
 
 
 def format_account(
-    account: Row, selection: Sequence[str], options: Mapping[str, str], *, is_until_now: bool
+    account: AuditJson, selection: Sequence[str], options: Mapping[str, str], *, is_until_now: bool
 ) -> Iterator[str]:
     """Yield the totals, what is not done or left out, and what the account lacks.
 
@@ -56,21 +65,26 @@ def format_account(
         count = f"{older['count']:,} older occurrences are" if older["count"] != 1 else "1 older occurrence is"
         yield click.style(f"{count} still not done", fg="red", bold=True)
         command = ["cronstable", "audit", "--from", str(older.get("first")), *selection]
-        yield _format_command(shlex.join(command), {"here": True}, options)
+        yield _format_command(shlex.join(command), None, options)
     yield from _format_left_out(to_rows(account.get("omitted")))
     yield from _format_holes(account)
 
 
-def format_repairs(document: Row, options: Mapping[str, str]) -> Iterator[str]:
+def format_repairs(document: ToRepairJson, options: Mapping[str, str]) -> Iterator[str]:
     """Yield what needs a person. The owed work and the total come last, because a chat gets only the last lines."""
     for row in to_rows(document.get("incidents")):
-        name, repair = click.style(_name(row.get("job"), row.get("node")), fg="red", bold=True), _get_repair(row)
+        name, repair = (
+            click.style(_name(row.get("job"), row.get("node")), fg="red", bold=True),
+            to_object(row.get("repair")),
+        )
         cause = sanitize(f"{row.get('text')}; {repair.get('note')}")
         yield f"{name}  {format_time(row.get('at'), find_zone(row))}  {cause}"
         yield _format_command(repair.get("command"), repair, options)
-    undone, owed = to_rows(document.get("undone")), _get_owed(document)
-    last = {str(_get_repair(row).get("command")) for row in undone if row.get("job") in owed}
-    yield from _format_undone(sorted(undone, key=lambda row: _get_repair(row).get("command") in last), options)
+    undone, owed = to_rows(document.get("undone")), to_object(document.get("owed"))
+    last = {str(to_object(row.get("repair")).get("command")) for row in undone if row.get("job") in owed}
+    yield from _format_undone(
+        sorted(undone, key=lambda row: to_object(row.get("repair")).get("command") in last), options
+    )
     if document.get("truncated"):
         yield "only the newest series of each job are listed; the others follow once those are repaired"
     yield from _format_holes(document)
@@ -78,44 +92,36 @@ def format_repairs(document: Row, options: Mapping[str, str]) -> Iterator[str]:
     yield click.style(f"{document['to_repair']:,} to repair", bold=True)
 
 
-def format_summary(account: Row) -> Iterator[str]:
+def format_summary(account: AuditJson) -> Iterator[str]:
     """Yield the owed work and the totals of a period, for the end of a long report."""
     yield from _format_owed(account)
     older = "".join(f", and {each['count']:,} from before the period" for each in to_rows([account.get("older")]))
     yield f"in all: {account['not_done']:,} not done{older}"
 
 
-def _format_totals(account: Row) -> str:
+def _format_totals(account: AuditJson) -> str:
     words = COUNTS | {key: text for key, text in RARE_COUNTS.items() if account[key]}
     return ", ".join(f"{account[key]:,} {text}" for key, text in words.items())
 
 
-def _format_owed(document: Row) -> list[str]:
+def _format_owed(document: AccountJson) -> list[str]:
     """Return the number of occurrences that each job owes, in lines that a chat does not shorten."""
-    text = ", ".join(f"{sanitize(name)} ({count:,})" for name, count in _get_owed(document).items())
+    text = ", ".join(f"{sanitize(name)} ({count:,})" for name, count in to_object(document.get("owed")).items())
     return textwrap.wrap(
         text, CHAT_LINE_LENGTH, initial_indent="owed: ", max_lines=MAX_OWED_LINES, break_on_hyphens=False
     )
 
 
-def _get_owed(document: Row) -> Row:
-    return next(iter(to_rows([document.get("owed")])), {})
-
-
-def _get_repair(row: Row) -> Row:
-    return next(iter(to_rows([row.get("repair")])), {})
-
-
-def _format_holes(account: Row) -> Iterator[str]:
+def _format_holes(account: AuditJson | ToRepairJson) -> Iterator[str]:
     yield from _format_beginnings(account, find_common_zone(to_rows(account.get("jobs"))))
-    for problem in problems if isinstance(problems := account.get("problems"), list) else ():
+    for problem in account.get("problems") or ():
         yield click.style(f"the account is incomplete: {sanitize(problem)}", fg="red")
 
 
-def _format_beginnings(account: Row, zone: tzinfo | None) -> Iterator[str]:
+def _format_beginnings(account: AuditJson | ToRepairJson, zone: tzinfo | None) -> Iterator[str]:
     """Yield a line for each group of jobs whose history does not cover the period."""
     found = [(entry, each) for entry in to_rows(account.get("jobs")) for each in to_rows([entry.get("history")])]
-    groups: list[tuple[Row, list[str]]] = []
+    groups: list[tuple[BeginningJson, list[str]]] = []
     for entry, history in sorted(found, key=lambda pair: (str(pair[1].get("text")), str(pair[1].get("begins")))):
         if not groups or not _is_same_beginning(groups[-1][0], history):
             groups.append((history, []))
@@ -132,12 +138,12 @@ def _format_beginnings(account: Row, zone: tzinfo | None) -> Iterator[str]:
         yield sanitize(f"{', '.join(names[:MAX_NAMES])}{more}: {start}{text}{remedy}")
 
 
-def _is_same_beginning(first: Row, other: Row) -> bool:
+def _is_same_beginning(first: BeginningJson, other: BeginningJson) -> bool:
     distance = (read_time(other.get("begins")) or 0) - (read_time(first.get("begins")) or 0)
     return first.get("text") == other.get("text") and distance <= (SAME_EDIT if first.get("reason") == "new" else 0)
 
 
-def _format_left_out(rows: Sequence[Row]) -> Iterator[str]:
+def _format_left_out(rows: Sequence[OmittedJson]) -> Iterator[str]:
     """Yield which occurrences were left out on purpose, and why. Children are counted with their ancestor."""
     roots = {(row.get("job"), row.get("text")) for row in rows if row.get("with") is None}
     shown = [row for row in rows if (row.get("with"), row.get("text")) not in roots]
@@ -150,16 +156,16 @@ def _format_left_out(rows: Sequence[Row]) -> Iterator[str]:
         yield f"left out: {format_count(len(shown) - MAX_LEFT_OUT, 'earlier line')} more; --json has all"
 
 
-def _name(job: Json, node: Json) -> str:
+def _name(job: str | None, node: str | None) -> str:
     return sanitize(job if node is None else f"{job} on {node}")
 
 
-def _format_undone(undone: Sequence[Row], options: Mapping[str, str]) -> Iterator[str]:
+def _format_undone(undone: Sequence[AuditSeriesJson], options: Mapping[str, str]) -> Iterator[str]:
     """Yield each series with its cause, and its repair on a line of its own."""
     names = [_name(row.get("job"), row.get("node")) for row in undone]
     width, printed = min(40, max(map(len, names), default=0)), set[str]()
     for name, row in zip(names, undone, strict=True):
-        repair = _get_repair(row)
+        repair = to_object(row.get("repair"))
         command = _format_command(repair.get("command"), repair, options)
         is_shown, facts = command in printed, [convert_times(str(row.get("text")), find_zone(row))]
         printed.add(command)
@@ -182,16 +188,16 @@ def _format_undone(undone: Sequence[Row], options: Mapping[str, str]) -> Iterato
             yield command
 
 
-def _format_times(row: Row) -> str:
+def _format_times(row: SpanJson) -> str:
     first, last = (format_time(row.get(key), find_zone(row)) for key in ("first", "last"))
     return first if row.get("count") == 1 else f"{first} to {last} ({row.get('count'):,} occurrences)"
 
 
-def _format_command(command: Json, repair: Row, options: Mapping[str, str]) -> str:
-    """Return the line of a command, with the options that reach the node of the ``repair``."""
+def _format_command(command: str | None, repair: CommandJson | None, options: Mapping[str, str]) -> str:
+    """Return the line of a command, with the options that reach the node of the ``repair``, or else this one."""
     words = shlex.split(str(command))
-    is_passed_on = words[1:2] == ["rerun"] and "--node" in words and not repair.get("address")
-    if not (repair.get("here") or is_passed_on):
+    is_passed_on = words[1:2] == ["rerun"] and "--node" in words and not to_object(repair).get("address")
+    if repair is not None and not (repair.get("here") or is_passed_on):
         address = {} if repair.get("address") else {"--url": f"URL-OF-{repair['node']}"}
         options = address | {name: value for name, value in options.items() if name == "--token-file"}
     end = words.index("--") if "--" in words else len(words)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from datetime import tzinfo
 from fnmatch import fnmatchcase
 from typing import Final, TypeAlias, TypeVar
@@ -14,7 +14,8 @@ import click
 
 from cronstable.cron.lengths import parse_seconds
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Json
+from cronstable_builtin.answers.common import Answer, ZonedJson
+from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient
 from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
@@ -28,6 +29,7 @@ Bound: TypeAlias = int | TimeArgument
 """An end of a period: the seconds before now, or a time."""
 Query: TypeAlias = list[tuple[str, str | int]]
 
+_Answer = TypeVar("_Answer", bound=Answer)
 _Command = TypeVar("_Command", bound=Callable[..., object])
 
 
@@ -62,7 +64,7 @@ def build_period_query(node: NodeClient, patterns: Sequence[str], first: Bound |
     if last is None and not isinstance(first, TimeArgument):
         return query
     is_local = any(isinstance(each, TimeArgument) and each.instant is None for each in (first, last))
-    entries = [each for each in node.get_rows("/jobs") if _is_selected(each, patterns)] if is_local else []
+    entries = [each for each in node.get_rows(JobJson, "/jobs") if _is_selected(each, patterns)] if is_local else []
     now, zone = read_node_time(node), find_common_zone(entries)
     if isinstance(first, TimeArgument):
         start = first.get_spans(now, zone)[0][0]
@@ -74,17 +76,17 @@ def build_period_query(node: NodeClient, patterns: Sequence[str], first: Bound |
     return query
 
 
-def _is_selected(entry: Mapping[str, Json], patterns: Sequence[str]) -> bool:
+def _is_selected(entry: JobJson, patterns: Sequence[str]) -> bool:
     name = str(entry.get("name"))
     return not patterns or name in patterns or any(fnmatchcase(name, pattern) for pattern in patterns)
 
 
-def find_common_zone(entries: Sequence[Mapping[str, Json]]) -> tzinfo | None:
+def find_common_zone(entries: Sequence[ZonedJson]) -> tzinfo | None:
     """Return the time zone that most of the jobs have, or None for local time."""
     names = Counter(name if isinstance(name := entry.get("timezone"), str) else None for entry in entries)
     return get_job_zone({"timezone": max(names, key=names.__getitem__, default="UTC")})
 
 
-def fetch_period(node: NodeClient, path: str, query: Query) -> dict[str, Json]:
+def fetch_period(node: NodeClient, kind: type[_Answer], path: str, query: Query) -> _Answer:
     """Fetch a document about a period. The node may take minutes to read it."""
-    return node.get(f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)
+    return node.get(kind, f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)

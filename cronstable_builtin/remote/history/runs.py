@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from http import HTTPStatus
 from statistics import median
-from typing import Final, TypeAlias
+from typing import Final
 
 import click
 
@@ -27,16 +27,31 @@ from cronstable.cli.terminal import (
     show_table,
 )
 from cronstable.model.decision import NEW_CLUSTER, is_missed
-from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.runs import (
+    ActiveRunJson,
+    ListedActiveRunJson,
+    ListedRunJson,
+    RunListJson,
+    RunRowJson,
+    RunsJson,
+    StatsJson,
+)
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.history.period import Bound, Query, build_period_query, fetch_period, period_options
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import choose_shown_zone, find_zone
-from cronstable_builtin.remote.waiting import explain_end, explain_skip, name_attempt, name_outcome, name_run
-
-Row: TypeAlias = Mapping[str, Json]
+from cronstable_builtin.remote.waiting import (
+    HistoryRow,
+    RunningRow,
+    explain_end,
+    explain_skip,
+    name_attempt,
+    name_outcome,
+    name_run,
+)
 
 DEFAULT_COUNT: Final = 20
 COUNT_IN_PERIOD: Final = 1000
@@ -91,11 +106,12 @@ def runs_command(
     """
     count = count or (DEFAULT_COUNT if first is None else COUNT_IN_PERIOD)
     is_plain = len(patterns) == 1 and first is None and last is None and not outcomes
-    if is_plain and (document := _fetch_job(node, patterns[0], ran_on, count)) is not None:
+    if is_plain and (history := _fetch_job(node, patterns[0], ran_on, count)) is not None:
         if as_json:
-            show_json(document)
+            show_json(history)
         else:
-            _show_job(document, node.get(build_job_path(patterns[0], "?removed=true")), ran_on, read_clock(context))
+            entry = node.get(JobJson, build_job_path(patterns[0], "?removed=true"))
+            _show_job(history, entry, ran_on, read_clock(context))
         return
     query = build_period_query(node, patterns, first, last)
     query += [(name, value) for name, value in (("outcome", ",".join(outcomes)), ("node", ran_on)) if value]
@@ -104,47 +120,50 @@ def runs_command(
         show_json(document)
     else:
         _show_all(document, read_time(document.get("generated_at")) or read_clock(context))
-    for problem in problems if isinstance(problems := document.get("problems"), list) else ():
+    for problem in document.get("problems") or ():
         click.echo(f"cronstable: the list is incomplete: {sanitize(problem)}", err=True)
 
 
-def _fetch_job(node: NodeClient, job: str, ran_on: str | None, count: int) -> dict[str, Json] | None:
+def _fetch_job(node: NodeClient, job: str, ran_on: str | None, count: int) -> RunsJson | None:
     """Return the history of one job, or None if ``job`` is a pattern."""
     try:
-        return node.get(build_job_path(job, f"/runs{build_query(limit=count, node=ran_on)}"))
+        return node.get(RunsJson, build_job_path(job, f"/runs{build_query(limit=count, node=ran_on)}"))
     except ErrorResponse as error:
         if error.status == HTTPStatus.NOT_FOUND and not set(job).isdisjoint("*?["):
             return None
         raise
 
 
-def _fetch_all(node: NodeClient, query: Query, count: int) -> dict[str, Json]:
+def _fetch_all(node: NodeClient, query: Query, count: int) -> RunListJson:
     """Return the pages of GET /runs as one document with at most ``count`` finished runs."""
-    document = fetch_period(node, "/runs", [*query, ("limit", count)])
+    document = fetch_period(node, RunListJson, "/runs", [*query, ("limit", count)])
     runs, page = to_rows(document.get("runs")), document
     while len(runs) < count and isinstance(before := page.get("next"), str) and page.get("runs"):
-        page = fetch_period(node, "/runs", [*query, ("limit", count - len(runs)), ("before", before)])
+        page = fetch_period(node, RunListJson, "/runs", [*query, ("limit", count - len(runs)), ("before", before)])
         runs += to_rows(page.get("runs"))
-        document["problems"] = document.get("problems") or page.get("problems")
+        document["problems"] = document.get("problems") or page.get("problems", [])
     return {**document, "runs": [*runs], "next": page.get("next")}
 
 
-def _show_job(document: Row, entry: Row, ran_on: str | None, now: float) -> None:
+def _show_job(document: RunsJson, entry: JobJson, ran_on: str | None, now: float) -> None:
     runs, ended = to_rows(document.get("runs")), {row.get("run_id") for row in to_rows(document.get("runs"))}
     if summary := _summarise(runs, document.get("stats")):
         click.echo(summary)
     active = [
-        _mark_running({**run, "usual_duration": entry.get("usual_duration")}, now)
+        _mark_running(run, entry.get("usual_duration"), now)
         for run in reversed(to_rows(entry.get("running_on")))
         if run.get("run_id") not in ended and ran_on in (None, run.get("node"))
     ]
-    rows, zone = [*active, *runs], choose_shown_zone(entry)
+    rows: list[HistoryRow] = [*active, *runs]
+    zone = choose_shown_zone(entry)
     show_table(*_build_table(rows, [zone] * len(rows), keeps_unknown=not is_terminal()), stack=_STACK)
 
 
-def _show_all(document: Row, now: float) -> None:
-    runs = [*(_mark_running(run, now) for run in to_rows(document.get("running"))), *to_rows(document.get("runs"))]
-    headings, rows = _build_table(runs, [find_zone(run) for run in runs], keeps_unknown=False)
+def _show_all(document: RunListJson, now: float) -> None:
+    active, ended = to_rows(document.get("running")), to_rows(document.get("runs"))
+    runs: list[ListedActiveRunJson | ListedRunJson] = [*active, *ended]
+    marked = [_mark_running(run, run.get("usual_duration"), now) for run in active]
+    headings, rows = _build_table([*marked, *ended], [find_zone(run) for run in runs], keeps_unknown=False)
     headings.insert(1, "JOB")
     for row, run in zip(rows, runs, strict=True):
         row.insert(1, Cell(sanitize(run.get("job")), "bold"))
@@ -153,12 +172,13 @@ def _show_all(document: Row, now: float) -> None:
         click.echo("cronstable: there are older runs; -n shows more", err=True)
 
 
-def _mark_running(run: Row, now: float) -> Row:
+def _mark_running(run: ActiveRunJson, usual: float | None, now: float) -> RunningRow:
     """Return the row of an active run. Its duration is its age."""
-    return {**run, "outcome": "running", "duration": max(0.0, now - (read_time(run.get("started_at")) or now))}
+    age = max(0.0, now - (read_time(run.get("started_at")) or now))
+    return {**run, "outcome": "running", "duration": age, "fail_reason": None, "usual_duration": usual}
 
 
-def _summarise(runs: Sequence[Row], stats: Json) -> str:
+def _summarise(runs: Sequence[RunRowJson], stats: StatsJson | None) -> str:
     """Return the line above a job's table. Scripts read the piped line, which therefore also has the average."""
     if not isinstance(stats, dict) or not stats.get("total"):
         return ""
@@ -174,19 +194,19 @@ def _summarise(runs: Sequence[Row], stats: Json) -> str:
     return ", ".join(parts) + (f"; {format_count(skips, 'occurrence')} below did not run" if skips else "")
 
 
-def _is_skipped_occurrence(row: Row) -> bool:
+def _is_skipped_occurrence(row: HistoryRow) -> bool:
     return bool(row.get("scheduled_at")) and row.get("skip_reason") not in (None, "dismissed")
 
 
 def _build_table(
-    runs: Sequence[Row], zones: Sequence[tzinfo | None], *, keeps_unknown: bool
+    runs: Sequence[HistoryRow], zones: Sequence[tzinfo | None], *, keeps_unknown: bool
 ) -> tuple[list[str], list[list[Cell]]]:
     """With ``keeps_unknown``, the words that scripts look for stay: ``unknown``, and ``rerun`` for a repeat."""
     headings = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"]
     rows = [format_run(run, zone, keeps_unknown=keeps_unknown) for run, zone in zip(runs, zones, strict=True)]
     if len({str(row.get("node")) for row in runs}) > 1:
         insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
-    if any("handle" in row for row in runs):
+    if any(row.get("handle") is not None for row in runs):
         insert_column(headings, rows, "HANDLE", [Cell(sanitize(row.get("handle", "")), DIM) for row in runs])
     for heading, texts in _list_request_columns(runs, zones):
         if any(texts):
@@ -194,25 +214,27 @@ def _build_table(
     return headings, rows
 
 
-def _list_request_columns(runs: Sequence[Row], zones: Sequence[tzinfo | None]) -> Iterator[tuple[str, list[str]]]:
+def _list_request_columns(
+    runs: Sequence[HistoryRow], zones: Sequence[tzinfo | None]
+) -> Iterator[tuple[str, list[str]]]:
     """Yield the columns that say which time each run was for, and which parameters it had."""
     yield "FOR", [format_time(row.get("scheduled_at"), zone) for row, zone in zip(runs, zones, strict=True)]
-    given = (params if isinstance(params := row.get("params"), dict) else {} for row in runs)
+    given = (to_object(row.get("params")) for row in runs)
     yield "PARAMS", [" ".join(f"{name}={shlex.quote(str(value))}" for name, value in each.items()) for each in given]
 
 
-def _get_label(row: Row, key: str) -> str:
+def _format_caller(label: str | None) -> str:
     """Return the label of a run's caller, or "" if the caller had no token."""
-    return "" if row.get(key) in (None, "anonymous") else sanitize(row[key])
+    return "" if label in (None, "anonymous") else sanitize(label)
 
 
-def format_run(row: Row, zone: tzinfo | None, *, keeps_unknown: bool = False) -> list[Cell]:
+def format_run(row: HistoryRow, zone: tzinfo | None, *, keeps_unknown: bool = False) -> list[Cell]:
     """Return the cells that every list of runs has."""
     outcome, code = str(row.get("outcome")) if keeps_unknown else name_outcome(row), row.get("exit_code")
     if is_missed(str(row.get("skip_reason"))) and row.get("skip_detail") != NEW_CLUSTER:
         outcome = "missed"
     by = (name_attempt(row) if keeps_unknown else name_run(row)) or str(row.get("trigger") or "")
-    if starter := _get_label(row, "started_by"):
+    if starter := _format_caller(row.get("started_by")):
         by = f"{by} ({starter})" if by else starter
     return [
         Cell(format_time(row.get("started_at"), zone) or format_time(row.get("finished_at"), zone)),
@@ -225,7 +247,7 @@ def format_run(row: Row, zone: tzinfo | None, *, keeps_unknown: bool = False) ->
     ]
 
 
-def _explain(row: Row, outcome: str, zone: tzinfo | None) -> str:
+def _explain(row: HistoryRow, outcome: str, zone: tzinfo | None) -> str:
     if outcome == "running":
         usual = format_duration(row.get("usual_duration"))
         return f"for {format_duration(row.get('duration'))}{usual and f', usually {usual}'}"
@@ -233,7 +255,7 @@ def _explain(row: Row, outcome: str, zone: tzinfo | None) -> str:
         reason = explain_skip(skipped, row.get("skip_detail"))
     else:
         reason = "" if explain_end(row) == outcome else explain_end(row).removeprefix(f"{outcome}: ")
-    if canceller := _get_label(row, "cancelled_by"):
+    if canceller := _format_caller(row.get("cancelled_by")):
         reason = f"by {canceller}{f': {reason}' if reason else ''}"
     if isinstance(count := row.get("skipped_count"), int) and count > 1:
         first, last = format_time(row.get("scheduled_at"), zone), format_time(row.get("skipped_until"), zone)

@@ -18,13 +18,14 @@ from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.printable import format_count
 from cronstable.system.clock import SystemClock
+from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
 from cronstable_builtin.remote.repair.backfill_account import Account, Judged
 from cronstable_builtin.remote.repair.backfill_driver import Backfill, BackfillPlan, Event, Step
 from cronstable_builtin.remote.repair.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner, Times
-from cronstable_builtin.remote.repair.backfill_rules import Row, SeenRuns, find_horizon
+from cronstable_builtin.remote.repair.backfill_rules import SeenRuns, find_horizon
 from cronstable_builtin.remote.start_options import LAST_TIME, read_node_time
 from cronstable_builtin.remote.time_of_day import choose_shown_zone, get_job_zone, parse_moment
 
@@ -97,7 +98,7 @@ def backfill_command(
 
     Exit code: 0 if nothing is left to run, 1 if a run or a request fails, 2 for wrong usage, 130 after Ctrl-C.
     """
-    entry, timer = node.get(build_job_path(job)), NodeTimer(node)
+    entry, timer = node.get(JobJson, build_job_path(job)), NodeTimer(node)
     params = read_params(node, entry, params, sources)
     has_own_params = bool(check_params(node, entry, params))
     if with_children and has_own_params:
@@ -161,7 +162,7 @@ def _fill(
         return code
     if history.entry.get("enabled") is False:
         raise NodeError(f"{node.label}: the job is disabled")
-    can_drain = "clusterPolicy" in history.entry
+    can_drain = history.entry.get("clusterPolicy") is not None
     plan = BackfillPlan(
         job, parallel, policy != "Allow", options.keep_going, horizon, can_drain, frozenset(left.forced)
     )
@@ -201,7 +202,7 @@ def _name_times(times: Sequence[EpochSeconds], zone: tzinfo | None) -> str:
     return f"{first} is" if len(times) == 1 else f"{_count(len(times))} from {first} to {last} are"
 
 
-def _parse_range(entry: Row, bounds: tuple[str, str], now: float) -> tuple[EpochSeconds, EpochSeconds]:
+def _parse_range(entry: JobJson, bounds: tuple[str, str], now: float) -> tuple[EpochSeconds, EpochSeconds]:
     """Return the first and the last second of the range."""
     zone, shown = get_job_zone(entry), choose_shown_zone(entry)
     first, last = _parse_span(bounds[0], now, zone)[0], _parse_span(bounds[1], now, zone)[1] - 1

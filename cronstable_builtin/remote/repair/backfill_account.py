@@ -11,6 +11,8 @@ from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.model.account import DISMISSED, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
+from cronstable_builtin.answers.audit import AuditJson
+from cronstable_builtin.answers.schedules import WhyJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.history.period import fetch_period
 from cronstable_builtin.remote.node_options import build_query
@@ -21,8 +23,8 @@ PAGE: Final = 1000
 _RANKS: Final = {standing: rank for rank, standing in enumerate([*Standing, None])}
 
 
-class Judged(Struct, frozen=True):
-    """An item of ``occurrences`` in GET /audit. ``standing`` is None for a time at which the job was not due."""
+class Judged(Struct, frozen=True, array_like=True):
+    """The audit's judgement of a time. ``standing`` is None if the job was not due then."""
 
     standing: Standing | None
     cause: str
@@ -51,17 +53,18 @@ class Account:
         if first > (last := min(last, self._now)):
             return {}
         document = fetch_period(
-            self._node, "/audit", [("job", self._job), ("from", first), ("to", last), ("each", limit)]
+            self._node, AuditJson, "/audit", [("job", self._job), ("from", first), ("to", last), ("each", limit)]
         )
         found: dict[EpochSeconds, Judged] = {}
         for entry in to_rows(document.get("jobs")):
-            if "occurrences" not in entry:
+            if entry.get("occurrences") is None:
                 raise NodeError(
                     f"{self._node.label} is too old for this command; upgrade it, or use its own `cronstable`"
                 )
             self.added_at, self.joined_at = (int(read_time(entry.get(key)) or 0) for key in ("added_at", "joined_at"))
             for row in to_rows(entry["occurrences"]):
-                at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, row)
+                fields = [row.get(key) for key in ("standing", "cause", "text", "may_have_run", "dismissed")]
+                at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, fields)
                 if judged is not None and _RANKS[judged.standing] <= _RANKS[found.get(at, judged).standing]:
                     found[at] = judged
         return dict(sorted(found.items())[:limit])
@@ -84,5 +87,5 @@ class Account:
         )
 
     def _find_previous(self, before: EpochSeconds) -> EpochSeconds:
-        answer = self._node.get(f"/schedule/why{build_query(job=self._job, at=format_rfc3339(before))}")
-        return next((int(read_time(row.get("at")) or before) for row in to_rows([answer.get("previous")])), before - 1)
+        answer = self._node.get(WhyJson, f"/schedule/why{build_query(job=self._job, at=format_rfc3339(before))}")
+        return int(read_time(previous.get("at")) or before) if (previous := answer.get("previous")) else before - 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
-from functools import partial
 from http import HTTPStatus
 from typing import Final, Protocol, TypeVar
 
@@ -16,8 +15,11 @@ from cronstable.cli.terminal import format_duration
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
+from cronstable_builtin.answers.actions import DrainedJson, StartedJson
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
-from cronstable_builtin.remote.repair.backfill_rules import SETTLE_TIME, Row, Run, SeenRuns
+from cronstable_builtin.remote.repair.backfill_rules import SETTLE_TIME, Run, SeenRuns
 
 T = TypeVar("T")
 
@@ -89,9 +91,9 @@ class _Flight(Struct):
     may_be_forgotten: bool = False
 
 
-def fetch_rows(node: NodeClient, job: str, limit: int) -> tuple[list[dict[str, Json]], bool]:
+def fetch_rows(node: NodeClient, job: str, limit: int) -> tuple[list[RunRowJson], bool]:
     """Return the newest rows of a job's history, and whether it has more."""
-    document = node.get(build_job_path(job, f"/runs?limit={limit}"))
+    document = node.get(RunsJson, build_job_path(job, f"/runs?limit={limit}"))
     return to_rows(document.get("runs")), bool(document.get("truncated"))
 
 
@@ -105,7 +107,7 @@ class Backfill:
         self._timer = timer
         self._waiting: deque[EpochSeconds] = deque()
         self._flights: dict[EpochSeconds, _Flight] = {}
-        self._newest: Row | None = None
+        self._newest: RunRowJson | None = None
         self._refused_since: float | None = None
         self._began = self._held_until = timer.now()
         self.is_stopped = False
@@ -127,7 +129,7 @@ class Backfill:
             pause = min(MAX_POLL, pause * 1.5)
 
     def _refresh(self) -> None:
-        entry = self._node.get(build_job_path(self._plan.job))
+        entry = self._node.get(JobJson, build_job_path(self._plan.job))
         rows, has_more = fetch_rows(self._node, self._plan.job, PAGE_ROWS + self._plan.parallel)
         if has_more and self._newest is not None and self._newest not in rows:
             rows, _ = fetch_rows(self._node, self._plan.job, MAX_ROWS)
@@ -172,8 +174,9 @@ class Backfill:
         body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._evidence.values)}
         force = "&force=true" if at in self._plan.forced else ""
         path = build_job_path(self._plan.job, f"/start?onOverlap=refuse&onRepeat=refuse{force}")
+        key = self._evidence.make_key(at)
         try:
-            answer, is_repeated = self._insist(partial(self._node.post, path, body, self._evidence.make_key(at)))
+            answer, is_repeated = self._insist(lambda: self._node.post(StartedJson, path, body, key))
         except ErrorResponse as error:
             if error.status != HTTPStatus.CONFLICT:
                 raise
@@ -194,7 +197,7 @@ class Backfill:
 
     def _find_drained(self) -> str | None:
         """Return the name of the node if it is drained."""
-        status = self._node.get("/drain/status")
+        status = self._node.get(DrainedJson, "/drain/status")
         return str(status.get("node")) if status.get("drained") else None
 
     def _follow(self, at: EpochSeconds, flight: _Flight) -> Event | None:

@@ -16,11 +16,14 @@ from cronstable.model.account import NO_HISTORY, Standing, has_joined_later
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 from cronstable.model.runs import INTERRUPTED, Outcome, Params
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.answers.jobs import DefinitionsJson, JobJson
+from cronstable_builtin.answers.node import StateJson
+from cronstable_builtin.answers.runs import RunRowJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.param_options import read_param_options
 from cronstable_builtin.remote.repair.backfill_account import OTHER_SCHEDULE, Account, Judged
 from cronstable_builtin.remote.repair.backfill_driver import MAX_ROWS, fetch_rows
-from cronstable_builtin.remote.repair.backfill_rules import Row, SeenRuns
+from cronstable_builtin.remote.repair.backfill_rules import SeenRuns
 
 MAX_OCCURRENCES: Final = 5000
 """The most occurrences in a range. Each run takes an idempotency key, and a store holds about 9,000."""
@@ -34,9 +37,9 @@ class PastRuns(Struct, frozen=True):
     """A job's ``entry`` and ``keys``, its ``rows`` (newest first), and the limit ``kept`` on their number."""
 
     name: str
-    entry: Row
+    entry: JobJson
     keys: Mapping[str, Json]
-    rows: Sequence[Row]
+    rows: Sequence[RunRowJson]
     kept: int | None
     evidence: SeenRuns
 
@@ -81,20 +84,20 @@ class Planner:
     def read(self, job: str, params: Params = ()) -> PastRuns:
         """Read a job's history for the ``params`` that a caller has named. Refuse an unreliable history."""
         node = self._node
-        entry = node.get(build_job_path(job))
+        entry = node.get(JobJson, build_job_path(job))
         rows, kept = self._read_rows(job, entry)
-        definition = next(iter(to_rows(node.get(build_job_path(job, "/definition")).get("jobs"))), {}).get("keys")
-        keys = definition if isinstance(definition, dict) else {}
+        definitions = to_rows(node.get(DefinitionsJson, build_job_path(job, "/definition")).get("jobs"))
+        keys = to_object(definitions[0].get("keys") if definitions else None)
         defaults = tuple((str(each.get("name")), str(each.get("default"))) for each in to_rows(entry.get("params")))
         evidence = SeenRuns(read_param_options(entry).mask_params(params), defaults, read_retry_policy(keys))
         evidence.values = params
         evidence.add(entry, rows, self._now)
         return PastRuns(job, entry, keys, rows, kept, evidence)
 
-    def _read_rows(self, job: str, entry: Row) -> tuple[Sequence[Row], int | None]:
+    def _read_rows(self, job: str, entry: JobJson) -> tuple[Sequence[RunRowJson], int | None]:
         node = self._node
         try:
-            before = node.get("/state")
+            before = node.get(StateJson, "/state")
         except ErrorResponse as error:
             if error.status != HTTPStatus.NOT_FOUND:
                 raise
@@ -103,12 +106,12 @@ class Planner:
                 "or repeat single times with `cronstable rerun --scheduled-at`"
             ) from None
         rows, has_more = fetch_rows(node, job, MAX_ROWS)
-        state = node.get("/state")
+        state = node.get(StateJson, "/state")
         # Without its store, a node lists only the rows in its memory.
         if not (before.get("open") and state.get("open")) or _count_read_errors(state) > _count_read_errors(before):
             cause = state.get("error") or before.get("error") or "it did not answer"
             raise NodeError(f"{node.label} cannot read its state store: {sanitize(cause)}")
-        if "runs_source" in entry and state.get("topology") != "shared" and not self._force:
+        if entry.get("runs_source") and state.get("topology") != "shared" and not self._force:
             raise NodeError(
                 f"{node.label} does not share its state store, so it may not know what has succeeded on other nodes; "
                 "--force goes by the history that this node can reach"
@@ -169,8 +172,8 @@ class Planner:
 
         ``added_at`` is when ``job`` was added. A list is cut after one more than ``MAX_OCCURRENCES``.
         """
-        entries = (each for each in self._node.get_rows("/jobs") if each.get("enabled") is not False)
-        parents = {str(each.get("name")): _list_names(each.get("parents")) for each in entries}
+        entries = (each for each in self._node.get_rows(JobJson, "/jobs") if each.get("enabled") is not False)
+        parents = {str(each.get("name")): each.get("parents") or () for each in entries}
         try:
             order = list(TopologicalSorter(parents).static_order())
         except CycleError:  # Only a third party's rule can have one.
@@ -212,17 +215,11 @@ def _list_parents(job: PastRuns) -> Iterator[tuple[str, str]]:
     after = job.keys.get("after")
     items = (each for each in (after if isinstance(after, list) else [after]) if isinstance(each, dict))
     whens = {str(each.get("job")): str(each.get("when", "success")) for each in items}
-    for name in _list_names(job.entry.get("parents")):
+    for name in job.entry.get("parents") or ():
         if whens.get(name) != "always":
             yield name, whens.get(name, "success")
 
 
-def _list_names(value: Json) -> list[str]:
-    return [str(each) for each in value] if isinstance(value, list) else []
-
-
-def _count_read_errors(state: Row) -> int:
-    operations = state.get("operations")
-    totals = operations.get("read") if isinstance(operations, dict) else None
-    errors = totals.get("errors") if isinstance(totals, dict) else None
-    return errors if isinstance(errors, int) else 0
+def _count_read_errors(state: StateJson) -> int:
+    operations = to_object(state.get("operations"))
+    return to_object(operations.get("read")).get("errors") or 0

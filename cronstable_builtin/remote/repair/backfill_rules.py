@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, TypeAlias
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,13 +14,12 @@ from msgspec.structs import replace
 from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import Json
 from cronstable.model.results import find_result, is_done, select_rows
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
-from cronstable_builtin.remote.client import to_rows
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.runs import ActiveRunJson, RunRowJson
+from cronstable_builtin.remote.client import to_object, to_rows
 from cronstable_builtin.remote.start_options import read_time
-
-Row: TypeAlias = Mapping[str, Json]
 
 SETTLE_TIME: Final[Seconds] = 3.0
 """How long a start may take to show in the documents of every node."""
@@ -34,10 +33,10 @@ class Run(Struct, frozen=True):
     id: str
     attempt: int
     finished_at: float
-    row: Row
+    row: RunRowJson | ActiveRunJson
 
 
-def find_horizon(rows: Sequence[Row], kept: int | None, added: int = 0) -> float:
+def find_horizon(rows: Sequence[RunRowJson], kept: int | None, added: int = 0) -> float:
     """Return the time up to which the history may lack rows, once ``added`` more are stored. ``rows``: newest first.
 
     A run ends after its scheduled time, so the history is complete for later occurrences. It counts as full a little
@@ -60,7 +59,7 @@ class SeenRuns:
         self.params = self.values = params
         self._defaults = defaults
         self._policy = replace(policy, jitter=0.0)
-        self._entry: Row = {}
+        self._entry: JobJson = to_object(None)
         self._finished: dict[str, Run] = {}  # by run id
         self._latest: dict[EpochSeconds, Run] = {}
         self._rows: dict[EpochSeconds, dict[str, RunRecord]] = {}  # by time and run id
@@ -68,12 +67,13 @@ class SeenRuns:
         self._scheduled_start = -math.inf  # the latest scheduled start, which ends earlier retry sequences
         self._retry_seen_at: dict[int, float] = {}  # by attempt
 
-    def add(self, entry: Row, rows: Iterable[Row], now: float) -> None:
+    def add(self, entry: JobJson, rows: Iterable[RunRowJson], now: float) -> None:
         """Take in the job's document and rows of its history. Read them in this order, or an ending run is missed."""
         self._entry, self._running = entry, {}
         if isinstance(retry := entry.get("retry"), dict) and isinstance(attempt := retry.get("attempt"), int):
             self._retry_seen_at[attempt] = now
-        for row in (*to_rows(entry.get("running_on")), *rows):
+        runs: list[RunRowJson | ActiveRunJson] = [*to_rows(entry.get("running_on")), *rows]
+        for row in runs:
             run_id, attempt, at = row.get("run_id"), row.get("attempt"), read_time(row.get("scheduled_at"))
             if not (isinstance(run_id, str) and isinstance(attempt, int)):
                 continue  # A skip is no run.
@@ -155,7 +155,7 @@ class SeenRuns:
         if self.is_paused or self._scheduled_start > run.finished_at:
             return False
         until = max(run.finished_at, self._retry_seen_at.get(run.attempt + 1, -math.inf)) + SETTLE_TIME
-        if "runs_source" in self._entry:
+        if self._entry.get("runs_source"):
             until = max(until, run.finished_at + self._policy.compute_delay(run.attempt + 1) + HANDOVER_TIME)
         return now < until
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
@@ -14,6 +13,10 @@ from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
+from cronstable_builtin.answers.actions import DismissedJson
+from cronstable_builtin.answers.audit import AuditJobJson, AuditJson
+from cronstable_builtin.answers.common import ZonedJson
+from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
 from cronstable_builtin.remote.history.period import DAY, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
@@ -22,6 +25,10 @@ from cronstable_builtin.remote.start_options import read_node_time, read_time, r
 from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment
 
 YEAR: Final = 365 * DAY
+
+
+class _RemovedJob(ZonedJson):
+    removed: bool
 
 
 @click.command("dismiss", epilog=EPILOG)
@@ -93,33 +100,33 @@ def dismiss_command(
     body |= {"from": format_rfc3339(begin), "to": format_rfc3339(end)}
     body |= {"succeeded": True} if succeeded else {}
     if asks:
-        plan = node.post(path, body | {"dryRun": True})
+        plan = node.post(DismissedJson, path, body | {"dryRun": True})
         click.echo(_format(plan, zone), err=True)
         if not click.confirm("Confirm?" if succeeded else "Dismiss?", err=True):
             raise click.ClickException(f"nothing was {'confirmed' if succeeded else 'dismissed'}")
         # A newer occurrence may have failed during the question.
         body["to"] = to_rows(plan.get("dismissed"))[-1].get("last")
-    response = node.post(path, body | {"dryRun": dry_run})
+    response = node.post(DismissedJson, path, body | {"dryRun": dry_run})
     _show(response, _format(response, zone), as_json=as_json)
 
 
-def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: bool) -> Mapping[str, Json]:
+def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: bool) -> DismissedJson:
     path = build_job_path(job, "/dismiss")
     if asks:
-        click.echo(_format_incident(node.post(path, body | {"dryRun": True})), err=True)
+        click.echo(_format_incident(node.post(DismissedJson, path, body | {"dryRun": True})), err=True)
         if not click.confirm("Dismiss?", err=True):
             raise click.ClickException("nothing was dismissed")
-    return node.post(path, body)
+    return node.post(DismissedJson, path, body)
 
 
-def _format_incident(document: Mapping[str, Json]) -> str:
+def _format_incident(document: DismissedJson) -> str:
     verb, job = "would close" if document.get("dry_run") else "closed", document.get("job")
     if text := document.get("incident"):
         return sanitize(f"{verb} the incident of {job} ({text})")
     return sanitize(f"{job} has no open failure; {verb} any alert that is left from one")
 
 
-def _show(response: Mapping[str, Json], text: str, *, as_json: bool) -> None:
+def _show(response: DismissedJson, text: str, *, as_json: bool) -> None:
     if as_json:
         show_json(response)
     else:
@@ -128,16 +135,16 @@ def _show(response: Mapping[str, Json], text: str, *, as_json: bool) -> None:
         click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
 
 
-def _fetch_job(node: NodeClient, job: str) -> Mapping[str, Json]:
+def _fetch_job(node: NodeClient, job: str) -> JobJson | AuditJobJson | _RemovedJob:
     """Return the job's entry. For a removed job, only the audit has one."""
     try:
-        return node.get(build_job_path(job))
+        return node.get(JobJson, build_job_path(job))
     except ErrorResponse as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
         with suppress(ErrorResponse):
-            entries = to_rows(fetch_period(node, "/audit", [("job", job), ("since", YEAR)]).get("jobs"))
-            return next((each for each in entries if each.get("name") == job), {"removed": True})
+            entries = to_rows(fetch_period(node, AuditJson, "/audit", [("job", job), ("since", YEAR)]).get("jobs"))
+            return next((each for each in entries if each.get("name") == job), _RemovedJob(timezone=None, removed=True))
         raise
 
 
@@ -149,16 +156,16 @@ def _parse_range(first: str, last: str, now: float, zone: tzinfo | None) -> tupl
     return begin, end
 
 
-def _format(document: Mapping[str, Json], zone: tzinfo | None) -> str:
+def _format(document: DismissedJson, zone: tzinfo | None) -> str:
     count, is_plan = document.get("count"), document.get("dry_run")
-    total = format_count(count if isinstance(count, int) else 0, "occurrence")
-    is_confirmation = "started" in document
+    total = format_count(count or 0, "occurrence")
+    is_confirmation = document.get("started") is not None
     verbs = ("would confirm", "confirmed") if is_confirmation else ("would dismiss", "dismissed")
     lines = [f"{verbs[not is_plan]} {total} of {document.get('job')}:"]
     for row in to_rows(document.get("dismissed")):
         first, last = (_format_time(row.get(key), zone) for key in ("first", "last"))
         lines.append(f"  {first if first == last else f'{first} to {last}'} ({row.get('text')})")
-    blocks = ", ".join(map(str, names)) if isinstance(names := document.get("blocks"), list) else ""
+    blocks = ", ".join(document.get("blocks") or ())
     if started := ", ".join(dict.fromkeys(str(row.get("job")) for row in to_rows(document.get("started")))):
         lines.append(f"starting {started}")
     elif blocks and (is_plan or not is_confirmation):
@@ -167,5 +174,5 @@ def _format(document: Mapping[str, Json], zone: tzinfo | None) -> str:
     return "\n".join(map(sanitize, lines))
 
 
-def _format_time(text: Json, zone: tzinfo | None) -> str:
+def _format_time(text: str | None, zone: tzinfo | None) -> str:
     return datetime.fromtimestamp(read_time(text) or 0, UTC).astimezone(zone).isoformat()

@@ -13,16 +13,21 @@ from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import convert_times, is_terminal, sanitize, show_json
 from cronstable.model.job import Json
+from cronstable_builtin.answers.actions import RerunBatchJson, RerunsJson
+from cronstable_builtin.answers.common import Answer
+from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import (
     ErrorResponse,
     NodeClient,
     NodeError,
     build_job_path,
+    to_object,
     to_rows,
 )
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.rerun_plans import (
+    RerunEnds,
     describe_status,
     format_plans,
     list_distinct,
@@ -91,7 +96,7 @@ def rerun_command(jobs: tuple[str, ...], node: NodeClient, when: str | None, ran
 
 def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
     path, body = build_job_path(job, "/rerun"), dict[str, Json](force=options.force)
-    entry = node.get(build_job_path(job)) if options.moment is not None or is_terminal() else {}
+    entry = to_object(node.get(JobJson, build_job_path(job)) if options.moment is not None or is_terminal() else None)
     zone = choose_shown_zone(entry)
     if options.ran_on is not None:
         body["node"] = options.ran_on
@@ -99,7 +104,7 @@ def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
         at, _ = resolve_moment(node, job, entry, options.moment, read_node_time(node))
         body["scheduledAt"] = format_rfc3339(at)
     if options.shows_plan:
-        plan = node.post(path, body | {"dryRun": True})
+        plan = node.post(RerunsJson, path, body | {"dryRun": True})
         refusal = plan.get("refusal")
         _show_plan(plan, format_plans([plan], "the rerun covers" if refusal else "would rerun", zone), options)
         if refusal:
@@ -107,7 +112,7 @@ def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
         if not _confirm([plan], options):
             return OK
         body |= select_again(plan)
-    response = node.post(path, body)
+    response = node.post(RerunsJson, path, body)
     _show_start(response, [response], format_plans([response], "rerunning", zone), options)
     if not options.wait:
         return OK
@@ -116,7 +121,7 @@ def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
 
 
 def _rerun_several(node: NodeClient, arguments: Sequence[str], options: _Options) -> int:
-    jobs = select_jobs(node.get_rows("/jobs"), arguments, has_time=options.moment is not None)
+    jobs = select_jobs(node.get_rows(JobJson, "/jobs"), arguments, has_time=options.moment is not None)
     zones = {choose_shown_zone(entry) for entry in jobs.values()}
     zone = zones.pop() if len(zones) == 1 else UTC
     requested, code = list_requested(node, jobs, options.moment, options.ran_on), OK
@@ -132,29 +137,27 @@ def _rerun_several(node: NodeClient, arguments: Sequence[str], options: _Options
     plans, start_code = _read_batch(answer)
     if options.wait:
         ended = [wait_for_ends(node, plan, zone) for plan in plans]
-        code = _show_ends(answer | {"reruns": [*ended]}, ended, zone, options) or code
+        code = _show_ends({**answer, "reruns": ended}, ended, zone, options) or code
     return code or start_code
 
 
-def _post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool) -> dict[str, Json]:
+def _post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool) -> RerunBatchJson:
     try:
-        return node.post("/rerun", {"occurrences": occurrences, "dryRun": dry_run})
+        return node.post(RerunBatchJson, "/rerun", {"occurrences": occurrences, "dryRun": dry_run})
     except ErrorResponse as error:
         if error.status == HTTPStatus.NOT_FOUND:
             raise NodeError(f"{error.message}; a node older than 2.6 reruns only one job at a time") from None
         raise
 
 
-def _read_batch(answer: Mapping[str, Json]) -> tuple[list[dict[str, Json]], int]:
+def _read_batch(answer: RerunBatchJson) -> tuple[list[RerunsJson], int]:
     """Return the plans, and the exit code so far. A job that is left out for a passing fault is a failed request."""
     if not (plans := to_rows(answer.get("reruns"))):
         raise click.ClickException("none of these jobs can be rerun")
     return plans, FAILED if any(each.get("temporary") for each in to_rows(answer.get("left_out"))) else OK
 
 
-def _format_batch(
-    answer: Mapping[str, Json], jobs: Mapping[str, Mapping[str, Json]], heading: str, zone: tzinfo | None
-) -> str:
+def _format_batch(answer: RerunBatchJson, jobs: Mapping[str, JobJson], heading: str, zone: tzinfo | None) -> str:
     plans = to_rows(answer.get("reruns"))
     lines = [format_plans(plans, heading, zone)] if plans else []
     for row in to_rows(answer.get("left_out")):
@@ -165,14 +168,14 @@ def _format_batch(
     return "\n".join(lines)
 
 
-def _show_plan(document: dict[str, Json], text: str, options: _Options) -> None:
+def _show_plan(document: Answer, text: str, options: _Options) -> None:
     if options.as_json and options.dry_run:
         show_json(document)
     else:
         click.echo(text, err=not options.dry_run)
 
 
-def _confirm(plans: Sequence[Mapping[str, Json]], options: _Options) -> bool:
+def _confirm(plans: Sequence[RerunsJson], options: _Options) -> bool:
     """Return False for a dry run. Raise ``ClickException`` if the user declines."""
     _warn(plans)
     if not (options.dry_run or click.confirm("Rerun?", err=True)):
@@ -180,12 +183,12 @@ def _confirm(plans: Sequence[Mapping[str, Json]], options: _Options) -> bool:
     return not options.dry_run
 
 
-def _warn(plans: Sequence[Mapping[str, Json]]) -> None:
+def _warn(plans: Sequence[RerunsJson]) -> None:
     for warning in dict.fromkeys(sanitize(plan["warning"]) for plan in plans if plan.get("warning")):
         click.echo(f"cronstable: warning: {warning}", err=True)
 
 
-def _show_start(document: dict[str, Json], plans: Sequence[Mapping[str, Json]], text: str, options: _Options) -> None:
+def _show_start(document: Answer, plans: Sequence[RerunsJson], text: str, options: _Options) -> None:
     if not options.as_json:
         click.echo(text, err=options.wait)
     elif not (options.wait and plans):
@@ -194,9 +197,7 @@ def _show_start(document: dict[str, Json], plans: Sequence[Mapping[str, Json]], 
         _warn(plans)
 
 
-def _show_ends(
-    document: dict[str, Json], plans: Sequence[Mapping[str, Json]], zone: tzinfo | None, options: _Options
-) -> int:
+def _show_ends(document: object, plans: Sequence[RerunEnds], zone: tzinfo | None, options: _Options) -> int:
     if options.as_json:
         show_json(document)
     else:

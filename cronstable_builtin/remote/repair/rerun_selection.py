@@ -10,19 +10,19 @@ import click
 
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.model.job import Json
-from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.answers.jobs import JobJson, UndoneJson
+from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
+from cronstable_builtin.remote.repair.rerun_plans import RerunRow
 from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import TimeArgument
 
 MAX_JOBS: Final = 200
 
 
-def select_jobs(
-    entries: Sequence[Mapping[str, Json]], arguments: Sequence[str], *, has_time: bool
-) -> dict[str, Mapping[str, Json]]:
+def select_jobs(entries: Sequence[JobJson], arguments: Sequence[str], *, has_time: bool) -> dict[str, JobJson]:
     """Return the entries of the jobs by name. Without a time, a pattern skips the jobs that are in order."""
     jobs = {str(each.get("name")): each for each in entries if not each.get("removed")}
-    selected: dict[str, Mapping[str, Json]] = {}
+    selected: dict[str, JobJson] = {}
     for text in arguments:
         if text in jobs:
             selected[text] = jobs[text]
@@ -37,13 +37,13 @@ def select_jobs(
     return selected
 
 
-def _is_in_order(entry: Mapping[str, Json]) -> bool:
+def _is_in_order(entry: JobJson) -> bool:
     """A node that sees only its own runs cannot tell."""
     return entry.get("health") in ("ok", "running") and entry.get("runs_source") != "none"
 
 
 def list_requested(
-    node: NodeClient, jobs: Mapping[str, Mapping[str, Json]], moment: TimeArgument | None, ran_on: str | None
+    node: NodeClient, jobs: Mapping[str, JobJson], moment: TimeArgument | None, ran_on: str | None
 ) -> list[Json]:
     """Return an occurrence for each job. If each node runs the job for itself, there is one for each node."""
     now, found = 0.0 if moment is None else read_node_time(node), list[Json]()
@@ -54,12 +54,12 @@ def list_requested(
     return found
 
 
-def list_still_owing(jobs: Mapping[str, Mapping[str, Json]], rows: Sequence[Mapping[str, Json]]) -> list[str]:
+def list_still_owing(jobs: Mapping[str, JobJson], rows: Sequence[RerunRow]) -> list[str]:
     """Return the jobs with an occurrence that is not done, and is not among the repeated ``rows``."""
     repeated = {(row.get("job"), row.get("scheduled_at")) for row in rows}
 
-    def owes(name: str, undone: Json) -> bool:
-        series = to_rows(undone.get("series")) if isinstance(undone, dict) else []
+    def owes(name: str, undone: UndoneJson | None) -> bool:
+        series = to_rows(to_object(undone).get("series"))
         return any((name, each.get(end)) not in repeated for each in series for end in ("first", "last"))
 
     return [name for name, entry in jobs.items() if owes(name, entry.get("undone"))]

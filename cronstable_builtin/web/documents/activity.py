@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from cronstable.api import Day, HostSnapshot, Instant, LastRun, Outcome, RunRecord
+from cronstable_builtin.answers.trends import ActivityRunJson
 from cronstable_builtin.web.documents.as_json import dumps, format_time
 
 _Facts = tuple[int | None, tuple[int, ...], tuple[RunRecord, ...], LastRun | None, Day | None]
@@ -39,11 +40,9 @@ def _encode_entry(name: str, facts: _Facts, now: Instant) -> tuple[_Facts, bytes
     runs = [row for row in rows if row.outcome is not Outcome.SKIPPED] or ([] if last is None else [last.run])
     encoded_runs = dumps(
         [
-            {
-                "started_at": format_time(r.started_at),
-                "finished_at": format_time(r.finished_at),
-                "outcome": r.outcome.value,
-            }
+            ActivityRunJson(
+                started_at=format_time(r.started_at), finished_at=format_time(r.finished_at), outcome=r.outcome.value
+            )
             for r in reversed(runs if limit is None else runs[-limit:])
         ]
     )

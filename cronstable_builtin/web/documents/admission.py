@@ -6,7 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
-from cronstable.api import ClusterPolicy, HostSnapshot, Json, Member, PendingRetry, PoolUse, RuleScope, WaitingAttempt
+from cronstable.api import ClusterPolicy, HostSnapshot, Member, PendingRetry, PoolUse, RuleScope, WaitingAttempt
+from cronstable_builtin.answers.jobs import JobExtrasJson, WaitingAttemptJson
+from cronstable_builtin.answers.summary import PoolUseJson, SummaryJson
 from cronstable_builtin.web.documents.as_json import format_time
 
 Waiting: TypeAlias = Sequence[tuple[str, WaitingAttempt]]
@@ -46,29 +48,38 @@ def find_retries(snapshot: HostSnapshot, node: str | None) -> Mapping[str, tuple
     return {job: (member.name, retry) for member in members for job, retry in member.retries.items()}
 
 
-def describe_retry(found: tuple[str, PendingRetry] | None) -> dict[str, Json]:
+def describe_retry(found: tuple[str, PendingRetry] | None) -> JobExtrasJson:
     """Return the field ``retry`` of a job, if it has a pending one."""
     if found is None:
         return {}
     node, retry = found
-    times = {"nextRetryAt": format_time(retry.at), "scheduledAt": format_time(retry.scheduled_at)}
-    counts: dict[str, Json] = {"attempt": retry.attempt, "maxAttempts": retry.maximum}
-    return {"retry": {**counts, **times, "delaySeconds": round(retry.delay, 6), "node": node}}
+    return {
+        "retry": {
+            "attempt": retry.attempt,
+            "maxAttempts": retry.maximum,
+            "nextRetryAt": format_time(retry.at),
+            "scheduledAt": format_time(retry.scheduled_at),
+            "delaySeconds": round(retry.delay, 6),
+            "node": node,
+        }
+    }
 
 
-def describe_admission(scopes: Sequence[RuleScope], waiting: Waiting) -> dict[str, Json]:
+def describe_admission(scopes: Sequence[RuleScope], waiting: Waiting) -> JobExtrasJson:
     """Return the fields ``parents``, ``pools`` and ``waiting`` of a job. Empty ones are left out."""
     if not scopes and not waiting:
         return {}
-    fields: dict[str, Json] = {
-        "parents": [*dict.fromkeys(parent for scope in scopes for parent in scope.parents)],
-        "pools": [*dict.fromkeys(scope.pool for scope in scopes if scope.pool is not None)],
-        "waiting": [_describe_attempt(node, each) for node, each in waiting],
-    }
-    return {name: value for name, value in fields.items() if value}
+    fields: JobExtrasJson = {}
+    if parents := [*dict.fromkeys(parent for scope in scopes for parent in scope.parents)]:
+        fields["parents"] = parents
+    if pools := [*dict.fromkeys(scope.pool for scope in scopes if scope.pool is not None)]:
+        fields["pools"] = pools
+    if waiting:
+        fields["waiting"] = [_describe_attempt(node, each) for node, each in waiting]
+    return fields
 
 
-def _describe_attempt(node: str, waiting: WaitingAttempt) -> Json:
+def _describe_attempt(node: str, waiting: WaitingAttempt) -> WaitingAttemptJson:
     return {
         "node": node,
         "scheduled_at": format_time(waiting.scheduled_at),
@@ -80,19 +91,15 @@ def _describe_attempt(node: str, waiting: WaitingAttempt) -> Json:
     }
 
 
-def add_admission(summary: dict[str, Json], snapshot: HostSnapshot, node: str | None) -> dict[str, Json]:
+def add_admission(summary: SummaryJson, snapshot: HostSnapshot, node: str | None) -> SummaryJson:
     """Return the body of GET /summary with the number of waiting jobs and the pools, if there are any."""
-    waiting, pools, jobs = (
-        find_waiting(snapshot, node).keys() & snapshot.jobs,
-        _describe_pools(snapshot, node),
-        summary["jobs"],
-    )
-    if waiting and isinstance(jobs, dict):
-        summary = {**summary, "jobs": {**jobs, "waiting": len(waiting)}}
+    waiting, pools = find_waiting(snapshot, node).keys() & snapshot.jobs, _describe_pools(snapshot, node)
+    if waiting:
+        summary = {**summary, "jobs": {**summary["jobs"], "waiting": len(waiting)}}
     return {**summary, "pools": pools} if pools else summary
 
 
-def _describe_pools(snapshot: HostSnapshot, node: str | None) -> list[Json]:
+def _describe_pools(snapshot: HostSnapshot, node: str | None) -> list[PoolUseJson]:
     """Return an entry for each pool and node that uses it.
 
     The leader's entry replaces the others, because it counts their runs. Pools with limits per node keep all entries.
@@ -101,7 +108,7 @@ def _describe_pools(snapshot: HostSnapshot, node: str | None) -> list[Json]:
     limits = {str(scope.pool): scope.limit for _, scope in scopes}
     per_node = {scope.pool for job, scope in scopes if _is_per_node(snapshot, job)}
     members, leader = _list_members(snapshot, node), None if snapshot.cluster is None else snapshot.cluster.leader
-    entries: list[Json] = []
+    entries: list[PoolUseJson] = []
     for name, limit in sorted(limits.items()):
         uses: dict[str | None, PoolUse] = {
             each.name: use for each in members if (use := each.pools.get(name)) and (use.active or use.waiting)

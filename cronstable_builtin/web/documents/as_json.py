@@ -7,6 +7,7 @@ import math
 import shlex
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
+from typing import cast, overload
 
 from cronstable.api import (
     ClusterPolicy,
@@ -38,21 +39,72 @@ from cronstable.api import (
     hrw_owner,
     is_missed,
 )
+from cronstable_builtin.answers.cluster import ClaimsJson, ClusterJson, FleetJson, LeaseJson, PeerJson
+from cronstable_builtin.answers.common import Answer, JsonObject
+from cronstable_builtin.answers.events import (
+    DecidedEventJson,
+    FinishedEventJson,
+    LeadershipEventJson,
+    QuorumEventJson,
+    ReloadedEventJson,
+    StartedEventJson,
+)
+from cronstable_builtin.answers.jobs import (
+    CountdownJson,
+    CurrentUseJson,
+    JobExtrasJson,
+    JobHeadJson,
+    JobJson,
+    JobTailJson,
+    ParamJson,
+    PastOutcomeJson,
+    PauseStateJson,
+    SlaJson,
+    SlotJson,
+)
+from cronstable_builtin.answers.runs import (
+    DecisionJson,
+    DecisionsJson,
+    FailTextJson,
+    ManualStartJson,
+    MissedJson,
+    ResourceUseJson,
+    RowKeyJson,
+    RunKeyJson,
+    RunResultJson,
+    RunRowJson,
+    RunsJson,
+    StatsJson,
+)
+from cronstable_builtin.answers.summary import ClusterSummaryJson, RunningCountsJson, SummaryJson
 from cronstable_builtin.web.documents.conditions import describe_conditions, describe_stopping
 from cronstable_builtin.web.documents.peer_conditions import describe_peers
 
 SPREAD = "spread"
 
 
-def dumps(value: Json) -> bytes:
+def dumps(value: Answer | Sequence[Answer] | str) -> bytes:
     """Encode ``value`` as compact ASCII JSON. Lone surrogates from undecodable output become escapes."""
     return json.dumps(value, separators=(",", ":"), allow_nan=False).encode("ascii")
 
 
+def dumps_with(document: Answer, key: str, items: Iterable[Answer]) -> bytes:
+    """Encode ``document`` with ``items`` in its empty list ``key``.
+
+    They are encoded one by one, because a single large ``dumps`` call would block all other threads.
+    """
+    field = b"%b:[" % dumps(key)
+    return dumps(document).replace(field, field + b",".join(map(dumps, items)), 1)
+
+
+@overload
+def format_time(wall: float) -> str: ...
+@overload
+def format_time(wall: None) -> None: ...
 def format_time(wall: float | None) -> str | None:
     """Format a Unix time as ISO 8601 in UTC.
 
-    Returns None for None and for a time that is out of range, such as the expiry in a damaged lease file.
+    Returns None for None, and also for a time that is out of range, such as the expiry in a damaged lease file.
     """
     try:
         return None if wall is None else datetime.fromtimestamp(wall, UTC).isoformat()
@@ -75,52 +127,51 @@ def has_no_future_run(snapshot: HostSnapshot, job: Job) -> bool:
     return job.schedule.never_fires
 
 
-def describe_run(record: RunRecord) -> dict[str, Json]:
+def describe_run(record: RunRecord) -> RunResultJson:
     """Return the JSON object for a finished run or a skip."""
-    return {
+    run: RunResultJson = {
         "outcome": record.outcome.value,
         "exit_code": record.exit_code,
         "started_at": format_time(record.started_at),
         "finished_at": format_time(record.finished_at),
         "duration": _round(record.duration),
         "fail_reason": record.fail_reason,
-        **({"fail_text": record.fail_text} if record.fail_reason else {}),
+        **describe_failure(record),
         "skip_reason": record.skip_reason,
         **describe_miss(missed=record.missed),
-        **({"skip_detail": record.skip_detail} if record.skip_detail else {}),
         "resources": _describe_usage(record.resources),
         "ranAt": format_time(record.finished_at),
-        **describe_handle(record.handle),
-        **_describe_gap(record),
-        **_describe_request(record.key),
-        **({"param_values": dict(record.param_values)} if record.param_values else {}),
-        **({} if record.cancelled_by is None else {"cancelled_by": record.cancelled_by}),
     }
+    if record.skip_detail:
+        run["skip_detail"] = record.skip_detail
+    if record.handle is not None:
+        run["handle"] = record.handle
+    if record.skipped_until is not None:
+        run |= {"skipped_until": format_time(record.skipped_until), "skipped_count": record.occurrences}
+    run |= _describe_request(record.key)
+    if record.param_values:
+        run["param_values"] = dict(record.param_values)
+    if record.cancelled_by is not None:
+        run["cancelled_by"] = record.cancelled_by
+    return run
 
 
-def describe_miss(*, missed: bool) -> dict[str, Json]:
+def describe_failure(record: RunRecord) -> FailTextJson:
+    """Return the field ``fail_text``, which only a run with a ``fail_reason`` has."""
+    return {"fail_text": record.fail_text or ""} if record.fail_reason else {}
+
+
+def describe_miss(*, missed: bool) -> MissedJson:
     """Return the field ``missed``, which only a skip that counts as missed has."""
     return {"missed": True} if missed else {}
 
 
-def _describe_request(key: RunKey) -> dict[str, Json]:
-    """Return the fields that only a manual run and its retries have."""
-    fields: dict[str, Json] = {"params": dict(key.params)} if key.params else {}
+def _describe_request(key: RunKey) -> ManualStartJson:
+    fields: ManualStartJson = {"params": dict(key.params)} if key.params else {}
     return fields if key.started_by is None else fields | {"started_by": key.started_by}
 
 
-def _describe_gap(record: RunRecord) -> dict[str, Json]:
-    if record.skipped_until is None:
-        return {}
-    return {"skipped_until": format_time(record.skipped_until), "skipped_count": record.occurrences}
-
-
-def describe_handle(handle: str | None) -> dict[str, Json]:
-    """Return the field ``handle``, which the runs of commands lack."""
-    return {} if handle is None else {"handle": handle}
-
-
-def _describe_usage(used: Resources | None) -> Json:
+def _describe_usage(used: Resources | None) -> ResourceUseJson | None:
     """Return a run's CPU and memory use as JSON, or None if it was not sampled."""
     if used is None:
         return None
@@ -133,17 +184,16 @@ def _describe_usage(used: Resources | None) -> Json:
     }
 
 
-def sum_resources(running: Sequence[Resources]) -> dict[str, Json]:
+def sum_resources(running: Sequence[Resources]) -> CurrentUseJson:
     """Return the combined CPU and memory use of a job's active runs."""
     return {
         "cpu_percent": _round(sum(used.cpu_percent for used in running)),
         "cpu_seconds": _round(sum(used.cpu for used in running)),
         "rss_bytes": sum(used.rss for used in running),
-        "instances": len(running),
     }
 
 
-def describe_runs(name: str, records: Sequence[RunRecord], node: str) -> dict[str, Json]:
+def describe_runs(name: str, records: Sequence[RunRecord], node: str) -> RunsJson:
     """Return the body of GET /jobs/{name}/runs. ``node`` is used for records without a node name."""
     return {
         "name": name,
@@ -152,7 +202,7 @@ def describe_runs(name: str, records: Sequence[RunRecord], node: str) -> dict[st
     }
 
 
-def describe_row(record: RunRecord, node: str) -> dict[str, Json]:
+def describe_row(record: RunRecord, node: str) -> RunRowJson:
     """Return an entry of a list of runs. ``node`` is used if the record has no node name."""
     return {**describe_run(record), **_identify_run(record), "node": record.node or node}
 
@@ -162,22 +212,19 @@ def name_zone(job: Job) -> str | None:
     return job.options.timezone or ("UTC" if job.options.utc else None)
 
 
-def _identify_run(record: RunRecord) -> dict[str, Json]:
+def _identify_run(record: RunRecord) -> RowKeyJson:
     """Return the fields that identify a run. A skip has only its scheduled time."""
     if record.key.run_id:
-        return describe_key(record.key)
+        return {**describe_key(record.key)}
     return {"run_id": None, "scheduled_at": format_time(record.key.scheduled_at), "attempt": None, "trigger": None}
 
 
 def encode_decisions(name: str, records: Sequence[DecisionRecord]) -> bytes:
-    """Return the encoded body of GET /jobs/{name}/decisions.
-
-    Entries are encoded one by one, because a single large ``dumps`` call would block all other threads.
-    """
-    return b'{"job":%b,"decisions":[%b]}' % (dumps(name), b",".join(dumps(describe_decision(r)) for r in records))
+    """Return the encoded body of GET /jobs/{name}/decisions."""
+    return dumps_with(DecisionsJson(job=name, decisions=[]), "decisions", map(describe_decision, records))
 
 
-def describe_decision(record: DecisionRecord) -> dict[str, Json]:
+def describe_decision(record: DecisionRecord) -> DecisionJson:
     """Return the JSON object for a decision. Infinity and NaN become strings, because JSON lacks them."""
     decision = record.decision
     return {
@@ -196,9 +243,7 @@ def describe_decision(record: DecisionRecord) -> dict[str, Json]:
     }
 
 
-def describe_job_parts(
-    snapshot: HostSnapshot, job: Job, *, words: bool = True
-) -> tuple[dict[str, Json], dict[str, Json]]:
+def describe_job_parts(snapshot: HostSnapshot, job: Job, *, words: bool = True) -> tuple[JobHeadJson, JobTailJson]:
     """Return a job's JSON fields before and after ``scheduled_in``, the only field that changes constantly.
 
     ``words`` adds the field ``schedule_words``.
@@ -207,11 +252,10 @@ def describe_job_parts(
     live = snapshot.live.get(job.name, ())
     history = snapshot.history.get(job.name, ())
     paused = snapshot.paused.get(job.name)
-    before: dict[str, Json] = {
+    before: JobHeadJson = {
         "name": job.name,
         "enabled": options.enabled,
         "schedule": job.schedule.text,
-        **({"schedule_words": describe_job_schedule(snapshot, job)} if words else {}),
         "command": job.command if isinstance(job.command, str) else shlex.join(job.command),
         "captureStdout": options.capture_stdout,
         "captureStderr": options.capture_stderr,
@@ -220,10 +264,12 @@ def describe_job_parts(
         "running": bool(live),
         "pids": [run.pid for run in live if run.pid],
     }
-    after: dict[str, Json] = {
+    if words:
+        before["schedule_words"] = describe_job_schedule(snapshot, job)
+    after: JobTailJson = {
         "never_fires": has_no_future_run(snapshot, job),
         "schedule_findings": [{"message": text} for text in job.schedule.findings()],
-        "last_run": None if (last := find_last_row(job, history)) is None else describe_run(last),
+        "last_run": None if (last := find_last_row(job, history)) is None else {**describe_run(last)},
         "failing": _is_failing(snapshot, job),
         "history": describe_history(history),
         "paused": None if paused is None else describe_pause(paused),
@@ -241,14 +287,14 @@ def find_last_row(job: Job, rows: Sequence[RunRecord]) -> RunRecord | None:
     return rows[-1] if is_untimed or JobHistory(job, rows).is_dismissed(last) else last
 
 
-def describe_history(records: Sequence[RunRecord]) -> Json:
+def describe_history(records: Sequence[RunRecord]) -> list[PastOutcomeJson]:
     """Return the ``history`` field of a job."""
     return [
         {"outcome": r.outcome.value, "duration": _round(r.duration), **describe_miss(missed=r.missed)} for r in records
     ]
 
 
-def describe_pause(pause: Pause) -> dict[str, Json]:
+def describe_pause(pause: Pause) -> PauseStateJson:
     """Return the JSON object for a job's pause."""
     return {
         "since": format_time(pause.since),
@@ -259,30 +305,27 @@ def describe_pause(pause: Pause) -> dict[str, Json]:
     }
 
 
-def describe_event(event: Event) -> dict[str, Json]:
+def describe_event(event: Event) -> Answer:
     """Return the ``data`` of an event in GET /events."""
     match event:
         case RunStarted(run):
-            return {
-                "job": run.key.job,
-                **describe_key(run.key),
-                "pid": run.pid or None,
-                "started_at": format_time(run.started_at),
-            }
+            started_at = format_time(run.started_at)
+            return StartedEventJson(
+                job=run.key.job, **describe_key(run.key), pid=run.pid or None, started_at=started_at
+            )
         case RunFinished(record):
-            return {"job": record.key.job, **_identify_run(record), **describe_run(record)}
+            return FinishedEventJson({"job": record.key.job, **_identify_run(record), **describe_run(record)})
         case Decided(decided):
-            return {"job": decided.job, **describe_decision(decided)}
-        case LeaderChanged():
-            leadership: dict[str, Json] = {"node": event.node, "is_leader": event.is_leader, "leader": event.leader}
-            return {**leadership, "reason": event.reason, "at": format_time(event.at)}
-        case QuorumChanged():
-            return {"node": event.node, "quorate": event.quorate, "reason": event.reason, "at": format_time(event.at)}
-        case Reloaded():
-            return {"ok": event.ok, "error": event.error, "job_set_id": event.job_set_id, "at": format_time(event.at)}
+            return DecidedEventJson(job=decided.job, **describe_decision(decided))
+        case LeaderChanged(node=node, is_leader=is_leader, leader=leader, reason=reason, at=at):
+            return LeadershipEventJson(node=node, is_leader=is_leader, leader=leader, reason=reason, at=format_time(at))
+        case QuorumChanged(node=node, quorate=quorate, reason=reason, at=at):
+            return QuorumEventJson(node=node, quorate=quorate, reason=reason, at=format_time(at))
+        case Reloaded(ok=ok, error=error, job_set_id=job_set_id, at=at):
+            return ReloadedEventJson(ok=ok, error=error, job_set_id=job_set_id, at=format_time(at))
 
 
-def describe_key(key: RunKey) -> dict[str, Json]:
+def describe_key(key: RunKey) -> RunKeyJson:
     """Return the fields that identify a started run."""
     return {
         "run_id": key.run_id,
@@ -293,14 +336,16 @@ def describe_key(key: RunKey) -> dict[str, Json]:
     }
 
 
-def describe_job(snapshot: HostSnapshot, job: Job, wall: float) -> dict[str, Json]:
+def describe_job(snapshot: HostSnapshot, job: Job, wall: float) -> JobJson:
     """Return the body of GET /jobs/{name}."""
     before, after = describe_job_parts(snapshot, job)
-    due: dict[str, Json] = {} if (at := snapshot.next_fires.get(job.name)) is None else {"next_timestamp": at}
-    return {**before, "scheduled_in": compute_countdown(snapshot, job.name, wall), **due, **after}
+    countdown: CountdownJson = {"scheduled_in": compute_countdown(snapshot, job.name, wall)}
+    if (at := snapshot.next_fires.get(job.name)) is not None:
+        countdown["next_timestamp"] = at
+    return {**before, **countdown, **after}
 
 
-def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
+def summarize(snapshot: HostSnapshot, wall: float) -> SummaryJson:
     """Return the body of GET /summary."""
     jobs = snapshot.jobs.values()
     enabled = [job for job in jobs if job.options.enabled]
@@ -308,7 +353,7 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
     lasts = filter(None, (snapshot.last_runs.get(job.name) for job in enabled))
     interrupted = sum(last.run.interrupted and not last.failing for last in lasts)
     soonest = min(due, default=None, key=lambda pair: pair[0])
-    return {
+    summary: SummaryJson = {
         "version": snapshot.version,
         "node_name": snapshot.node_name,
         "generated_at": format_time(wall),
@@ -319,7 +364,6 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
             **count_running(map(len, snapshot.live.values())),
             "paused": sum(1 for job in jobs if job.name in snapshot.paused),
             "failing": sum(1 for job in enabled if _is_failing(snapshot, job)),
-            **({"interrupted": interrupted} if interrupted else {}),
             "never_fires": sum(1 for job in enabled if has_no_future_run(snapshot, job)),
         },
         "next_fire": None
@@ -334,20 +378,23 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
         "cluster": _summarize_cluster(snapshot),
         **describe_conditions(snapshot, **describe_peers(snapshot)),
     }
+    if interrupted:
+        summary["jobs"]["interrupted"] = interrupted
+    return summary
 
 
-def count_running(counts: Iterable[int]) -> dict[str, Json]:
+def count_running(counts: Iterable[int]) -> RunningCountsJson:
     """Sum up each job's number of active runs. ``active_runs`` is left out if it equals the ``running`` jobs."""
     runs = [count for count in counts if count]
-    return {"running": len(runs), **({"active_runs": sum(runs)} if sum(runs) > len(runs) else {})}
+    return {"running": len(runs), "active_runs": sum(runs)} if sum(runs) > len(runs) else {"running": len(runs)}
 
 
-def describe_cluster(snapshot: HostSnapshot) -> dict[str, Json]:
+def describe_cluster(snapshot: HostSnapshot) -> ClusterJson:
     """Return the body of GET /cluster."""
-    return _describe_view(snapshot) | describe_conditions(snapshot)
+    return {**_describe_view(snapshot), **describe_conditions(snapshot)}
 
 
-def _describe_view(snapshot: HostSnapshot) -> dict[str, Json]:
+def _describe_view(snapshot: HostSnapshot) -> ClusterJson:
     view = snapshot.cluster
     if not snapshot.cluster_configured:
         return {"enabled": False, "peers": []}
@@ -358,7 +405,7 @@ def _describe_view(snapshot: HostSnapshot) -> dict[str, Json]:
             "peers": [],
         }
     lease = view.lease is not None
-    document: dict[str, Json] = {
+    document: ClusterJson = {
         "enabled": True,
         "backend": view.backend,
         "node_name": view.node_name,
@@ -388,19 +435,19 @@ def _describe_view(snapshot: HostSnapshot) -> dict[str, Json]:
     return document
 
 
-def _find_own_stats(fleet: FleetReport | None) -> Json:
+def _find_own_stats(fleet: FleetReport | None) -> JsonObject | None:
     """Return the load figures that this node shares with its peers, or None if it shares none."""
     own = next((node for node in fleet.nodes if node.get("self")), None) if fleet is not None else None
-    return None if own is None else own.get("node_stats")
+    return stats if own is not None and isinstance(stats := own.get("node_stats"), dict) else None
 
 
-def _describe_claims(counters: Metrics) -> dict[str, Json]:
+def _describe_claims(counters: Metrics) -> ClaimsJson:
     """Return this node's counts of claim log appends and catch-up runs since its start."""
     won = counters.claims.get("won", 0)
     return {"won": won, "other": sum(counters.claims.values()) - won, "catch_ups": counters.catch_ups}
 
 
-def describe_fleet(snapshot: HostSnapshot) -> dict[str, Json]:
+def describe_fleet(snapshot: HostSnapshot) -> FleetJson:
     """Return the body of GET /fleet."""
     view, fleet = snapshot.cluster, snapshot.fleet
     if fleet is None:
@@ -417,20 +464,18 @@ def describe_fleet(snapshot: HostSnapshot) -> dict[str, Json]:
     }
 
 
-def _describe_lease(lease: LeaseView) -> dict[str, Json]:
+def _describe_lease(lease: LeaseView) -> LeaseJson:
     """Return the ``lease`` object of GET /cluster, including the backend's own fields."""
     fields = dict(lease.fields)
-    entry: dict[str, Json] = {key: value for key, value in fields.items() if key != "leaseId"}
-    entry |= {"identity": lease.identity, "holder": lease.holder}
-    if "leaseId" in fields:
-        entry["leaseId"] = fields["leaseId"]
+    lease_id = {"leaseId": fields.pop("leaseId")} if "leaseId" in fields else {}
+    entry = cast("LeaseJson", {**fields, "identity": lease.identity, "holder": lease.holder, **lease_id})
     if lease.fence is not None:
         entry["fence"] = lease.fence
     entry["expiry"] = format_time(lease.expiry)
     return entry
 
 
-def _describe_peer(peer: PeerView) -> dict[str, Json]:
+def _describe_peer(peer: PeerView) -> PeerJson:
     """Return one entry of ``peers`` in GET /cluster."""
     return {
         "host": peer.host,
@@ -466,15 +511,15 @@ def describe_job_schedule(snapshot: HostSnapshot, job: Job) -> str:
     return describe(job.schedule, once_per="start" if snapshot.state is None or job.options.at_each_start else "boot")
 
 
-def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Json]:
+def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> JobExtrasJson:
     options = job.options
     live = snapshot.live.get(job.name, ())
-    entry: dict[str, Json] = {}
+    entry: JobExtrasJson = {}
     schedule = job.schedule
     if schedule.resolved != schedule.text and not schedule.text.startswith("@"):
         entry["schedule_resolved"] = schedule.resolved
     if running := [snapshot.resources[run.key.run_id] for run in live if run.key.run_id in snapshot.resources]:
-        entry["running_resources"] = sum_resources(running)
+        entry["running_resources"] = {**sum_resources(running), "instances": len(running)}
     if job.name in snapshot.reboot_pending:
         entry["rebootPending"] = True
     if job.name in snapshot.queued:
@@ -491,22 +536,24 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Jso
     return entry | _describe_definition(job) | _describe_placement(snapshot, job)
 
 
-def _describe_slot(snapshot: HostSnapshot, job: Job) -> Json:
+def _describe_slot(snapshot: HostSnapshot, job: Job) -> SlotJson:
     slot = snapshot.slots.get(job.name)
     if slot is None:
         return {"held": False, "holder": None, "refs": 0}
     return {"held": slot.held, "holder": slot.holder, "refs": slot.refs}
 
 
-def _describe_definition(job: Job) -> dict[str, Json]:
+def _describe_definition(job: Job) -> JobExtrasJson:
     """Return the job's description, parameters, and runner or priority, where it has them."""
     options = job.options
-    entry: dict[str, Json] = {}
+    entry: JobExtrasJson = {}
     if options.description:
         entry["description"] = options.description
     if options.params:
         defaults = options.mask_params(options.fill_params(()).items())
-        entry["params"] = [{"name": name, **options.params[name], "default": default} for name, default in defaults]
+        entry["params"] = [
+            cast("ParamJson", {"name": name, **options.params[name], "default": default}) for name, default in defaults
+        ]
     if job.runner is not None:
         entry["runner"] = job.runner
     elif options.priority != "normal":
@@ -514,19 +561,19 @@ def _describe_definition(job: Job) -> dict[str, Json]:
     return entry
 
 
-def _describe_placement(snapshot: HostSnapshot, job: Job) -> dict[str, Json]:
+def _describe_placement(snapshot: HostSnapshot, job: Job) -> JobExtrasJson:
     """Return the job's policy in a cluster, and its owner if the cluster spreads the jobs."""
     if not snapshot.election_configured:
         return {}
     policy, view = job.options.cluster_policy, snapshot.cluster
-    entry: dict[str, Json] = {"clusterPolicy": policy.value}
+    entry: JobExtrasJson = {"clusterPolicy": policy.value}
     if view is not None and view.distribution == SPREAD and policy is not ClusterPolicy.EVERY_NODE:
         owners = view.available_owners if policy is ClusterPolicy.PREFER_LEADER else view.owners
         entry["clusterOwner"] = hrw_owner(job.name, owners)
     return entry
 
 
-def _describe_sla(limits: dict[str, Json], late: Sequence[Lateness]) -> Json:
+def _describe_sla(limits: dict[str, Json], late: Sequence[Lateness]) -> SlaJson:
     return {
         "thresholds": limits,
         "state": "late" if late else "ok",
@@ -542,21 +589,21 @@ def _describe_sla(limits: dict[str, Json], late: Sequence[Lateness]) -> Json:
     }
 
 
-def _summarize_cluster(snapshot: HostSnapshot) -> dict[str, Json]:
+def _summarize_cluster(snapshot: HostSnapshot) -> ClusterSummaryJson:
     view = snapshot.cluster
     if not snapshot.cluster_configured:
         return {"enabled": False}
     if view is None:
         return {"enabled": True, "quorate": False, "is_leader": False, "leader": None}
     spread = view.distribution == SPREAD
-    return {
+    summary: ClusterSummaryJson = {
         "enabled": True,
         "distribution": view.distribution,
         "quorate": view.quorate,
         "is_leader": view.is_leader and not spread,
         "leader": None if spread else view.leader,
-        **({} if view.elect_leader else {"elect_leader": False}),
     }
+    return summary if view.elect_leader else summary | {"elect_leader": False}
 
 
 def _is_failing(snapshot: HostSnapshot, job: Job) -> bool:
@@ -565,11 +612,13 @@ def _is_failing(snapshot: HostSnapshot, job: Job) -> bool:
     return job.options.enabled and last is not None and last.failing
 
 
-def compute_stats(records: Sequence[RunRecord]) -> dict[str, Json]:
+def compute_stats(records: Sequence[RunRecord]) -> StatsJson:
     """Return run statistics. Skips are ignored, and cancelled runs do not count towards the success rate."""
     runs = [r for r in records if r.outcome is not Outcome.SKIPPED]
     count = {outcome: sum(1 for r in runs if r.outcome is outcome) for outcome in Outcome}
     durations = [r.duration for r in runs if r.duration is not None]
+    cpu = [r.resources.cpu for r in runs if r.resources is not None]
+    rss = [r.resources.max_rss for r in runs if r.resources is not None]
     rated = len(runs) - count[Outcome.CANCELLED]
     return {
         "total": len(runs),
@@ -578,22 +627,26 @@ def compute_stats(records: Sequence[RunRecord]) -> dict[str, Json]:
         "cancelled": count[Outcome.CANCELLED],
         "unknown": count[Outcome.UNKNOWN],
         "success_rate": round(count[Outcome.SUCCESS] / rated, 6) if rated else None,
-        "avg_duration": _round(sum(durations) / len(durations)) if durations else None,
+        "avg_duration": _average(durations),
         "min_duration": _round(min(durations, default=None)),
         "max_duration": _round(max(durations, default=None)),
         "last_duration": _round(durations[-1]) if durations else None,
-        **_summarize_values("cpu_seconds", [r.resources.cpu for r in runs if r.resources is not None]),
-        **_summarize_values("rss_bytes", [r.resources.max_rss for r in runs if r.resources is not None]),
+        "avg_cpu_seconds": _average(cpu),
+        "max_cpu_seconds": _round(max(cpu, default=None)),
+        "last_cpu_seconds": _round(cpu[-1]) if cpu else None,
+        "avg_rss_bytes": _average(rss),
+        "max_rss_bytes": max(rss, default=None),
+        "last_rss_bytes": rss[-1] if rss else None,
     }
 
 
-def _summarize_values(name: str, values: Sequence[float]) -> dict[str, Json]:
-    return {
-        f"avg_{name}": _round(sum(values) / len(values)) if values else None,
-        f"max_{name}": _round(max(values, default=None)),
-        f"last_{name}": _round(values[-1]) if values else None,
-    }
+def _average(values: Sequence[float]) -> float | None:
+    return _round(sum(values) / len(values)) if values else None
 
 
+@overload
+def _round(value: float) -> float: ...
+@overload
+def _round(value: None) -> None: ...
 def _round(value: float | None) -> float | None:
     return None if value is None else round(value, 6)

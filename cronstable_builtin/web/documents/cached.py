@@ -13,7 +13,12 @@ from msgspec import Struct
 from cronstable.api import HostSnapshot, Job, Seconds
 from cronstable_builtin.web.documents.admission import describe_admission, describe_retry, find_retries, find_waiting
 from cronstable_builtin.web.documents.as_json import describe_job_parts, dumps
-from cronstable_builtin.web.documents.cluster_runs import describe_job_runs, get_coverage, get_job_runs, list_members
+from cronstable_builtin.web.documents.cluster_runs import (
+    add_job_runs,
+    get_coverage,
+    get_job_runs,
+    list_members,
+)
 from cronstable_builtin.web.documents.health import HealthJudge
 from cronstable_builtin.web.server.responses import CachedBody, compute_etag
 from cronstable_builtin.web.server.routes import JSON
@@ -97,8 +102,8 @@ class JobsDocument:
                 if encoded % ENTRIES_PER_TURN == 0:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
-                after |= describe_job_runs(job, runs, coverage) | describe_admission(*admission) | describe_retry(retry)
-                after |= health.describe()
+                add_job_runs(after, job, runs, coverage)
+                after |= describe_admission(*admission) | describe_retry(retry) | health.describe()
                 entry = _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
             entries[name] = entry
         self._entries = entries

@@ -6,11 +6,15 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, Json, Member, RunRecord
+from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, LiveRun, Member, RunRecord
+from cronstable_builtin.answers.cluster import MemberJson, MembersJson
+from cronstable_builtin.answers.jobs import JobTailJson, ProgressJson, RecentRunsJson
+from cronstable_builtin.answers.runs import ActiveRunJson
+from cronstable_builtin.answers.summary import RunCountsJson, SummaryJson
 from cronstable_builtin.web.documents.as_json import (
     SPREAD,
     count_running,
-    describe_handle,
+    describe_failure,
     describe_history,
     describe_key,
     describe_run,
@@ -18,7 +22,7 @@ from cronstable_builtin.web.documents.as_json import (
     format_time,
     summarize,
 )
-from cronstable_builtin.web.documents.removed_jobs import add_removed, describe_removal
+from cronstable_builtin.web.documents.removed_jobs import add_removed, is_stand_in
 
 SLOW_FACTOR: Final = 2
 MIN_SLOW_SECONDS: Final = 1.0
@@ -79,23 +83,20 @@ def _compute_slow_after(usual: float) -> float:
     return max(MIN_SLOW_SECONDS, SLOW_FACTOR * usual)
 
 
-def _describe_pace(runs: JobRuns) -> dict[str, Json]:
-    if not runs.running or (usual := runs.usual_duration) is None:
-        return {}
-    return {"usual_duration": round(usual, 6), "slow_after": round(_compute_slow_after(usual), 6)}
-
-
-def describe_job_runs(job: Job, runs: JobRuns, coverage: Coverage) -> dict[str, Json]:
-    """Return the fields that add the other nodes to a job's entry. A single daemon adds only the optional ones."""
+def add_job_runs(entry: JobTailJson, job: Job, runs: JobRuns, coverage: Coverage) -> None:
+    """Add the other nodes to a job's entry. A single daemon adds only the optional fields."""
+    entry.update(_describe_progress(runs) if coverage.source == "local" else _describe_state(job, runs))
+    if runs.running and (usual := runs.usual_duration) is not None:
+        entry.update({"usual_duration": round(usual, 6), "slow_after": round(_compute_slow_after(usual), 6)})
+    if is_stand_in(job):
+        entry["removed"] = True
     if coverage.source == "local":
-        return _describe_progress(runs) | _describe_pace(runs) | describe_removal(job)
-    fields = _describe_state(job, runs) | _describe_pace(runs) | describe_removal(job)
-    fields["runs_source"] = coverage.source
+        return
+    entry["runs_source"] = coverage.source
     if coverage.note is not None and not runs.history:
-        fields["runs_note"] = coverage.note
+        entry["runs_note"] = coverage.note
     if runs.nodes:
-        fields["nodes"] = [{"node": node, **_describe_state(job, part)} for node, part in runs.nodes.items()]
-    return fields
+        entry["nodes"] = [{"node": node, **_describe_state(job, part)} for node, part in runs.nodes.items()]
 
 
 def find_shown_run(job: Job, runs: JobRuns) -> RunRecord | None:
@@ -105,7 +106,7 @@ def find_shown_run(job: Job, runs: JobRuns) -> RunRecord | None:
     return find_last_row(job, runs.history)
 
 
-def _describe_state(job: Job, runs: JobRuns) -> dict[str, Json]:
+def _describe_state(job: Job, runs: JobRuns) -> RecentRunsJson:
     last = find_shown_run(job, runs)
     return {
         "last_run": None
@@ -117,14 +118,15 @@ def _describe_state(job: Job, runs: JobRuns) -> dict[str, Json]:
     }
 
 
-def _describe_progress(runs: JobRuns) -> dict[str, Json]:
-    fields: dict[str, Json] = {}
+def _describe_active(node: str, run: LiveRun) -> ActiveRunJson:
+    entry: ActiveRunJson = {"node": node, **describe_key(run.key), "started_at": format_time(run.started_at)}
+    return entry if run.handle is None else entry | {"handle": run.handle}
+
+
+def _describe_progress(runs: JobRuns) -> ProgressJson:
+    fields: ProgressJson = {}
     if runs.running:
-        fields["running_on"] = [
-            {"node": node, **describe_key(run.key), "started_at": format_time(run.started_at)}
-            | describe_handle(run.handle)
-            for node, run in runs.running
-        ]
+        fields["running_on"] = [_describe_active(node, run) for node, run in runs.running]
     if runs.streak and runs.last is not None and (failed := runs.last.judged) is not None:
         fields["failure_streak"] = {
             "count": runs.streak,
@@ -133,38 +135,39 @@ def _describe_progress(runs: JobRuns) -> dict[str, Json]:
             "run_id": failed.key.run_id,
             "node": failed.node,
             "fail_reason": failed.fail_reason,
-            **({"fail_text": failed.fail_text} if failed.fail_reason else {}),
+            **describe_failure(failed),
         }
     return fields
 
 
-def summarize_cluster(snapshot: HostSnapshot, wall: float, node: str | None) -> dict[str, Json]:
+def summarize_cluster(snapshot: HostSnapshot, wall: float, node: str | None) -> SummaryJson:
     """Return the body of GET /summary, with the failures and active runs of all nodes or of ``node``."""
     coverage = get_coverage(snapshot)
     if coverage.source == "local":
         return summarize(snapshot, wall)
     counts = (len(get_job_runs(snapshot, job, node).running) for job in add_removed(snapshot).jobs.values())
-    runs: Json = {"source": coverage.source, "note": coverage.note, **count_running(counts)}
+    runs: RunCountsJson = {"source": coverage.source, "note": coverage.note, **count_running(counts)}
     return {**summarize(widen(snapshot, node), wall), "runs": runs}
 
 
-def describe_members(snapshot: HostSnapshot) -> dict[str, Json]:
+def describe_members(snapshot: HostSnapshot) -> MembersJson:
     """Return the body of GET /members."""
     coverage = get_coverage(snapshot)
-    members: list[Json] = [
-        {
-            "node": member.name,
-            "self": member.name == snapshot.node_name,
-            "status": member.status,
-            "role": _find_role(snapshot, member),
-            "address": member.address if (member.address or "").startswith(("http://", "https://")) else None,
-            **({"drained": True} if member.drained else {}),
-            "version": member.version,
-            "last_contact": format_time(member.last_contact),
-        }
-        for member in list_members(snapshot)
-    ]
+    members = [_describe_member(snapshot, member) for member in list_members(snapshot)]
     return {"source": coverage.source, "note": coverage.note, "members": members}
+
+
+def _describe_member(snapshot: HostSnapshot, member: Member) -> MemberJson:
+    entry: MemberJson = {
+        "node": member.name,
+        "self": member.name == snapshot.node_name,
+        "status": member.status,
+        "role": _find_role(snapshot, member),
+        "address": member.address if (member.address or "").startswith(("http://", "https://")) else None,
+        "version": member.version,
+        "last_contact": format_time(member.last_contact),
+    }
+    return entry | {"drained": True} if member.drained else entry
 
 
 def _find_role(snapshot: HostSnapshot, member: Member) -> str | None:

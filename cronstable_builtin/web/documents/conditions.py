@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
-from cronstable.api import HostSnapshot, JobDifference, Json, UndeliveredReport
+from cronstable.api import HostSnapshot, JobDifference, UndeliveredReport
+from cronstable_builtin.answers.summary import (
+    ConditionDetailsJson,
+    ConditionJson,
+    JobDifferenceJson,
+    UndeliveredReportJson,
+    WithConditionsJson,
+)
 
 MAX_NODES_IN_TEXT = 3
 NAMED_REPORTS = 3
 LISTED_REPORTS = 100
 
 
-def describe_conditions(snapshot: HostSnapshot, **first: str) -> dict[str, Json]:
+def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJson:
     """Return the key ``conditions``, or nothing if there is none. ``first`` has further messages by reason."""
     view, state = snapshot.cluster, snapshot.state
     messages = first
-    details: dict[str, dict[str, Json]] = {}
+    details: dict[str, ConditionDetailsJson] = {}
     if stopping := describe_stopping(snapshot):
         messages["stopping"] = stopping
     if (blocked := snapshot.blocked) is not None:
@@ -45,11 +52,14 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> dict[str, Json]
         more = f"; and {len(reports) - NAMED_REPORTS} more" if len(reports) > NAMED_REPORTS else ""
         messages["report-undelivered"] = "; ".join(map(_format_report, reports[:NAMED_REPORTS])) + more
         details["report-undelivered"] = {"reports": [_describe_report(report) for report in reports[:LISTED_REPORTS]]}
-    rows: list[Json] = [{"reason": key, "message": text, **details.get(key, {})} for key, text in messages.items()]
+    rows = [
+        ConditionJson(reason=key, message=text, **details.get(key, ConditionDetailsJson()))
+        for key, text in messages.items()
+    ]
     return {"conditions": rows} if rows else {}
 
 
-def _describe_difference(difference: JobDifference) -> Json:
+def _describe_difference(difference: JobDifference) -> JobDifferenceJson:
     return {
         "node": difference.node,
         "only_here": [*difference.only_here],
@@ -73,7 +83,7 @@ def _format_report(report: UndeliveredReport) -> str:
     return f"{subject} could not be delivered by {report.reporter}{again}: {report.error}"
 
 
-def _describe_report(report: UndeliveredReport) -> Json:
+def _describe_report(report: UndeliveredReport) -> UndeliveredReportJson:
     return {
         "job": report.job,
         "event": report.event,

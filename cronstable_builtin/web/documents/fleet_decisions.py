@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Final, cast
 
 import anyio
 
 from cronstable.api import DecisionRecord, FleetReport, Json, NodeDecisions, Seconds, Verdict, is_missed
-from cronstable_builtin.web.documents.as_json import describe_decision, describe_miss, dumps
+from cronstable_builtin.answers.runs import DecisionJson, DecisionsJson, NodeAskedJson
+from cronstable_builtin.web.documents.as_json import describe_decision, describe_miss, dumps_with
 
 CHANNEL_TIMEOUT: Final[Seconds] = 3.0
 """Seconds to wait for the peers' decisions. The gossip plugin itself gives up after 2 seconds."""
@@ -32,28 +33,22 @@ def encode(
 
     Each row is attributed to the node that sent it, even if the row names another node.
     """
-    rows: list[Mapping[str, Json]] = [describe_decision(record) for record in own]
+    rows = [describe_decision(record) for record in own]
     rows += (_describe_remote(row, other.node) for other in others for row in other.decisions)
     rows.sort(key=_get_sort_key, reverse=True)
     nodes = [_describe_node(node_name, None, len(own), None, is_self=True)]
     nodes += (_describe_node(other.node, other.host, len(other.decisions), other.problem) for other in others)
     channel = "none" if fleet is None else fleet.source
-    # Encode row by row, because a single large dumps call would block all other threads.
-    return b'{"job":%b,"decisions":[%b],"channel":%b,"nodes":%b}' % (
-        dumps(job),
-        b",".join(dumps(dict(row)) for row in rows),
-        dumps(channel),
-        dumps([*nodes]),
-    )
+    return dumps_with(DecisionsJson(job=job, decisions=[], channel=channel, nodes=nodes), "decisions", rows)
 
 
-def _describe_remote(row: Mapping[str, Json], node: str | None) -> Mapping[str, Json]:
+def _describe_remote(row: Mapping[str, Json], node: str | None) -> DecisionJson:
     """Return a peer's decision as the API shows it. Peers do not send the field ``missed``."""
     missed = row.get("verdict") == Verdict.SKIP and is_missed(_get_text(row.get("reason")))
-    return {**row, "node": node, **describe_miss(missed=missed)}
+    return cast("DecisionJson", {**row, "node": node, **describe_miss(missed=missed)})
 
 
-def _get_sort_key(row: Mapping[str, Json]) -> tuple[str, str]:
+def _get_sort_key(row: DecisionJson) -> tuple[str, str]:
     """Return a row's scheduled time and decision time. ISO 8601 strings in UTC sort chronologically."""
     decided = str(row.get("decided_at"))
     return str(row.get("scheduled_at") or decided), decided
@@ -61,7 +56,7 @@ def _get_sort_key(row: Mapping[str, Json]) -> tuple[str, str]:
 
 def _describe_node(
     node: str | None, host: str | None, count: int, problem: str | None, *, is_self: bool = False
-) -> Json:
+) -> NodeAskedJson:
     return {
         "node": node,
         "host": host,

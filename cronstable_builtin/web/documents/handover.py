@@ -6,7 +6,8 @@ import heapq
 from collections.abc import Iterator
 from typing import Final
 
-from cronstable.api import HostSnapshot, Json, Reason, RunKey, Trigger, is_missed
+from cronstable.api import HostSnapshot, Reason, RunKey, Trigger, is_missed
+from cronstable_builtin.answers.cluster import HandoverItemJson, HandoverJson
 from cronstable_builtin.web.documents.as_json import describe_miss, format_time
 from cronstable_builtin.web.documents.cluster_runs import get_job_runs
 
@@ -29,10 +30,10 @@ SKIP_REASONS: Final = frozenset(
 )
 
 
-def describe_handover(snapshot: HostSnapshot) -> dict[str, Json]:
+def describe_handover(snapshot: HostSnapshot) -> HandoverJson:
     """Return the late starts and the skips among each job's active and latest runs, newest first."""
     found = heapq.nlargest(MAX_OCCURRENCES + 1, _iter_occurrences(snapshot))
-    rows: list[Json] = [
+    rows: list[HandoverItemJson] = [
         {
             "job": job,
             "node": node,
@@ -43,7 +44,7 @@ def describe_handover(snapshot: HostSnapshot) -> dict[str, Json]:
         }
         for at, job, node, reason, count in found[:MAX_OCCURRENCES]
     ]
-    return {"occurrences": rows, **({"truncated": True} if len(found) > MAX_OCCURRENCES else {})}
+    return {"occurrences": rows, "truncated": True} if len(found) > MAX_OCCURRENCES else {"occurrences": rows}
 
 
 def _iter_occurrences(snapshot: HostSnapshot) -> Iterator[tuple[int, str, str, str, int]]:

@@ -7,7 +7,7 @@ from collections import Counter
 from dataclasses import replace as replace_fields
 from functools import cached_property
 from itertools import takewhile
-from typing import Final, Literal, TypeAlias
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,7 +20,6 @@ from cronstable.api import (
     JobHistory,
     JobRuns,
     JobState,
-    Json,
     Outcome,
     PeerStatus,
     Reason,
@@ -29,14 +28,14 @@ from cronstable.api import (
     Series,
     Trigger,
 )
+from cronstable_builtin.answers.jobs import HealthName, JobExtrasJson, UndoneJson
+from cronstable_builtin.answers.summary import NodeCountsJson, SummaryExtrasJson, SummaryJson
 from cronstable_builtin.web.documents.account.repairs import RepairAdvisor
 from cronstable_builtin.web.documents.account.undone import describe_undone
 from cronstable_builtin.web.documents.admission import find_retries, find_waiting
 from cronstable_builtin.web.documents.as_json import SPREAD, describe_run, format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
-from cronstable_builtin.web.documents.removed_jobs import add_removed, describe_removal, is_on_other_node
-
-HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "undone", "blocked", "running", "ok"]
+from cronstable_builtin.web.documents.removed_jobs import add_removed, is_on_other_node, is_stand_in
 
 _PlacedSeries: TypeAlias = tuple[str | None, Series]
 """A series and its node, which is None unless each node runs the job for itself."""
@@ -59,19 +58,23 @@ class JobHealth(Struct, frozen=True):
     name: HealthName
     incident: RunRecord | None = None
     note: str | None = None
-    undone: Json = None
+    undone: UndoneJson | None = None
     to_repair: int = 0
     unrecovered: tuple[_PlacedRow, ...] = ()
 
-    def describe(self) -> dict[str, Json]:
+    def describe(self) -> JobExtrasJson:
         """Return the fields ``health``, ``incident``, ``undone`` and ``to_repair`` of a job."""
-        fields: dict[str, Json] = {"health": self.name, **({"health_note": self.note} if self.note else {})}
-        fields |= {} if self.undone is None else {"undone": self.undone}
-        fields |= {"to_repair": self.to_repair} if self.to_repair else {}
-        if (run := self.incident) is None:
-            return fields
-        names = {"run_id": run.key.run_id or None, "scheduled_at": format_time(run.key.nominal_time), "node": run.node}
-        return {**fields, "incident": {**describe_run(run), **names}}
+        fields: JobExtrasJson = {"health": self.name}
+        if self.note:
+            fields["health_note"] = self.note
+        if self.undone is not None:
+            fields["undone"] = self.undone
+        if self.to_repair:
+            fields["to_repair"] = self.to_repair
+        if (run := self.incident) is not None:
+            run_id, at = run.key.run_id or None, format_time(run.key.nominal_time)
+            fields["incident"] = {**describe_run(run), "run_id": run_id, "scheduled_at": at, "node": run.node}
+        return fields
 
 
 _OK: Final = JobHealth("ok")
@@ -95,7 +98,7 @@ class HealthJudge:
         """Return the job's worst condition. A new run does not hide a failure until it has succeeded."""
         runs = get_job_runs(self._snapshot, job, self._node)
         trouble = self._find_trouble(job, runs) if job.options.enabled or is_on_other_node(job) else None
-        if describe_removal(job) and trouble is None and (undone := self.list_undone(job)):
+        if is_stand_in(job) and trouble is None and (undone := self.list_undone(job)):
             trouble = JobHealth("undone", undone[0][1].row)
         if job.options.on_nodes and job.options.enabled and not any(map(job.options.runs_on, self._nodes or ())):
             note = f"no node that matches {', '.join(job.options.on_nodes)} is up"
@@ -136,11 +139,12 @@ class HealthJudge:
         retry = self._retries.get(job.name)
         return _list_series(self._snapshot, job, self._node, None if retry is None else retry[1].scheduled_at)
 
-    def summarize(self) -> dict[str, Json]:
+    def summarize(self) -> SummaryExtrasJson:
         """Return the fields ``health`` and ``to_repair`` of GET /summary."""
         found = [self._judge_repairs(job) for job in add_removed(self._snapshot).jobs.values()]
         total = sum(each.to_repair for each in found)
-        return {"health": {**Counter(each.name for each in found)}, **({"to_repair": total} if total else {})}
+        health = dict(Counter(each.name for each in found))
+        return {"health": health, "to_repair": total} if total else {"health": health}
 
     def _find_trouble(self, job: Job, runs: JobRuns) -> JobHealth | None:
         waiting = self._waiting.get(job.name, ())
@@ -236,13 +240,15 @@ def _list_series(snapshot: HostSnapshot, job: Job, node: str | None, retried: in
     return sorted(found, key=lambda pair: pair[1].first)
 
 
-def _describe_series(snapshot: HostSnapshot, advisor: RepairAdvisor, job: Job, undone: list[_PlacedSeries]) -> Json:
+def _describe_series(
+    snapshot: HostSnapshot, advisor: RepairAdvisor, job: Job, undone: list[_PlacedSeries]
+) -> UndoneJson:
     """Return a job's field ``undone`` for the result of ``_list_series``."""
-    items: list[Json] = []
+    items = []
     for node, series in undone[:LISTED_SERIES]:
         root = None if series.blocked_by is None else snapshot.jobs.get(series.blocked_by.job)
-        parents = () if root is None or describe_removal(root) else [JobHistory(root, (), node)]
-        history = JobHistory(job, (), node, parents=parents, in_force_until=0 if describe_removal(job) else math.inf)
+        parents = () if root is None or is_stand_in(root) else [JobHistory(root, (), node)]
+        history = JobHistory(job, (), node, parents=parents, in_force_until=0 if is_stand_in(job) else math.inf)
         # A reload may just have removed the ancestor.
         items.append(describe_undone(advisor, history, series if parents else replace_fields(series, blocked_by=None)))
     return {"count": sum(series.count for _, series in undone), "series": items}
@@ -262,7 +268,7 @@ def _list_stopped_policies(snapshot: HostSnapshot) -> tuple[ClusterPolicy, ...]:
     return (ClusterPolicy.LEADER,) if leader is None or is_blocked else ()
 
 
-def add_delay(summary: dict[str, Json], snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
+def add_delay(summary: SummaryJson, snapshot: HostSnapshot, wall: float) -> SummaryJson:
     """Add the condition ``behind`` to a summary if many runs have started late with nothing to wait for."""
     delays = []
     for job in snapshot.jobs.values():
@@ -279,11 +285,10 @@ def add_delay(summary: dict[str, Json], snapshot: HostSnapshot, wall: float) -> 
         f"{'the leader' if snapshot.election_configured else 'this node'} is behind: runs start {delay:.0f} s late, "
         "because more are due than it can start; spread the schedules, or run fewer jobs"
     )
-    others = rows if isinstance(rows := summary.get("conditions"), list) else []
-    return summary | {"conditions": [*others, {"reason": "behind", "message": message}]}
+    return {**summary, "conditions": [*summary.get("conditions", ()), {"reason": "behind", "message": message}]}
 
 
-def list_problems(snapshot: HostSnapshot) -> list[Json]:
+def list_problems(snapshot: HostSnapshot) -> list[str]:
     """Return what keeps a ready node from doing all its work. The texts are public, so they hold no details."""
     streams = (name for name in ("stdout", "stderr") if name in snapshot.output_faults)
     outputs = [f"the daemon's {name} takes no output" for name in streams]
@@ -291,8 +296,8 @@ def list_problems(snapshot: HostSnapshot) -> list[Json]:
     return [*_list_cluster_and_store_problems(snapshot), *outputs]
 
 
-def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[Json]:
-    view, state, problems = snapshot.cluster, snapshot.state, list[Json]()
+def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[str]:
+    view, state, problems = snapshot.cluster, snapshot.state, list[str]()
     if view is not None and view.lease is not None and (view.store_error or not view.quorate):
         problems.append(f"no contact with the cluster's store ({view.backend})")
     elif view is not None and view.elect_leader and not view.quorate:
@@ -312,13 +317,13 @@ def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[Json]:
     return problems
 
 
-def count_nodes(snapshot: HostSnapshot) -> dict[str, Json]:
+def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
     """Return the field ``nodes`` of GET /summary, if this node hears of others. A stopped node is not missing."""
     members, view = [each for each in list_members(snapshot) if each.status != "stopped"], snapshot.cluster
     if get_coverage(snapshot).source in ("local", "none") or (len(members) < 2 and not snapshot.cluster_configured):
         return {}
     silent = [each for each in members if each.status != "up"]
-    nodes: dict[str, Json] = {
+    nodes: NodeCountsJson = {
         "up": len(members) - len(silent),
         "total": max(len(members), view.cluster_size if view is not None and view.lease is None else 0),
         "silent": [{"node": each.name, "since": format_time(each.last_contact)} for each in silent],

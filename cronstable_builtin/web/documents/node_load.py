@@ -12,7 +12,8 @@ import psutil
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.api import FileSystem, Host, Instant, Json
+from cronstable.api import FileSystem, Host, Instant
+from cronstable_builtin.answers.node import LoadHistoryJson, NodeUseJson
 from cronstable_builtin.web.settings import NodeHistory
 
 CGROUP_MOUNT: Final = "/sys/fs/cgroup"
@@ -58,7 +59,7 @@ class NodeLoad:
     def __init__(self, host: Host, history: NodeHistory) -> None:
         self._host = host
         self._history = history
-        self._points: deque[Json] = deque(maxlen=history.points if history.enabled else 0)
+        self._points: deque[list[float | None]] = deque(maxlen=history.points if history.enabled else 0)
         self._last: LoadSample | None = None
         self._cpu_percent: float | None = None
 
@@ -69,14 +70,14 @@ class NodeLoad:
             # Align with the daemon's other timers, so that an idle daemon wakes up less often.
             await self._host.clock.sleep(self._history.interval - self._host.clock.now().boot % self._history.interval)
 
-    async def describe(self) -> Json:
+    async def describe(self) -> NodeUseJson | None:
         """Return the ``resources`` object of GET /node, or None if the load cannot be read."""
         if not self._history.enabled or self._last is None:
             await self._sample()
         usage = self._last
         return None if usage is None else await self._read(lambda: _describe_usage(usage, self._cpu_percent))
 
-    def describe_history(self) -> dict[str, Json]:
+    def describe_history(self) -> LoadHistoryJson:
         """Return the load history. Each point is [Unix time, CPU percent, memory percent], oldest first."""
         return {"enabled": self._history.enabled, "interval": self._history.interval, "points": [*self._points]}
 
@@ -105,7 +106,7 @@ def compute_cpu_percent(before: LoadSample | None, now: LoadSample) -> float | N
     return round(max(0.0, min(1.0, used)) * 100, 2)
 
 
-def _describe_usage(usage: LoadSample, cpu_percent: float | None) -> Json:
+def _describe_usage(usage: LoadSample, cpu_percent: float | None) -> NodeUseJson:
     process = psutil.Process()
     times = process.cpu_times()
     return {

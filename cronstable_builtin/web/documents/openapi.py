@@ -1,22 +1,49 @@
-"""Builds the OpenAPI 3.1 document from the routes and the schemas in ``components.json``."""
+"""Builds the OpenAPI 3.1 document from the routes and the types that they name."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
-from pathlib import Path
+from typing import Final
+
+import msgspec
 
 from cronstable.api import Json
+from cronstable_builtin.answers.cluster import LeaseJson
+from cronstable_builtin.answers.common import ErrorJson, JsonObject
+from cronstable_builtin.answers.node import OpenApiJson
+from cronstable_builtin.answers.requests import PauseJson, StartJson
+from cronstable_builtin.answers.summary import ConditionsJson
 from cronstable_builtin.web.server.routes import JSON, Route
 
+_SCHEMAS: Final = "#/components/schemas/"
+_OPEN_TYPES: Final = (LeaseJson, OpenApiJson, StartJson)
+"""The objects that may have other fields than those of their type."""
 
-def build_document(routes: Iterable[Route], version: str, *, tokens: bool) -> dict[str, Json]:
+
+def build_schemas(kinds: Sequence[type]) -> dict[str, Json]:
+    """Return the schemas of these types and of their parts. The schema of ``JobJson`` is called ``Job``."""
+    roots, schemas = msgspec.json.schema_components(kinds, ref_template=_SCHEMAS + "{name}")
+    for name, schema in schemas.items():
+        del schema["title"]
+        if all(name != kind.__name__ for kind in _OPEN_TYPES):
+            schema["additionalProperties"] = False
+        if name == PauseJson.__name__:
+            schema["not"] = {"required": ["durationSeconds", "until"]}
+    # msgspec gives a list no name.
+    schemas |= {kind.__name__: root for kind, root in zip(kinds, roots, strict=True) if "$ref" not in root}
+    return dict(json.loads(re.sub(r'\BJson"', '"', json.dumps(schemas))))
+
+
+def build_document(routes: Sequence[Route], version: str, *, tokens: bool) -> OpenApiJson:
     """Return the OpenAPI document. ``tokens`` is True if the service requires bearer tokens."""
     paths: dict[str, dict[str, Json]] = {}
     for route in routes:
         paths.setdefault(route.path, {})[route.method.lower()] = _describe_operation(route)
-    security: list[Json] = [{"token": []}] if tokens else [{}]
+    kinds = [kind for route in routes for kind in (route.response, route.body) if kind is not None]
+    security: list[JsonObject] = [{"token": []}] if tokens else [{}]
     return {
         "openapi": "3.1.0",
         "info": {
@@ -27,9 +54,9 @@ def build_document(routes: Iterable[Route], version: str, *, tokens: bool) -> di
         "security": security,
         "paths": {path: {**operations} for path, operations in paths.items()},
         "components": {
-            "schemas": json.loads(Path(__file__).parents[1].joinpath("components.json").read_text("utf-8")),
+            "schemas": build_schemas([ErrorJson, ConditionsJson, *kinds]),
             "responses": {
-                "Error": {"description": "The request failed.", "content": _describe_content((JSON,), "Error")}
+                "Error": {"description": "The request failed.", "content": _describe_content((JSON,), ErrorJson)}
             },
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
@@ -44,7 +71,7 @@ def _describe_operation(route: Route) -> dict[str, Json]:
     }
     if parameters := list(_describe_parameters(route)):
         operation["parameters"] = parameters
-    if route.body:
+    if route.body is not None:
         operation["requestBody"] = {"required": False, "content": _describe_content((JSON,), route.body)}
     if route.public:
         operation["security"] = [{}]
@@ -82,7 +109,7 @@ def _describe_responses(route: Route) -> Iterator[tuple[str, Json]]:
             yield str(code), {"$ref": "#/components/responses/Error"}
 
 
-def _describe_content(media: tuple[str, ...], schema_name: str) -> dict[str, Json]:
-    reference: Json = {"$ref": f"#/components/schemas/{schema_name}"}
+def _describe_content(media: tuple[str, ...], kind: type | None) -> dict[str, Json]:
     text: Json = {"type": "string"}
-    return {kind: {"schema": reference if kind == JSON else text} for kind in media}
+    reference: Json = text if kind is None else {"$ref": _SCHEMAS + kind.__name__.removesuffix("Json")}
+    return {each: {"schema": reference if each == JSON else text} for each in media}

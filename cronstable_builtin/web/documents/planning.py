@@ -10,7 +10,20 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.api import Exclusion, Job, Json, Schedule, describe
+from cronstable.api import Exclusion, Job, Schedule, describe
+from cronstable_builtin.answers.runs import DecisionJson
+from cronstable_builtin.answers.schedules import (
+    DuplicateGroupJson,
+    DuplicatesJson,
+    ExcludedJson,
+    OccurrenceJson,
+    PressureJson,
+    PreviewJson,
+    StartsJson,
+    SuggestionJson,
+    SuggestionsJson,
+    WhyJson,
+)
 from cronstable_builtin.web.documents.as_json import format_time
 
 DAY: Final = 86_400
@@ -44,11 +57,11 @@ def get_zone_name(schedule: Schedule) -> str:
     return str(getattr(schedule.zone, "key", None) or schedule.zone)
 
 
-def preview(schedule: Schedule, after: int, count: int) -> dict[str, Json]:
+def preview(schedule: Schedule, after: int, count: int) -> PreviewJson:
     """Return the body of GET /schedule/preview: a description, lint findings and the next occurrences."""
     times = list(_list_next(schedule, after, count))
     excluded = _list_excluded(schedule, after, times[-1] if len(times) == count else None)
-    return {
+    document: PreviewJson = {
         "expression": schedule.text,
         "resolved": schedule.resolved,
         "timezone": get_zone_name(schedule),
@@ -58,12 +71,11 @@ def preview(schedule: Schedule, after: int, count: int) -> dict[str, Json]:
         "never_fires": schedule.never_fires,
         "uses_seconds": schedule.uses_seconds,
         "next": [_describe_occurrence(schedule, t) for t in times],
-        **(
-            {"excluded": [_describe_excluded(schedule, t) for t in islice(excluded, MAX_EXCLUDED)]}
-            if schedule.calendars
-            else {}
-        ),
     }
+    if schedule.calendars:
+        found = (_describe_excluded(schedule, t) for t in islice(excluded, MAX_EXCLUDED))
+        document["excluded"] = [*filter(None, found)]
+    return document
 
 
 def _list_excluded(schedule: Schedule, after: int, before: int | None) -> Iterator[int]:
@@ -84,7 +96,7 @@ def _find_end(exclusion: Exclusion, zone: tzinfo) -> int:
     return int((end if end.tzinfo else end.replace(tzinfo=zone)).timestamp())
 
 
-def _describe_excluded(schedule: Schedule, t: int | None) -> Json:
+def _describe_excluded(schedule: Schedule, t: int | None) -> ExcludedJson | None:
     """Return a time with the calendar entries that exclude it, or None if there are none."""
     if t is None or not (found := schedule.find_exclusions(t)[:MAX_EXCLUDED]):
         return None
@@ -94,7 +106,7 @@ def _describe_excluded(schedule: Schedule, t: int | None) -> Json:
     }
 
 
-def _describe_occurrence(schedule: Schedule, t: int) -> dict[str, Json]:
+def _describe_occurrence(schedule: Schedule, t: int) -> OccurrenceJson:
     """Return an occurrence in UTC and local time, marked if a daylight saving change affects it."""
     return {"at": format_time(t), "local": _format_local(t, schedule.zone), "mark": schedule.mark_at(t).value}
 
@@ -126,7 +138,7 @@ def compute_pressure(jobs: Iterable[Job], now: int) -> Pressure:
     return Pressure(start, counts, jobs_by_minute, whole=True)
 
 
-def describe_pressure(jobs: Iterable[Job], now: int, busiest: int) -> dict[str, Json]:
+def describe_pressure(jobs: Iterable[Job], now: int, busiest: int) -> PressureJson:
     """Return the body of GET /schedule/pressure, with job names for the ``busiest`` minutes."""
     pressure = compute_pressure(jobs, now)
     full = sorted((m for m in range(MINUTES_PER_DAY) if pressure.counts[m]), key=lambda m: (-pressure.counts[m], m))[
@@ -144,7 +156,7 @@ def describe_pressure(jobs: Iterable[Job], now: int, busiest: int) -> dict[str, 
     }
 
 
-def list_starts(jobs: Iterable[Job], start: int, end: int, limit: int) -> dict[str, Json]:
+def list_starts(jobs: Iterable[Job], start: int, end: int, limit: int) -> StartsJson:
     """Return the body of GET /schedule/starts: the jobs that are due from ``start`` to before ``end``."""
     scheduled = (job for job in jobs if job.options.enabled and job.schedule.timed)
     firsts = ((job.schedule.next_after(start - 1), job.name) for job in scheduled)
@@ -152,7 +164,7 @@ def list_starts(jobs: Iterable[Job], start: int, end: int, limit: int) -> dict[s
     return {"total": len(due), "jobs": [{"name": name, "at": format_time(at)} for at, name in due[:limit]]}
 
 
-def suggest_slots(jobs: Iterable[Job], now: int, every: str, zone: tzinfo, count: int) -> dict[str, Json]:
+def suggest_slots(jobs: Iterable[Job], now: int, every: str, zone: tzinfo, count: int) -> SuggestionsJson:
     """Return the body of GET /schedule/suggest: the least busy times for an hourly or daily job."""
     pressure = compute_pressure(jobs, now)
     offset = int((datetime.fromtimestamp(pressure.start, zone).utcoffset() or timedelta()).total_seconds()) // 60
@@ -167,7 +179,7 @@ def suggest_slots(jobs: Iterable[Job], now: int, every: str, zone: tzinfo, count
         near = sum(load[(slot + d) % period] for d in (-2, -1, 1, 2))
         return load[slot], near, slot
 
-    best: list[Json] = []
+    best: list[SuggestionJson] = []
     for slot in sorted(load, key=rank)[:count]:
         text = f"{slot} * * * *" if every == "hour" else f"{slot % 60} {slot // 60} * * *"
         best.append({"schedule": text, "load": load[slot]})
@@ -175,13 +187,13 @@ def suggest_slots(jobs: Iterable[Job], now: int, every: str, zone: tzinfo, count
     return {"every": every, "timezone": name, "whole": pressure.whole, "suggestions": best}
 
 
-def find_duplicates(jobs: Iterable[Job]) -> dict[str, Json]:
+def find_duplicates(jobs: Iterable[Job]) -> DuplicatesJson:
     """Return the body of GET /schedule/duplicates: groups of enabled jobs with the same command."""
     commands: dict[str | tuple[str, ...], list[Job]] = {}
     for job in jobs:
         if job.options.enabled:
             commands.setdefault(_identify_work(job), []).append(job)
-    groups: list[Json] = []
+    groups: list[DuplicateGroupJson] = []
     for group in commands.values():
         if len(group) > 1:
             times = {_identify_schedule(job.schedule) for job in group}
@@ -195,7 +207,7 @@ def _identify_work(job: Job) -> str | tuple[str, ...]:
     return job.command if job.runner is None else (job.runner, json.dumps(job.options.raw[job.runner], sort_keys=True))
 
 
-def explain_time(job: Job, t: int) -> dict[str, Json]:
+def explain_time(job: Job, t: int, decision: DecisionJson | None = None) -> WhyJson:
     """Return the body of GET /schedule/why: which schedule fields match ``t``, and the nearest occurrences."""
     schedule = job.schedule
     before, plain = schedule.prev_before(t), schedule.without_calendars
@@ -213,6 +225,7 @@ def explain_time(job: Job, t: int) -> dict[str, Json]:
         "next": next((_describe_occurrence(schedule, n) for n in _list_next(schedule, t, 1)), None),
         "excluded": _describe_excluded(schedule, plain.next_after(t - 1)),
         "previous_excluded": _describe_excluded(schedule, plain.prev_before(t)),
+        "decision": decision,
     }
 
 
@@ -220,7 +233,7 @@ def _identify_schedule(schedule: Schedule) -> _ScheduleKey:
     return schedule.resolved, get_zone_name(schedule), schedule.day_match
 
 
-def _match_columns(schedule: Schedule, t: int) -> Iterator[tuple[str, Json]]:
+def _match_columns(schedule: Schedule, t: int) -> Iterator[tuple[str, bool]]:
     """Yield whether ``t`` matches each schedule field. The two day fields are checked together."""
     columns = schedule.columns
     if not columns:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import UTC
 from typing import Final
 
-from cronstable.api import HostSnapshot, Job, JobOptions, Json, Schedule
+from cronstable.api import HostSnapshot, Job, JobOptions, Schedule
 
 _OPTIONS: Final = JobOptions(enabled=False, capture_stdout=True)
 _OTHER_NODE_OPTIONS: Final = replace(_OPTIONS)
@@ -41,9 +41,9 @@ def add_removed(snapshot: HostSnapshot, *, own_only: bool = False) -> HostSnapsh
     return replace(snapshot, jobs={**snapshot.jobs, **added}) if added else snapshot
 
 
-def describe_removal(job: Job) -> dict[str, Json]:
-    """Return the field that marks the entry of a stand-in."""
-    return {"removed": True} if job.options is _OPTIONS or is_on_other_node(job) else {}
+def is_stand_in(job: Job) -> bool:
+    """Return True for a job that is not in this node's configuration."""
+    return job.options is _OPTIONS or is_on_other_node(job)
 
 
 def is_on_other_node(job: Job) -> bool:

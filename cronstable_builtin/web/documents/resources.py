@@ -5,26 +5,29 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cronstable.api import HostSnapshot, Job, Json, Resources, RunRecord
+from cronstable.api import HostSnapshot, Job, Resources, RunRecord
+from cronstable_builtin.answers.runs import RunJson
+from cronstable_builtin.answers.trends import ResourcesJson
 from cronstable_builtin.web.documents.as_json import describe_run, format_time, sum_resources
 
 _DEFAULT_SAMPLE_INTERVAL: Final = 1.0
 
 
-def describe_resources(snapshot: HostSnapshot, job: Job, records: Sequence[RunRecord]) -> dict[str, Json]:
+def describe_resources(snapshot: HostSnapshot, job: Job, records: Sequence[RunRecord]) -> ResourcesJson:
     """Return the resource samples of the job's active runs and of ``records``, newest record first."""
     setting = job.options.raw.get("monitorResources", False)
     detailed = setting if isinstance(setting, dict) else {}
     monitored = job.runner is None and bool(setting) and detailed.get("enabled", True) is True
+    interval = detailed.get("interval", _DEFAULT_SAMPLE_INTERVAL)
     return {
         "name": job.name,
         "monitored": monitored,
-        "interval": detailed.get("interval", _DEFAULT_SAMPLE_INTERVAL) if monitored else None,
+        "interval": interval if monitored and isinstance(interval, int | float) else None,
         "live": [
             {
                 "started_at": format_time(run.started_at),
                 "pid": run.pid,
-                "current": _describe_current(used),
+                "current": sum_resources([used]),
                 "series": _list_samples(used),
             }
             for run in snapshot.live.get(job.name, ())
@@ -34,17 +37,12 @@ def describe_resources(snapshot: HostSnapshot, job: Job, records: Sequence[RunRe
     }
 
 
-def _describe_current(used: Resources) -> Json:
-    return {key: value for key, value in sum_resources([used]).items() if key != "instances"}
-
-
-def _list_samples(used: Resources) -> list[Json]:
+def _list_samples(used: Resources) -> list[list[float]]:
     return [[round(sample.at, 3), round(sample.cpu, 6), sample.rss] for sample in used.samples]
 
 
-def _describe_sampled_run(record: RunRecord) -> Json:
-    entry = describe_run(record)
-    used = entry["resources"]
-    if isinstance(used, dict) and record.resources is not None:
-        entry["resources"] = {**used, "series": _list_samples(record.resources)}
+def _describe_sampled_run(record: RunRecord) -> RunJson:
+    entry: RunJson = {**describe_run(record)}
+    if entry["resources"] is not None and record.resources is not None:
+        entry["resources"]["series"] = _list_samples(record.resources)
     return entry

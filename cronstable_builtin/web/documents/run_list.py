@@ -10,7 +10,8 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, Job, JobHistory, Json, Outcome, RunRecord, drop_outranked
+from cronstable.api import HostSnapshot, Job, JobHistory, Outcome, RunRecord, drop_outranked
+from cronstable_builtin.answers.runs import ListedActiveRunJson, RunListJson
 from cronstable_builtin.web.documents.as_json import describe_key, describe_row, format_time, name_zone
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs
 
@@ -51,7 +52,7 @@ class RunListDocument:
         self._is_alone = get_coverage(snapshot).source == "local"
         self._rows: list[tuple[Position, Job, RunRecord]] = []
         self._oldest = float("-inf")  # an older row cannot be among the newest
-        self._running: list[tuple[float, Json]] = []
+        self._running: list[tuple[float, ListedActiveRunJson]] = []
         self._problems: dict[str, None] = {}
 
     def add(self, histories: Sequence[JobHistory]) -> None:
@@ -86,11 +87,17 @@ class RunListDocument:
             runs = get_job_runs(snapshot, job)
             for node, run in runs.running:
                 if self._wanted.accepts("running", node, run.key.run_id, run.started_at, snapshot.at):
-                    entry: dict[str, Json] = {"job": job.name, "timezone": name_zone(job), "node": node}
-                    times = {"started_at": format_time(run.started_at), "usual_duration": runs.usual_duration}
-                    self._running.append((run.started_at, {**entry, **describe_key(run.key), **times}))
+                    entry: ListedActiveRunJson = {
+                        "job": job.name,
+                        "timezone": name_zone(job),
+                        "node": node,
+                        **describe_key(run.key),
+                        "started_at": format_time(run.started_at),
+                        "usual_duration": runs.usual_duration,
+                    }
+                    self._running.append((run.started_at, entry))
 
-    def describe(self) -> Json:
+    def describe(self) -> RunListJson:
         """Return the body of the response."""
         shown, node = self._list_newest()[: self._limit], self._snapshot.node_name
         return {

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from cronstable.api import Json, StateStatus
+from cronstable.api import StateStatus
+from cronstable_builtin.answers.node import StateJson
 
 
-def describe_state(state: StateStatus) -> dict[str, Json]:
+def describe_state(state: StateStatus) -> StateJson:
     """Return the state store's status and its counters since the daemon started."""
     info = state.info
     return {

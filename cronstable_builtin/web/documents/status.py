@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import json
 
-from cronstable.api import HostSnapshot, Job, Json
+from cronstable.api import HostSnapshot, Job
+from cronstable_builtin.answers.jobs import JobStatusJson
 from cronstable_builtin.web.documents.as_json import compute_countdown, has_no_future_run
 
 
-def describe_status(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]]:
+def describe_status(snapshot: HostSnapshot, wall: float) -> list[JobStatusJson]:
     """Return the JSON entries of GET /status."""
-    entries: list[dict[str, Json]] = []
+    entries: list[JobStatusJson] = []
     for job in snapshot.jobs.values():
-        entry: dict[str, Json] = {"job": job.name}
+        entry: JobStatusJson = {"job": job.name, "status": "scheduled"}
         if live := snapshot.live.get(job.name):
             entry |= {"status": "running", "pid": [run.pid for run in live if run.pid]}
         elif not job.options.enabled:
@@ -20,11 +21,11 @@ def describe_status(snapshot: HostSnapshot, wall: float) -> list[dict[str, Json]
         elif waiting := snapshot.waiting.get(job.name):
             entry |= {"status": "waiting", "detail": waiting[0].reason}
         elif job.schedule.manual:
-            entry |= {"status": "scheduled", "scheduled_in": "@manual"}
+            entry["scheduled_in"] = "@manual"
         elif job.schedule.reboot and snapshot.next_fires.get(job.name) is None:
-            entry |= {"status": "scheduled", "scheduled_in": "@reboot"}
+            entry["scheduled_in"] = "@reboot"
         else:
-            entry |= {"status": "scheduled", "scheduled_in": compute_countdown(snapshot, job.name, wall)}
+            entry["scheduled_in"] = compute_countdown(snapshot, job.name, wall)
             if has_no_future_run(snapshot, job):
                 entry["never_fires"] = True
         entries.append(entry)
@@ -41,7 +42,7 @@ def _escape(text: str) -> str:
     return text if text.isprintable() else json.dumps(text, ensure_ascii=False)[1:-1]
 
 
-def _format_job_status(job: Job, entry: dict[str, Json]) -> str:
+def _format_job_status(job: Job, entry: JobStatusJson) -> str:
     pids = entry.get("pid")
     wait = entry.get("scheduled_in")
     if isinstance(pids, list):
@@ -49,7 +50,7 @@ def _format_job_status(job: Job, entry: dict[str, Json]) -> str:
     if entry["status"] == "disabled":
         return "disabled"
     if entry["status"] == "waiting":
-        return f"waiting ({_escape(str(entry['detail']))})"
+        return f"waiting ({_escape(entry['detail'])})"
     if entry.get("never_fires"):
         # A schedule with `at` or `until` is meant to end. A plain cron line has no terms.
         ended = job.schedule.terms and not job.schedule.never_fires

@@ -5,22 +5,30 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cronstable.api import HostSnapshot, Json, RunRecord
+from cronstable.api import HostSnapshot, RunRecord
+from cronstable_builtin.answers.runs import StatsJson
+from cronstable_builtin.answers.trends import TrendsJson
 from cronstable_builtin.web.documents.as_json import compute_stats, format_time
 
-WINDOWS: Final = (("1h", 3_600.0), ("24h", 86_400.0), ("7d", 604_800.0), ("30d", 2_592_000.0), ("all", None))
+WINDOWS: Final = {"1h": 3_600, "24h": 86_400, "7d": 604_800, "30d": 2_592_000}
 """The name of each time window and its length in seconds."""
 
 
-def describe_trends(name: str, snapshot: HostSnapshot, records: Sequence[RunRecord], wall: float) -> dict[str, Json]:
+def describe_trends(name: str, snapshot: HostSnapshot, records: Sequence[RunRecord], wall: float) -> TrendsJson:
     """Return the statistics of the runs that ended in each time window. ``records`` must be newest first."""
-    windows: dict[str, Json] = {}
-    for label, length in WINDOWS:
-        within = [r for r in records if length is None or r.order >= wall - length]
-        windows[label] = compute_stats(within[::-1])
+
+    def within(label: str) -> StatsJson:
+        return compute_stats([r for r in reversed(records) if r.order >= wall - WINDOWS[label]])
+
+    whole = compute_stats(records[::-1])
     state = snapshot.state
     source = "durable" if state is not None and state.info is not None and state.error is None else "memory"
     oldest = records[-1].order if records else wall
-    partial: list[Json] = [label for label, length in WINDOWS if length is not None and oldest > wall - length]
-    covered = {"since": format_time(oldest) if records else None, "partial": partial}
-    return {"name": name, "source": source, "generated_at": format_time(wall), **covered, "windows": windows}
+    return {
+        "name": name,
+        "source": source,
+        "generated_at": format_time(wall),
+        "since": format_time(oldest) if records else None,
+        "partial": [label for label, length in WINDOWS.items() if oldest > wall - length],
+        "windows": {"1h": within("1h"), "24h": within("24h"), "7d": within("7d"), "30d": within("30d"), "all": whole},
+    }

@@ -12,7 +12,6 @@ from cronstable.api import (
     Decided,
     Done,
     Job,
-    Json,
     OccurrenceStatus,
     Refused,
     Rerun,
@@ -23,6 +22,19 @@ from cronstable.api import (
     Verdict,
     because,
 )
+from cronstable_builtin.answers.actions import (
+    DismissedJson,
+    DismissedSeriesJson,
+    RefusedRerunJson,
+    RerunBatchJson,
+    RerunItemJson,
+    RerunsJson,
+    RerunTargetJson,
+    ShuttingDownJson,
+    StartedJson,
+    StartWarningJson,
+)
+from cronstable_builtin.answers.requests import DismissJson, RerunJobsJson, RerunJson, StartJson
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
 from cronstable_builtin.web.endpoints.start_request import (
@@ -55,12 +67,12 @@ class ActionEndpoints:
     @post(
         "/jobs/{name}/start",
         "Start a job on this node now",
-        "Started",
+        StartedJson,
         400,
         404,
         409,
         503,
-        body="Start",
+        body=StartJson,
         query=(_KEY, ON_OVERLAP, ON_REPEAT, FORCE),
     )
     async def _start(self, request: web.Request) -> web.Response:
@@ -70,18 +82,13 @@ class ActionEndpoints:
         warning = await check_overlap(self._context.host, request)
         if command.idempotency_key is not None or command.scheduled_at is not None:
             done = await self._context.run_command(request, command)
-            return respond_json(
-                {
-                    "started": name,
-                    "run_id": done.detail,
-                    "duplicate": done.duplicate,
-                    "idempotency_scope": done.idempotency_scope,
-                    **({} if done.duplicate else _add_warning(warning, done)),
-                }
-            )
+            started = StartedJson(started=name, run_id=str(done.detail), duplicate=done.duplicate)
+            if done.idempotency_scope is not None:
+                started["idempotency_scope"] = done.idempotency_scope
+            return respond_json(started if done.duplicate else StartedJson(**started, **_add_warning(warning, done)))
         if job is None or self._context.host.snapshot().state is None or not _needs_cluster_slot(job):
             done = await self._context.run_command(request, command)
-            return respond_json({"started": name, "run_id": done.detail, **_add_warning(warning, done)})
+            return respond_json(StartedJson(started=name, run_id=str(done.detail), **_add_warning(warning, done)))
         # Start one run of a job at a time, because a refusal event has no run id.
         async with self._start_locks.setdefault(name, anyio.Lock()):
             last_event = self._events.last
@@ -89,7 +96,7 @@ class ActionEndpoints:
             refused = await self._wait_for_refusal(name, done.detail, last_event)
         if refused is not None:
             fail(409, refused)
-        return respond_json({"started": name, "run_id": done.detail, **_add_warning(warning, done)})
+        return respond_json(StartedJson(started=name, run_id=str(done.detail), **_add_warning(warning, done)))
 
     async def _wait_for_refusal(self, job: str, run_id: object, last_event: int) -> str | None:
         """Return the reason why the run was refused, or None if it started or the wait timed out."""
@@ -108,84 +115,87 @@ class ActionEndpoints:
                     return f"not started: {because(decision.reason.value)}"
         return None
 
-    @post("/jobs/{name}/rerun", "Repeat an occurrence and its descendants", "Reruns", 400, 404, 409, 503, body="Rerun")
+    @post(
+        "/jobs/{name}/rerun", "Repeat an occurrence and its descendants", RerunsJson, 400, 404, 409, 503, body=RerunJson
+    )
     async def _rerun(self, request: web.Request) -> web.Response:
         command = await parse_rerun(request)
         done = await self._context.run_command(request, command)
         return respond_json(_describe_plan(command, done, dry_run=command.dry_run))
 
-    @post("/rerun", "Repeat the failed occurrences of several jobs", "RerunBatch", 400, 404, body="RerunJobs")
+    @post("/rerun", "Repeat the failed occurrences of several jobs", RerunBatchJson, 400, 404, body=RerunJobsJson)
     async def _rerun_jobs(self, request: web.Request) -> web.Response:
         batch = await parse_reruns(request)
         done = await self._context.run_command(request, batch)
-        reruns, left_out = list[Json](), list[Json]()
+        reruns, left_out = list[RerunsJson](), list[RefusedRerunJson]()
         for command, outcome in zip(batch.occurrences, done.outcomes, strict=True):
             if isinstance(outcome, Refused):
                 left_out.append({**_name_job(command), "reason": outcome.reason, "temporary": outcome.temporary})
             elif isinstance(outcome, Done) and outcome.reruns:
                 reruns.append(_describe_plan(command, outcome, dry_run=batch.dry_run))
-        return respond_json({"dry_run": batch.dry_run, "reruns": reruns, "left_out": left_out})
+        return respond_json(RerunBatchJson(dry_run=batch.dry_run, reruns=reruns, left_out=left_out))
 
-    @post("/jobs/{name}/dismiss", "Give up or confirm occurrences", "Dismissed", 400, 404, 409, 503, body="Dismiss")
+    @post("/jobs/{name}/dismiss", "Give up or confirm occurrences", DismissedJson, 400, 404, 409, 503, body=DismissJson)
     async def _dismiss(self, request: web.Request) -> web.Response:
         command = await parse_dismissal(request)
         done = await self._context.run_command(request, command)
-        return respond_json(
-            {
-                "job": command.job,
-                "dry_run": command.dry_run,
-                "count": sum(each.count for each in done.dismissed),
-                "dismissed": [*map(_describe_dismissed, done.dismissed)],
-                "blocks": [*done.blocked],
-                **({"started": [*map(_describe_rerun, done.reruns)]} if command.succeeded else {}),
-                **({"incident": done.detail} if done.detail else {}),
-                **_add_warning({}, done),
-            }
-        )
+        answer: DismissedJson = {
+            "job": command.job,
+            "dry_run": command.dry_run,
+            "count": sum(each.count for each in done.dismissed),
+            "dismissed": [*map(_describe_dismissed, done.dismissed)],
+            "blocks": [*done.blocked],
+        }
+        if command.succeeded:
+            answer["started"] = [*map(_describe_rerun, done.reruns)]
+        if done.detail:
+            answer["incident"] = str(done.detail)
+        if done.message:
+            answer["warning"] = done.message
+        return respond_json(answer)
 
-    @post("/shutdown", "Stop the daemon as SIGTERM does", "ShuttingDown")
+    @post("/shutdown", "Stop the daemon as SIGTERM does", ShuttingDownJson)
     async def _shut_down(self, request: web.Request) -> web.Response:
         await self._context.run_command(request, Shutdown())
-        return respond_json({"shuttingDown": True})
+        return respond_json(ShuttingDownJson(shuttingDown=True))
 
 
-def _add_warning(overlap: dict[str, Json], done: Done) -> dict[str, Json]:
+def _add_warning(overlap: StartWarningJson, done: Done) -> StartWarningJson:
     """Add the daemon's warning about a start to the fields that warn of an overlap."""
-    text = "; ".join(str(each) for each in (overlap.get("warning"), done.message) if each)
+    text = "; ".join(each for each in (overlap.get("warning"), done.message) if each)
     return overlap | {"warning": text} if text else overlap
 
 
-def _name_job(command: RerunOccurrence) -> dict[str, Json]:
-    return {"job": command.job, **({"node": command.node} if command.node else {})}
+def _name_job(command: RerunOccurrence) -> RerunTargetJson:
+    return {"job": command.job, "node": command.node} if command.node else {"job": command.job}
 
 
-def _describe_plan(command: RerunOccurrence, done: Done, *, dry_run: bool) -> Json:
-    notes: dict[str, Json] = {
-        "spared": [*map(_describe_rerun, done.spared)],
-        "refusal": done.message,
-        "repeats": done.repeats,
-        "warning": _warn_of_repeats(done),
-    }
-    return {
-        **_name_job(command),
-        "dry_run": dry_run,
-        "occurrences": [*map(_describe_rerun, done.reruns)],
-        **{name: note for name, note in notes.items() if note},
-    }
+def _describe_plan(command: RerunOccurrence, done: Done, *, dry_run: bool) -> RerunsJson:
+    plan: RerunsJson = {**_name_job(command), "dry_run": dry_run, "occurrences": [*map(_describe_rerun, done.reruns)]}
+    if done.spared:
+        plan["spared"] = [*map(_describe_rerun, done.spared)]
+    if done.message:
+        plan["refusal"] = done.message
+    if done.repeats:
+        plan["repeats"] = True
+    if warning := _warn_of_repeats(done):
+        plan["warning"] = warning
+    return plan
 
 
-def _describe_rerun(rerun: Rerun) -> Json:
-    known: dict[str, Json] = {"detail": rerun.detail, "standing": rerun.standing, "text": rerun.text}
-    return {
-        "job": rerun.job,
-        "scheduled_at": format_time(rerun.scheduled_at),
-        "attempt": rerun.attempt,
-        "status": rerun.status.value,
-        **{name: str(value) for name, value in known.items() if value},
-    }
+def _describe_rerun(rerun: Rerun) -> RerunItemJson:
+    at = format_time(rerun.scheduled_at)
+    item: RerunItemJson = {"job": rerun.job, "scheduled_at": at, "attempt": rerun.attempt, "status": rerun.status.value}
+    if rerun.detail:
+        item["detail"] = rerun.detail
+    if rerun.standing:
+        item["standing"] = str(rerun.standing)
+    if rerun.text:
+        item["text"] = rerun.text
+    return item
 
 
-def _describe_dismissed(series: Series) -> Json:
+def _describe_dismissed(series: Series) -> DismissedSeriesJson:
     first, last = format_time(series.first), format_time(series.last)
     return {"first": first, "last": last, "count": series.count, "cause": str(series.cause), "text": series.text}
 

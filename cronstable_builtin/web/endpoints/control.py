@@ -10,8 +10,10 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import Done, Drain, Json, Pause, PauseJobs, Resume, ResumeJobs, Undrain
+from cronstable_builtin.answers.actions import DrainedJson, PausedJson
+from cronstable_builtin.answers.requests import DrainJson, PauseJobsJson, PauseJson, ResumeJobsJson
 from cronstable_builtin.web.documents import as_json
-from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.context import ApiContext, get_count
 from cronstable_builtin.web.server.responses import fail, respond_json
 from cronstable_builtin.web.server.routes import get, post
 
@@ -29,51 +31,53 @@ class ControlEndpoints:
     def __init__(self, context: ApiContext) -> None:
         self._context = context
 
-    @post("/jobs/{name}/pause", "Skip a job's scheduled runs for a while", "Paused", 400, 404, body="Pause")
+    @post("/jobs/{name}/pause", "Skip a job's scheduled runs for a while", PausedJson, 400, 404, body=PauseJson)
     async def _pause(self, request: web.Request) -> web.Response:
         _, job = self._context.find_job(request)
         pause = self._parse_pause(request, job.name, await _read_body(request, _PAUSE_KEYS))
         done = await self._context.run_command(request, pause)
-        return respond_json({"paused": as_json.describe_pause(pause), **_describe_reach(done)})
+        return _respond_paused({"paused": as_json.describe_pause(pause)}, done)
 
-    @post("/jobs/{name}/resume", "End the pause of a job, if it has one", "Paused", 404)
+    @post("/jobs/{name}/resume", "End the pause of a job, if it has one", PausedJson, 404)
     async def _resume(self, request: web.Request) -> web.Response:
         done = await self._context.run_command(request, Resume(request.match_info["name"]))
-        return respond_json({"paused": None, **_describe_reach(done)})
+        return _respond_paused({"paused": None}, done)
 
-    @post("/pause", "Pause several jobs, or all", "Paused", 400, 404, 409, body="PauseJobs")
+    @post("/pause", "Pause several jobs, or all", PausedJson, 400, 404, 409, body=PauseJobsJson)
     async def _pause_jobs(self, request: web.Request) -> web.Response:
         body = await _read_body(request, (*_SELECTION_KEYS, *_PAUSE_KEYS))
         (jobs, patterns), pause = _parse_selection(body), self._parse_pause(request, "", body)
         command = PauseJobs(jobs, patterns, pause.until, pause.note, pause.since, pause.by, pause.channel)
         done = await self._context.run_command(request, command)
-        return respond_json({"paused": as_json.describe_pause(pause), "count": done.detail, **_describe_reach(done)})
+        return _respond_paused({"paused": as_json.describe_pause(pause), "count": get_count(done)}, done)
 
-    @post("/resume", "Resume several jobs, or all", "Paused", 400, 404, 409, body="ResumeJobs")
+    @post("/resume", "Resume several jobs, or all", PausedJson, 400, 404, 409, body=ResumeJobsJson)
     async def _resume_jobs(self, request: web.Request) -> web.Response:
         command = ResumeJobs(*_parse_selection(await _read_body(request, _SELECTION_KEYS)))
         done = await self._context.run_command(request, command)
-        return respond_json({"paused": None, "count": done.detail, **_describe_reach(done)})
+        return _respond_paused({"paused": None, "count": get_count(done)}, done)
 
-    @get("/drain/status", "Tell whether this node is drained and idle", "Drained")
+    @get("/drain/status", "Tell whether this node is drained and idle", DrainedJson)
     async def _get_drain(self, request: web.Request) -> web.Response:
         return self._respond_drained(Done())
 
-    @post("/drain", "Hand leadership over and stop competing for it", "Drained", 400, 409, 503, body="Drain")
+    @post("/drain", "Hand leadership over and stop competing for it", DrainedJson, 400, 409, 503, body=DrainJson)
     async def _drain(self, request: web.Request) -> web.Response:
         force = _parse_flag(await _read_body(request, ("force",)), "force")
         return self._respond_drained(await self._context.run_command(request, Drain(force)))
 
-    @post("/undrain", "Let this node compete for leadership again", "Drained")
+    @post("/undrain", "Let this node compete for leadership again", DrainedJson)
     async def _undrain(self, request: web.Request) -> web.Response:
         return self._respond_drained(await self._context.run_command(request, Undrain()))
 
     def _respond_drained(self, done: Done) -> web.Response:
         snapshot = self._context.host.snapshot()
         running = sum(map(len, snapshot.live.values()))
-        facts: dict[str, Json] = {"node": snapshot.node_name, "drained": snapshot.drained, "running": running}
         is_idle = not (running or snapshot.queued or self._context.starting)
-        return respond_json({**facts, "idle": is_idle, **_describe_reach(done)})
+        answer = DrainedJson(node=snapshot.node_name, drained=snapshot.drained, running=running, idle=is_idle)
+        if done.message is not None:
+            answer["message"] = done.message
+        return respond_json(answer)
 
     def _parse_pause(self, request: web.Request, job: str, body: Mapping[str, Json]) -> Pause:
         """Return the pause that a request body describes, or fail with 400."""
@@ -85,9 +89,12 @@ class ControlEndpoints:
         return Pause(job, until, _parse_text(body, "note", MAX_NOTE_LENGTH), since=now, by=by, channel="api")
 
 
-def _describe_reach(done: Done) -> dict[str, Json]:
-    facts: dict[str, Json] = {"confirmed": done.confirmed, "message": done.message}
-    return {key: value for key, value in facts.items() if value is not None}
+def _respond_paused(answer: PausedJson, done: Done) -> web.Response:
+    if done.confirmed is not None:
+        answer["confirmed"] = done.confirmed
+    if done.message is not None:
+        answer["message"] = done.message
+    return respond_json(answer)
 
 
 def _parse_selection(body: Mapping[str, Json]) -> tuple[tuple[str, ...], tuple[str, ...]]:

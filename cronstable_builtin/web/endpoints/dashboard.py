@@ -6,6 +6,7 @@ The files need no token. The page fetches all data from the API with the user's 
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -13,7 +14,6 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import Reason, because
-from cronstable_builtin.web.documents.as_json import dumps
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import has_etag
 from cronstable_builtin.web.server.routes import JSON, Route
@@ -80,5 +80,5 @@ def list_assets() -> tuple[str, ...]:
 
 def _read_file(name: str) -> bytes:
     if name == REASONS:
-        return dumps({reason.value: because(reason.value) for reason in Reason})
+        return json.dumps({reason.value: because(reason.value) for reason in Reason}, separators=(",", ":")).encode()
     return (FOLDER / name).read_bytes()

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import HostSnapshot, Job, Json, NamedCalendar, define_calendars, definitions, seal, sealing_key
+from cronstable.api import HostSnapshot, Job, NamedCalendar, define_calendars, definitions, seal, sealing_key
+from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson
 from cronstable_builtin.web.documents import as_json
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import respond_encoded
@@ -29,13 +30,13 @@ class DefinitionEndpoints:
     def __init__(self, context: ApiContext) -> None:
         self._context = context
 
-    @get("/definitions", "List the definitions of all jobs, without secrets", "Definitions")
+    @get("/definitions", "List the definitions of all jobs, without secrets", DefinitionsJson)
     async def _get_all(self, request: web.Request) -> web.Response:
         snapshot = self._context.host.snapshot()
         # This can take seconds. A separate thread lane keeps it from delaying other requests.
         return await self._respond(request, snapshot, snapshot.jobs.values(), snapshot.calendars, lane="definitions")
 
-    @get("/jobs/{name}/definition", "Get the definition of a job, without secrets", "Definitions", 404)
+    @get("/jobs/{name}/definition", "Get the definition of a job, without secrets", DefinitionsJson, 404)
     async def _get_one(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
         return await self._respond(request, snapshot, (job,), job.schedule.calendars, lane="web")
@@ -52,7 +53,7 @@ class DefinitionEndpoints:
         caller = self._context.identify_caller(request)
         nonce = self._context.host.ids.token(NONCE_BYTES) if caller.authenticated and CONTROL in caller.scopes else None
         key = None if nonce is None else sealing_key(caller.secret, nonce)
-        head: dict[str, Json] = {"node_name": snapshot.node_name, "job_set_id": snapshot.job_set_id, "nonce": nonce}
+        head = DefinitionsJson(node_name=snapshot.node_name, job_set_id=snapshot.job_set_id, nonce=nonce, jobs=[])
         body = await self._context.host.threads.run(
             lambda: _encode_definitions(head, jobs, calendars, key), timeout=RENDER_TIMEOUT, lane=lane
         )
@@ -60,16 +61,16 @@ class DefinitionEndpoints:
 
 
 def _encode_definitions(
-    head: dict[str, Json], jobs: Iterable[Job], calendars: Iterable[NamedCalendar], key: bytes | None
+    head: DefinitionsJson, jobs: Iterable[Job], calendars: Iterable[NamedCalendar], key: bytes | None
 ) -> bytes:
-    """Encode the definitions one by one, because a single large ``dumps`` call would block all other threads."""
-    entries = []
-    for job, definition in definitions(jobs):
-        hidden: dict[str, Json] = {
-            name: None if key is None else seal(key, job.name, name, value) for name, value in definition.hidden.items()
-        }
-        entry: dict[str, Json] = {"name": job.name, "source": job.source, "keys": {**definition.keys}, "hidden": hidden}
-        entries.append(as_json.dumps(entry))
     if dates := define_calendars(calendars):
         head = {**head, "calendars": dates}
-    return as_json.dumps(head)[:-1] + b',"jobs":[' + b",".join(entries) + b"]}"
+    return as_json.dumps_with(head, "jobs", _describe_jobs(jobs, key))
+
+
+def _describe_jobs(jobs: Iterable[Job], key: bytes | None) -> Iterator[DefinitionJson]:
+    for job, definition in definitions(jobs):
+        hidden = {
+            name: None if key is None else seal(key, job.name, name, value) for name, value in definition.hidden.items()
+        }
+        yield {"name": job.name, "source": job.source, "keys": {**definition.keys}, "hidden": hidden}

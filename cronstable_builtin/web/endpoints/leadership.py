@@ -7,7 +7,8 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import Host, Json, Seconds
+from cronstable.api import Host, Seconds
+from cronstable_builtin.answers.cluster import LeaderChangeJson, LeadershipJson
 from cronstable_builtin.web.documents.as_json import SPREAD, format_time
 from cronstable_builtin.web.server.responses import respond_json
 from cronstable_builtin.web.server.routes import get
@@ -22,7 +23,7 @@ class LeadershipLog:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._changes: deque[Json] = deque(maxlen=MAX_CHANGES)
+        self._changes: deque[LeaderChangeJson] = deque(maxlen=MAX_CHANGES)
         self._leader: str | None = None
         self._interval = INTERVAL
 
@@ -45,7 +46,7 @@ class LeadershipLog:
             self._leader = leader
             self._changes.append({"at": format_time(self._host.clock.now().wall), "leader": leader})
 
-    @get("/leadership", "List the changes of leader that this node has seen", "Leadership")
+    @get("/leadership", "List the changes of leader that this node has seen", LeadershipJson)
     async def _get_changes(self, request: web.Request) -> web.Response:
         self._sample()
-        return respond_json({"changes": [*self._changes]})
+        return respond_json(LeadershipJson(changes=[*self._changes]))

@@ -12,6 +12,7 @@ from aiohttp import web
 from msgspec import Struct, field
 
 from cronstable.api import Clock, HostSnapshot, Job, Json, Line, LiveRun, RunLog, RunLogs, RunRecord, strip_controls
+from cronstable_builtin.answers.logs import LogOriginJson, LogPageJson, LogSearchJson, UnsearchedJson
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs
 from cronstable_builtin.web.endpoints.log_parts import LineGap, list_unfinished, read_parts
@@ -65,7 +66,7 @@ class _Opened(Struct, frozen=True):
 
     job: str
     run: str
-    facts: dict[str, Json]
+    facts: LogOriginJson
     log: RunLog | None
     hint: str | None
     problem: str | None
@@ -96,7 +97,7 @@ class LogPageEndpoints:
         hint = _join_hints(log.hint, logs.explain(job.name))
         return _Opened(job.name, run, _describe_run(run, ran_on, started_at or log.started_at), log, hint, log.problem)
 
-    @get("/jobs/{name}/logs/page", "Get a page of the output of a run", "LogPage", 400, 404, 503, query=_PAGE)
+    @get("/jobs/{name}/logs/page", "Get a page of the output of a run", LogPageJson, 400, 404, 503, query=_PAGE)
     async def _get_page(self, request: web.Request) -> web.Response:
         after, last = parse_number(request, "after", 0, MAX_NUMBER), parse_number(request, "last", 1, MAX_PAGE_LINES)
         limit = parse_number(request, "limit", 1, MAX_PAGE_LINES)
@@ -104,7 +105,9 @@ class LogPageEndpoints:
             fail(400, "last takes the place of after and limit")
         opened = await self._open(request, saved=parse_flag(request, "saved") if "saved" in request.query else None)
         page = _LinePage(last or limit or PAGE_LINES, keeps_end=last is not None)
-        body: dict[str, Json] = {"total": 0, "active": False, "saved": False, "detail": opened.problem}
+        body = LogPageJson(
+            total=0, active=False, saved=False, detail=opened.problem, **opened.facts, hint=None, lines=[]
+        )
         if (log := opened.log) is not None:
             body |= {"total": log.total, "active": log.active, "saved": log.saved}
             try:
@@ -114,10 +117,12 @@ class LogPageEndpoints:
             if unfinished := list_unfinished(log):
                 body["unfinished"] = [*map(describe_line, unfinished)]
         gap_hint = None if page.gap_hint == body["detail"] else page.gap_hint
-        body |= opened.facts | {"hint": _join_hints(gap_hint, opened.hint)}
+        body["hint"] = _join_hints(gap_hint, opened.hint)
         return await self._context.respond_from_thread(lambda: body | {"lines": [*map(describe_line, page.lines)]})
 
-    @get("/jobs/{name}/logs/text", "Download the output of a run", "", 400, 404, 503, media=(TEXT,), query=(RUN, NODE))
+    @get(
+        "/jobs/{name}/logs/text", "Download the output of a run", None, 400, 404, 503, media=(TEXT,), query=(RUN, NODE)
+    )
     async def _download(self, request: web.Request) -> web.StreamResponse:
         opened = await self._open(request, saved=None)
         if (log := opened.log) is None or not (log.total or log.is_complete or log.active):
@@ -130,7 +135,7 @@ class LogPageEndpoints:
         }
         return await self._streams.download(request, headers, _format_text(log))
 
-    @get("/jobs/{name}/logs/search", "Search the output of a job's runs", "LogSearch", 400, 404, 503, query=_SEARCH)
+    @get("/jobs/{name}/logs/search", "Search the output of a job's runs", LogSearchJson, 400, 404, 503, query=_SEARCH)
     async def _search(self, request: web.Request) -> web.Response:
         search = _parse_search(request, self._context.host.clock)
         snapshot, job, node, logs = await self._read_job(request)
@@ -152,7 +157,7 @@ class LogPageEndpoints:
             search.leave_out("", "the node of a run that has left the history is not known; search without `node`")
         coverage = get_coverage(snapshot)
         hint = _join_hints(logs.explain(job.name), coverage.note if coverage.source == "none" else None)
-        return await self._context.respond_from_thread(lambda: search.describe() | {"hint": hint})
+        return await self._context.respond_from_thread(lambda: search.describe(hint))
 
     async def _has_older_runs(self, snapshot: HostSnapshot, job: Job, logs: RunLogs) -> bool:
         """Return True if there may be logs of runs that are not in the history."""
@@ -180,7 +185,7 @@ def _join_hints(*hints: str | None) -> str | None:
     return ". ".join(dict.fromkeys(sentence for hint in hints if hint for sentence in hint.split(". "))) or None
 
 
-def _describe_run(run: str, node: str | None, started_at: float | None) -> dict[str, Json]:
+def _describe_run(run: str, node: str | None, started_at: float | None) -> LogOriginJson:
     return {"run_id": run or None, "node": node, "started_at": format_time(started_at)}
 
 
@@ -240,10 +245,10 @@ class _Search(Struct, kw_only=True):
     after: int
     clock: Clock
     _deadline: float | None = None
-    _matches: list[tuple[dict[str, Json], Line]] = field(default_factory=list)
+    _matches: list[tuple[LogOriginJson, Line]] = field(default_factory=list)
     _size: int = 0
     _searched: int = 0
-    _unsearched: list[Json] = field(default_factory=list)
+    _unsearched: list[UnsearchedJson] = field(default_factory=list)
     _next: str | None = None
 
     @property
@@ -261,7 +266,7 @@ class _Search(Struct, kw_only=True):
         """Note that a run, or a part of it, was not searched. An empty id stands for runs that are not known."""
         self._unsearched.append({"run_id": run or None, "detail": detail, "failed": has_failed})
 
-    async def add_run(self, run: str, log: RunLog, facts: dict[str, Json]) -> bool:
+    async def add_run(self, run: str, log: RunLog, facts: LogOriginJson) -> bool:
         """Search a run. Return False if the request must end, and the next one continue with that run."""
         if run and self._is_over:
             self._next = f"{run}:0"
@@ -283,7 +288,7 @@ class _Search(Struct, kw_only=True):
             self.leave_out(run, problem or log.hint, has_failed=bool(problem))
         return True
 
-    async def _read(self, log: RunLog, after: int, facts: dict[str, Json], cuts: list[str]) -> int | None:
+    async def _read(self, log: RunLog, after: int, facts: LogOriginJson, cuts: list[str]) -> int | None:
         """Collect the matches of a log, and in ``cuts`` what it lacks although it has seemed whole.
 
         Return the number of the last line that was read, unless that was its end.
@@ -301,7 +306,7 @@ class _Search(Struct, kw_only=True):
         self._matches += ((facts, line) for line in self._select(list_unfinished(log)))
         return None
 
-    def _add_matches(self, lines: Sequence[Line], facts: dict[str, Json]) -> int:
+    def _add_matches(self, lines: Sequence[Line], facts: LogOriginJson) -> int:
         """Collect matches until the request must end. Return the number of the last line that was searched."""
         for line in self._select(lines):
             self._matches.append((facts, line))
@@ -316,9 +321,14 @@ class _Search(Struct, kw_only=True):
         text = fold(self.text)
         return (line for line in lines if text in fold(strip_controls(line.text)))
 
-    def describe(self) -> dict[str, Json]:
-        matches: list[Json] = [facts | describe_line(line) for facts, line in self._matches]
-        return {"matches": matches, "searched": self._searched, "unsearched": self._unsearched, "next": self._next}
+    def describe(self, hint: str | None) -> LogSearchJson:
+        return {
+            "matches": [{**facts, **describe_line(line)} for facts, line in self._matches],
+            "searched": self._searched,
+            "unsearched": self._unsearched,
+            "next": self._next,
+            "hint": hint,
+        }
 
 
 def _parse_search(request: web.Request, clock: Clock) -> _Search:

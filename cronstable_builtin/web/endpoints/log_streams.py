@@ -11,7 +11,9 @@ import anyio
 from aiohttp import web
 from msgspec import Struct, to_builtins
 
-from cronstable.api import ClusterRuns, Coverage, Host, HostSnapshot, Job, Json, Line, RunLog, RunLogs, RunRecord
+from cronstable.api import ClusterRuns, Coverage, Host, HostSnapshot, Job, Line, RunLog, RunLogs, RunRecord
+from cronstable_builtin.answers.events import HintJson, LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
+from cronstable_builtin.answers.logs import LineTextJson, OutputPageJson
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage
 from cronstable_builtin.web.endpoints.log_parts import LineGap, read_parts
@@ -80,7 +82,7 @@ class LogStreamEndpoints:
         self._streams = streams
         self._events = events
 
-    @get("/jobs/{name}/logs", "Stream the output of a run", "", 400, 404, 503, media=(EVENTS,), query=_STREAM)
+    @get("/jobs/{name}/logs", "Stream the output of a run", None, 400, 404, 503, media=(EVENTS,), query=_STREAM)
     async def _stream_logs(self, request: web.Request) -> web.StreamResponse:
         _, job = await self._context.find_job_or_removed(request)
         snapshot, node = await self._context.read_cluster(request, job)
@@ -104,7 +106,7 @@ class LogStreamEndpoints:
             tasks.cancel_scope.cancel()
         return response
 
-    @get("/jobs/{name}/output", "Get a masked page of this node's output", "OutputPage", 400, 404, query=_PAGE)
+    @get("/jobs/{name}/output", "Get a masked page of this node's output", OutputPageJson, 400, 404, query=_PAGE)
     async def _get_output(self, request: web.Request) -> web.Response:
         snapshot, job = await self._context.find_job_or_removed(request)
         run, after = request.query.get("run", ""), _parse_line_number(request.query.get("after", "0"))
@@ -117,7 +119,7 @@ class LogStreamEndpoints:
         page = await runs.read_own_output(job.name, run, after, saved=parse_flag(request, "saved"))
         return respond_json(to_builtins(page))
 
-    @get("/events", "Stream the events of this node", "", 400, 503, media=(EVENTS,), query=(_KINDS,))
+    @get("/events", "Stream the events of this node", None, 400, 503, media=(EVENTS,), query=(_KINDS,))
     async def _stream_events(self, request: web.Request) -> web.StreamResponse:
         kinds = frozenset(filter(None, request.query.get("kinds", "").split(",")))
         if unknown := sorted(kinds - set(KINDS)):
@@ -197,7 +199,7 @@ class OutputTail:
     ) -> None:
         self._draws = draws
         self._unfinished: Collection[Line] = ()
-        self._drawn: list[Json] = []
+        self._drawn: list[LineTextJson] = []
         self._last = None if position.after else last
         self._gap_hint: str | None = None
         self._origin = origin
@@ -232,17 +234,18 @@ class OutputTail:
         self._finished = True
         self._has_data.set()
 
-    def _describe_run(self) -> Json:
+    def _describe_run(self) -> LogStartJson:
         origin, run = self._origin, self._run or None
         hint = _describe_hint(None if origin is None else origin.logs.explain(origin.job))
         if origin is not None and origin.coverage.source != "local":
-            note = {"note": origin.coverage.note} if run and origin.coverage.source == "none" else {}
-            started_at = format_time(origin.started_at)
-            return {"run_id": run, "started_at": started_at, "node": run and origin.node, **note, **hint}
+            start = LogStartJson(run_id=run, started_at=format_time(origin.started_at), node=run and origin.node)
+            if run and origin.coverage.source == "none":
+                start["note"] = origin.coverage.note
+            return {**start, **hint}
         started_at = None if self._record is None else format_time(self._record.started_at)
         return {"run_id": run, "started_at": started_at, **hint}
 
-    async def _copy_lines(self) -> Json:
+    async def _copy_lines(self) -> LogEndJson:
         """Buffer the lines of the most complete copy, and return the data of the ``end`` event."""
         if (origin := self._origin) is None:
             return {} if await self._copy_from_memory() else self._describe_loss(None, None)
@@ -271,10 +274,10 @@ class OutputTail:
     async def _keep_drawing(self) -> None:
         """Buffer the unfinished lines whenever they have changed, until cancelled."""
         while True:
-            lines: list[Json] = [{"stream": line.stream, "line": line.text} for line in self._unfinished]
+            lines: list[LineTextJson] = [{"stream": line.stream, "line": line.text} for line in self._unfinished]
             if lines != self._drawn:
                 self._drawn = lines
-                await self._put(encode_event("unfinished", {"lines": lines}))
+                await self._put(encode_event("unfinished", UnfinishedJson(lines=lines)))
             await self._host.clock.sleep(DRAW_INTERVAL)
 
     async def _copy_from_memory(self) -> bool:
@@ -283,20 +286,20 @@ class OutputTail:
             return True
         return (self._after == 0 or self._from_record) and await self._copy_record_lines()
 
-    def _describe_end(self, origin: Origin, log: RunLog) -> Json:
+    def _describe_end(self, origin: Origin, log: RunLog) -> LogEndJson:
         """Return the data of the ``end`` event after the lines of a finished run."""
         if not log.total:
             is_missing = not log.is_complete and origin.coverage.source != "local"
             end = self._describe_loss(log.problem or (log.hint if is_missing else None), log.hint)
             return end if log.is_complete else end | {"lost": True}
-        return _describe_hint(log.hint) if log.problem is None else self._describe_loss(log.problem, log.hint)
+        return {**_describe_hint(log.hint)} if log.problem is None else self._describe_loss(log.problem, log.hint)
 
-    def _describe_loss(self, detail: str | None, hint: str | None) -> dict[str, Json]:
+    def _describe_loss(self, detail: str | None, hint: str | None) -> LogEndJson:
         """Return the data of an ``end`` event which says that the client's output may be incomplete."""
-        end: dict[str, Json] = {"reason": "forgotten" if self._after else "no-output"}
+        end: LogEndJson = {"reason": "forgotten" if self._after else "no-output"}
         if self._origin is not None and (detail or self._origin.coverage.source != "local"):
             end["detail"] = detail
-        return end | _describe_hint(None if hint == detail else hint)
+        return {**end, **_describe_hint(None if hint == detail else hint)}
 
     async def _copy_log(self, log: RunLog) -> None:
         """Buffer the lines that a copy had when it was opened."""
@@ -309,7 +312,7 @@ class OutputTail:
                 for line in part:
                     await self._put_line(line, _encode_line(prefix, line))
 
-    async def _follow_run(self, origin: Origin) -> Json:
+    async def _follow_run(self, origin: Origin) -> LogEndJson:
         """Buffer the further lines of an active run, and return the data of the ``end`` event."""
         problem = None
         if origin.node == origin.own_node:
@@ -357,9 +360,9 @@ class OutputTail:
         await self._put(encoded)
 
     async def _put_gap(self, last: int) -> None:
-        gap: dict[str, Json] = {"from": self._after + 1, "to": last}
+        gap: LogGapJson = {"from": self._after + 1, "to": last, **_describe_hint(self._gap_hint)}
         self._after = last
-        await self._put(encode_event("gap", gap | _describe_hint(self._gap_hint)))
+        await self._put(encode_event("gap", gap))
 
     async def _put(self, encoded: bytes) -> None:
         while len(self._pending) >= MAX_PENDING_BYTES:
@@ -373,7 +376,7 @@ def _encode_line(id_prefix: str, line: Line) -> bytes:
     return encode_event("line", describe_line(line), f"{id_prefix}{line.number}")
 
 
-def _describe_hint(hint: str | None) -> dict[str, Json]:
+def _describe_hint(hint: str | None) -> HintJson:
     return {"hint": hint} if hint else {}
 
 

@@ -6,7 +6,8 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Json, Topology
+from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Topology
+from cronstable_builtin.answers.actions import StartWarningJson
 from cronstable_builtin.web.endpoints.start_request import is_refused
 from cronstable_builtin.web.server.responses import ApiError
 from cronstable_builtin.web.server.routes import Query
@@ -18,7 +19,7 @@ ON_OVERLAP: Final = Query(
 )
 
 
-async def check_overlap(host: Host, request: web.Request) -> dict[str, Json]:
+async def check_overlap(host: Host, request: web.Request) -> StartWarningJson:
     """Return the fields that warn of an overlap, if there is one. With ``?onOverlap=refuse``, fail with 409 instead."""
     refuses = is_refused(request, ON_OVERLAP)
     snapshot = host.snapshot()

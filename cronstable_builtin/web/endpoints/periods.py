@@ -14,7 +14,9 @@ from typing import Final
 import anyio
 from aiohttp import web
 
-from cronstable.api import HostSnapshot, JobHistory, Json, RunLogs, RunRecord
+from cronstable.api import HostSnapshot, JobHistory, RunLogs, RunRecord
+from cronstable_builtin.answers.audit import AuditJson, ToRepairJson, UnmatchedJson
+from cronstable_builtin.answers.runs import RunListJson
 from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
 from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
 from cronstable_builtin.web.documents.removed_jobs import add_removed
@@ -75,7 +77,7 @@ class PeriodEndpoints:
         self._context = context
         self._reads = anyio.Semaphore(READS_AT_ONCE)
 
-    @get("/audit", "Say which occurrences of a period are done", "Audit", 400, 404, 504, query=(*_PERIOD, *_OF_AUDIT))
+    @get("/audit", "Say which occurrences of a period are done", AuditJson, 400, 404, 504, query=(*_PERIOD, *_OF_AUDIT))
     async def _get_audit(self, request: web.Request) -> web.Response:
         first, last = _parse_period(request, self._context.wall, DAY)
         cuts, each = _parse_cuts(request), parse_number(request, "each", 1, MAX_EACH)
@@ -93,9 +95,9 @@ class PeriodEndpoints:
             await self._read([*document.needing_each], year, MAX_RUNS, partial(document.add_older, year))
         if is_for_people and snapshot.run_logs is not None:
             document.undone.errors = await _read_errors(snapshot.run_logs, document.undone.list_failures())
-        return await self._context.respond_from_thread(lambda: document.describe() | unmatched)
+        return await self._context.respond_from_thread(lambda: AuditJson(**document.describe(), **unmatched))
 
-    @get("/audit/to-repair", "List the work that needs a person", "ToRepair", 400, 404, 504, query=_OF_REPAIRS)
+    @get("/audit/to-repair", "List the work that needs a person", ToRepairJson, 400, 404, 504, query=_OF_REPAIRS)
     async def _get_to_repair(self, request: web.Request) -> web.Response:
         first, last = _parse_period(request, self._context.wall, DAY)
         snapshot = add_removed(await self._context.refresh_runs())
@@ -106,22 +108,22 @@ class PeriodEndpoints:
         await self._read([*document.to_read], 0, MAX_RUNS, document.add)
         if snapshot.run_logs is not None:
             document.undone.errors = await _read_errors(snapshot.run_logs, document.undone.list_failures())
-        return await self._context.respond_from_thread(lambda: document.describe() | unmatched)
+        return await self._context.respond_from_thread(lambda: ToRepairJson(**document.describe(), **unmatched))
 
     async def _select_with_removed(
         self, request: web.Request, snapshot: HostSnapshot
-    ) -> tuple[list[str], dict[str, Json]]:
+    ) -> tuple[list[str], UnmatchedJson]:
         """Return the jobs that the request selects, and the field ``unmatched``.
 
         The look-up of removed jobs also reads the other nodes' edits.
         """
         removed = () if snapshot.histories is None else await snapshot.histories.list_removed()
         jobs, without = dict.fromkeys((*snapshot.jobs, *removed)), dict.fromkeys(request.query.getall("without", ()))
-        unmatched: list[Json] = [name for name in without if name not in jobs]
+        unmatched = [name for name in without if name not in jobs]
         names = [name for name in _select_jobs(request, jobs) if name not in without]
         return names, {"unmatched": unmatched} if unmatched else {}
 
-    @get("/runs", "List the runs and skips of all jobs", "RunList", 400, 404, 504, query=(*_PERIOD, *_FILTERS))
+    @get("/runs", "List the runs and skips of all jobs", RunListJson, 400, 404, 504, query=(*_PERIOD, *_FILTERS))
     async def _get_runs(self, request: web.Request) -> web.Response:
         first, last = _parse_period(request, self._context.wall, None)
         wanted = RunFilter(

@@ -11,6 +11,14 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cronstable.api import Job, Json, Schedule, ScheduleError, parse_schedule_text
+from cronstable_builtin.answers.schedules import (
+    DuplicatesJson,
+    PressureJson,
+    PreviewJson,
+    StartsJson,
+    SuggestionsJson,
+    WhyJson,
+)
 from cronstable_builtin.web.documents import ical, planning
 from cronstable_builtin.web.documents.as_json import describe_decision, describe_job_schedule
 from cronstable_builtin.web.server.context import ApiContext
@@ -66,25 +74,31 @@ class ScheduleEndpoints:
     def __init__(self, context: ApiContext) -> None:
         self._context = context
 
-    @get("/schedule/preview", "Explain a schedule and list its next occurrences", "Preview", 400, 404, query=_PREVIEW)
+    @get("/schedule/preview", "Explain a schedule and list its next occurrences", PreviewJson, 400, 404, query=_PREVIEW)
     async def _get_preview(self, request: web.Request) -> web.Response:
         schedule = self._parse_schedule(request)
         after = _require_time(request, "after", int(self._context.wall))
         count = parse_number(request, "count", 1, _MAX_COUNT) or 10
         snapshot = self._context.host.snapshot()
         job = snapshot.jobs.get(request.query.get("job", ""))
-        own: dict[str, Json] = {}
-        if job is not None and job.schedule is schedule:
-            own["words"] = describe_job_schedule(snapshot, job)
-        return await self._context.respond_from_thread(lambda: planning.preview(schedule, after, count) | own)
 
-    @get("/schedule/pressure", "Count the job starts in each minute of the next day", "Pressure", 400, query=(_COUNT,))
+        def build() -> PreviewJson:
+            preview = planning.preview(schedule, after, count)
+            if job is not None and job.schedule is schedule:
+                preview["words"] = describe_job_schedule(snapshot, job)
+            return preview
+
+        return await self._context.respond_from_thread(build)
+
+    @get(
+        "/schedule/pressure", "Count the job starts in each minute of the next day", PressureJson, 400, query=(_COUNT,)
+    )
     async def _get_pressure(self, request: web.Request) -> web.Response:
         jobs, now = self._list_jobs(), int(self._context.wall)
         count = parse_number(request, "count", 1, _MAX_COUNT) or 10
         return await self._context.respond_from_thread(lambda: planning.describe_pressure(jobs, now, count))
 
-    @get("/schedule/starts", "List the jobs that are due between two times", "Starts", 400, query=_STARTS)
+    @get("/schedule/starts", "List the jobs that are due between two times", StartsJson, 400, query=_STARTS)
     async def _get_starts(self, request: web.Request) -> web.Response:
         jobs, start = self._list_jobs(), _require_time(request, "from", int(self._context.wall))
         end, limit = _require_time(request, "until", start + 60), parse_number(request, "limit", 1, _MAX_STARTS) or 100
@@ -92,12 +106,12 @@ class ScheduleEndpoints:
             fail(400, "until must not be before from")
         return await self._context.respond_from_thread(lambda: planning.list_starts(jobs, start, end, limit))
 
-    @get("/schedule/duplicates", "List enabled jobs that run the same command", "Duplicates")
+    @get("/schedule/duplicates", "List enabled jobs that run the same command", DuplicatesJson)
     async def _get_duplicates(self, request: web.Request) -> web.Response:
         jobs = self._list_jobs()
         return await self._context.respond_from_thread(lambda: planning.find_duplicates(jobs))
 
-    @get("/schedule/suggest", "Suggest the least busy times for a new job", "Suggestions", 400, query=_SUGGEST)
+    @get("/schedule/suggest", "Suggest the least busy times for a new job", SuggestionsJson, 400, query=_SUGGEST)
     async def _get_suggestions(self, request: web.Request) -> web.Response:
         jobs, now, zone = self._list_jobs(), int(self._context.wall), _parse_zone(request)
         every = request.query.get("every", "day")
@@ -106,21 +120,27 @@ class ScheduleEndpoints:
         count = parse_number(request, "count", 1, _MAX_SUGGESTIONS) or 5
         return await self._context.respond_from_thread(lambda: planning.suggest_slots(jobs, now, every, zone, count))
 
-    @get("/schedule/why", "Explain whether a time matches a job's schedule", "Why", 400, 404, query=_WHY)
+    @get("/schedule/why", "Explain whether a time matches a job's schedule", WhyJson, 400, 404, query=_WHY)
     async def _get_why(self, request: web.Request) -> web.Response:
         job, at = self._find_job(request.query.get("job")), _require_time(request, "at", None)
         decided = [r for r in self._context.host.decisions(job.name, 10_000) if r.scheduled_at == at]
         decision = describe_decision(decided[0]) if decided else None
-        return await self._context.respond_from_thread(lambda: {**planning.explain_time(job, at), "decision": decision})
+        return await self._context.respond_from_thread(lambda: planning.explain_time(job, at, decision))
 
-    @get("/calendar.ics", "Get the next runs of all jobs as a calendar", "", 400, media=(CALENDAR,), query=_ICS)
+    @get("/calendar.ics", "Get the next runs of all jobs as a calendar", None, 400, media=(CALENDAR,), query=_ICS)
     async def _get_calendar(self, request: web.Request) -> web.Response:
         return await self._respond_calendar(
             request, f"cronstable {self._context.host.snapshot().node_name}", self._list_jobs()
         )
 
     @get(
-        "/jobs/{name}/calendar.ics", "Get a job's next runs as a calendar", "", 400, 404, media=(CALENDAR,), query=_ICS
+        "/jobs/{name}/calendar.ics",
+        "Get a job's next runs as a calendar",
+        None,
+        400,
+        404,
+        media=(CALENDAR,),
+        query=_ICS,
     )
     async def _get_job_calendar(self, request: web.Request) -> web.Response:
         _, job = self._context.find_job(request)

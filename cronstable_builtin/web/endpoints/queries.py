@@ -6,6 +6,21 @@ from typing import Final, Literal
 
 from aiohttp import web
 
+from cronstable_builtin.answers.cluster import ClusterJson, FleetJson, HandoverJson, MembersJson
+from cronstable_builtin.answers.jobs import JobJson, JobsJson, StatusJson
+from cronstable_builtin.answers.node import (
+    DocumentsJson,
+    HealthJson,
+    JobSetIdJson,
+    NodeHistoryJson,
+    NodeJson,
+    RecordsJson,
+    StateJson,
+    WhoamiJson,
+)
+from cronstable_builtin.answers.runs import DecisionsJson, RunsJson
+from cronstable_builtin.answers.summary import SummaryJson
+from cronstable_builtin.answers.trends import ActivityJson, ResourcesJson, TrendsJson
 from cronstable_builtin.web.documents import admission, as_json, cluster_runs, fleet_decisions, status
 from cronstable_builtin.web.documents.activity import ActivityDocument
 from cronstable_builtin.web.documents.cached import JobsDocument, StatusDocument
@@ -54,16 +69,14 @@ class QueryEndpoints:
         self._load = load
         self._jobs = {words: JobsDocument(words=words) for words in (False, True)}
         self._activity = ActivityDocument()
-        self._status_json = StatusDocument(
-            lambda snapshot, wall: as_json.dumps([*status.describe_status(snapshot, wall)])
-        )
+        self._status_json = StatusDocument(lambda snapshot, wall: as_json.dumps(status.describe_status(snapshot, wall)))
         self._status_text = StatusDocument(lambda snapshot, wall: status.format_status(snapshot, wall).encode())
 
-    @get("/version", "Get the daemon's version", "", media=(TEXT,))
+    @get("/version", "Get the daemon's version", None, media=(TEXT,))
     async def _get_version(self, request: web.Request) -> web.Response:
         return web.Response(text=self._host.snapshot().version)
 
-    @get("/status", "Get one status line per job", "Status", media=(TEXT, JSON))
+    @get("/status", "Get one status line per job", StatusJson, media=(TEXT, JSON))
     async def _get_status(self, request: web.Request) -> web.Response:
         snapshot, wall = self._host.snapshot(), self._context.wall
         snapshot = add_removed(snapshot, own_only=True)
@@ -71,7 +84,7 @@ class QueryEndpoints:
             return respond_encoded(self._status_json.render(snapshot, wall))
         return web.Response(body=self._status_text.render(snapshot, wall), content_type=TEXT, charset="utf-8")
 
-    @get("/summary", "Get job counts, the next run and the cluster status", "Summary", 400, 404, query=(NODE,))
+    @get("/summary", "Get job counts, the next run and the cluster status", SummaryJson, 400, 404, query=(NODE,))
     async def _get_summary(self, request: web.Request) -> web.Response:
         snapshot, node = await self._context.read_cluster(request)
         summary = cluster_runs.summarize_cluster(snapshot, self._context.wall, node)
@@ -79,7 +92,7 @@ class QueryEndpoints:
         summary = add_delay(summary, snapshot, self._context.wall)
         return respond_json(admission.add_admission(summary, snapshot, node))
 
-    @get("/jobs", "List all jobs", "Jobs", 304, 400, 404, query=(_WORDS, NODE))
+    @get("/jobs", "List all jobs", JobsJson, 304, 400, 404, query=(_WORDS, NODE))
     async def _get_jobs(self, request: web.Request) -> web.Response:
         words = parse_flag(request, "words")
         snapshot, node = await self._context.read_cluster(request)
@@ -89,7 +102,7 @@ class QueryEndpoints:
             return web.Response(status=304, headers={"ETag": etag, "Vary": "Accept-Encoding"})
         return await self._context.respond_compressed(request, cached)
 
-    @get("/jobs/{name}", "Get one job", "Job", 400, 404, query=(NODE, _REMOVED))
+    @get("/jobs/{name}", "Get one job", JobJson, 400, 404, query=(NODE, _REMOVED))
     async def _get_job(self, request: web.Request) -> web.Response:
         if parse_flag(request, "removed"):
             _, job = await self._context.find_job_or_removed(request, must_run=True)
@@ -102,9 +115,10 @@ class QueryEndpoints:
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
         entry |= admission.describe_retry(admission.find_retries(snapshot, node).get(job.name))
         entry |= HealthJudge(snapshot, node).judge_in_detail(job).describe()
-        return respond_json(entry | cluster_runs.describe_job_runs(job, runs, coverage))
+        cluster_runs.add_job_runs(entry, job, runs, coverage)
+        return respond_json(entry)
 
-    @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT, NODE))
+    @get("/jobs/{name}/runs", "List a job's latest runs and skips", RunsJson, 400, 404, query=(_LIMIT, NODE))
     async def _get_runs(self, request: web.Request) -> web.Response:
         _, job = await self._context.find_job_or_removed(request)
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_RUNS)
@@ -116,7 +130,12 @@ class QueryEndpoints:
         return mark_truncated(response, len(runs) > limit)
 
     @get(
-        "/jobs/{name}/decisions", "Explain why a job ran or was skipped", "Decisions", 400, 404, query=(_LIMIT, _FLEET)
+        "/jobs/{name}/decisions",
+        "Explain why a job ran or was skipped",
+        DecisionsJson,
+        400,
+        404,
+        query=(_LIMIT, _FLEET),
     )
     async def _get_decisions(self, request: web.Request) -> web.Response:
         snapshot, job = await self._context.find_job_or_removed(request)
@@ -133,7 +152,9 @@ class QueryEndpoints:
 
         return mark_truncated(respond_encoded(await self._context.render_in_thread(render)), truncated)
 
-    @get("/jobs/{name}/resources", "Get the CPU and memory use of a job's runs", "Resources", 400, 404, query=(_LIMIT,))
+    @get(
+        "/jobs/{name}/resources", "Get the CPU and memory use of a job's runs", ResourcesJson, 400, 404, query=(_LIMIT,)
+    )
     async def _get_resources(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
         history = [record for record in snapshot.history.get(job.name, ()) if record.resources is not None]
@@ -141,7 +162,7 @@ class QueryEndpoints:
         response = await self._context.respond_from_thread(lambda: describe_resources(snapshot, job, recent))
         return mark_truncated(response, len(recent) < len(history))
 
-    @get("/jobs/{name}/trends", "Get a job's run statistics for recent time windows", "Trends", 404)
+    @get("/jobs/{name}/trends", "Get a job's run statistics for recent time windows", TrendsJson, 404)
     async def _get_trends(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
         records, wall = await self._host.runs(job.name, MAX_RUNS + 1), self._context.wall
@@ -150,25 +171,27 @@ class QueryEndpoints:
         )
         return mark_truncated(response, len(records) > MAX_RUNS)
 
-    @get("/node", "Get this node's CPU and memory use", "Node")
+    @get("/node", "Get this node's CPU and memory use", NodeJson)
     async def _get_node(self, request: web.Request) -> web.Response:
-        return respond_json({"node_name": self._host.snapshot().node_name, "resources": await self._load.describe()})
+        return respond_json(NodeJson(node_name=self._host.snapshot().node_name, resources=await self._load.describe()))
 
-    @get("/node/history", "Get the history of this node's CPU and memory use", "NodeHistory")
+    @get("/node/history", "Get the history of this node's CPU and memory use", NodeHistoryJson)
     async def _get_node_history(self, request: web.Request) -> web.Response:
-        return respond_json({"node_name": self._host.snapshot().node_name, **self._load.describe_history()})
+        return respond_json(NodeHistoryJson(node_name=self._host.snapshot().node_name, **self._load.describe_history()))
 
-    @get("/state", "Get the status of the state store", "State", 404)
+    @get("/state", "Get the status of the state store", StateJson, 404)
     async def _get_state(self, request: web.Request) -> web.Response:
         if (state := self._host.snapshot().state) is None:
             fail(404, "there is no state section in the configuration")
         return respond_json(describe_state(state))
 
-    @get("/state/documents", "List the document names in the state store", "Documents", 400, 404, 504, query=(_PREFIX,))
+    @get(
+        "/state/documents", "List the document names in the state store", DocumentsJson, 400, 404, 504, query=(_PREFIX,)
+    )
     async def _get_documents(self, request: web.Request) -> web.Response:
         return await self._list_stored(request, "documents")
 
-    @get("/state/records", "List the stream names in the state store", "Records", 400, 404, 504, query=(_PREFIX,))
+    @get("/state/records", "List the stream names in the state store", RecordsJson, 400, 404, 504, query=(_PREFIX,))
     async def _get_records(self, request: web.Request) -> web.Response:
         return await self._list_stored(request, "streams")
 
@@ -180,10 +203,15 @@ class QueryEndpoints:
             fail(404, "there is no state section in the configuration")
         if (names := await self._host.stored(kind, prefix)) is None:
             fail(504, "the state store does not answer")
-        response = respond_json({kind: [*names[:MAX_STORED_NAMES]], "total": len(names)})
-        return mark_truncated(response, len(names) > MAX_STORED_NAMES)
+        shown, total = [*names[:MAX_STORED_NAMES]], len(names)
+        answer = (
+            RecordsJson(streams=shown, total=total)
+            if kind == "streams"
+            else DocumentsJson(documents=shown, total=total)
+        )
+        return mark_truncated(respond_json(answer), total > MAX_STORED_NAMES)
 
-    @get("/activity", "List the recent runs of all jobs", "Activity", 304, 400, 404, query=(_LIMIT, NODE))
+    @get("/activity", "List the recent runs of all jobs", ActivityJson, 304, 400, 404, query=(_LIMIT, NODE))
     async def _get_activity(self, request: web.Request) -> web.Response:
         snapshot, node = await self._context.read_cluster(request)
         snapshot = cluster_runs.widen_days(cluster_runs.widen(snapshot, node), node)
@@ -191,51 +219,51 @@ class QueryEndpoints:
         body = await self._context.render_in_thread(lambda: self._activity.render(snapshot, limit, now))
         return respond_with_etag(request, body)
 
-    @get("/cluster", "Get this node's view of the cluster", "Cluster")
+    @get("/cluster", "Get this node's view of the cluster", ClusterJson)
     async def _get_cluster(self, request: web.Request) -> web.Response:
         return respond_json(as_json.describe_cluster(self._host.snapshot()))
 
-    @get("/members", "List the nodes of the cluster", "Members")
+    @get("/members", "List the nodes of the cluster", MembersJson)
     async def _get_members(self, request: web.Request) -> web.Response:
         snapshot, _ = await self._context.read_cluster(request)
         return respond_json(cluster_runs.describe_members(snapshot))
 
-    @get("/handover", "List the recent late starts and skips around changes of leader", "Handover")
+    @get("/handover", "List the recent late starts and skips around changes of leader", HandoverJson)
     async def _get_handover(self, request: web.Request) -> web.Response:
         snapshot, _ = await self._context.read_cluster(request)
         return respond_json(describe_handover(snapshot))
 
-    @get("/fleet", "Get the job status of every node", "Fleet", 304)
+    @get("/fleet", "Get the job status of every node", FleetJson, 304)
     async def _get_fleet(self, request: web.Request) -> web.Response:
         return respond_with_etag(request, as_json.dumps(as_json.describe_fleet(self._host.snapshot())))
 
-    @get("/job-set-id", "Get the ID of the job set", "JobSetId", media=(TEXT, JSON))
+    @get("/job-set-id", "Get the ID of the job set", JobSetIdJson, media=(TEXT, JSON))
     async def _get_job_set_id(self, request: web.Request) -> web.Response:
         snapshot = self._host.snapshot()
         if accepts(request, JSON):
-            return respond_json({"job_set_id": snapshot.job_set_id, "jobs": len(snapshot.jobs)})
+            return respond_json(JobSetIdJson(job_set_id=snapshot.job_set_id, jobs=len(snapshot.jobs)))
         return web.Response(text=snapshot.job_set_id)
 
-    @get("/whoami", "Get the caller's label and scopes", "Whoami")
+    @get("/whoami", "Get the caller's label and scopes", WhoamiJson)
     async def _get_caller(self, request: web.Request) -> web.Response:
         caller = self._context.identify_caller(request)
         return respond_json(
-            {
-                "authenticated": caller.authenticated,
-                "label": caller.label,
-                "scopes": [*sorted(caller.scopes)],
-                "allScopes": caller.scopes == ALL_SCOPES,
-            }
+            WhoamiJson(
+                authenticated=caller.authenticated,
+                label=caller.label,
+                scopes=sorted(caller.scopes),
+                allScopes=caller.scopes == ALL_SCOPES,
+            )
         )
 
-    @get("/healthz", "Check that the daemon is alive", "Health", public=True)
+    @get("/healthz", "Check that the daemon is alive", HealthJson, public=True)
     async def _get_health(self, request: web.Request) -> web.Response:
-        return respond_json({"status": "ok"})
+        return respond_json(HealthJson(status="ok"))
 
-    @get("/readyz", "Check that the daemon is ready to run jobs", "Health", 400, 503, query=(_PROBLEMS,), public=True)
+    @get("/readyz", "Check that the daemon is ready to run jobs", HealthJson, 400, 503, query=(_PROBLEMS,), public=True)
     async def _get_readiness(self, request: web.Request) -> web.Response:
         snapshot = self._host.snapshot()
         if (reason := as_json.explain_not_ready(snapshot)) is not None:
             return respond_error(503, reason)
         problems = list_problems(snapshot) if parse_flag(request, "problems") else []
-        return respond_json({"status": "ready", **({"problems": problems} if problems else {})})
+        return respond_json(HealthJson(status="ready", problems=problems) if problems else HealthJson(status="ready"))

@@ -7,7 +7,8 @@ from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import Host, HostSnapshot, Job, JobRuns, Json, Line, LiveRun, RunRecord
+from cronstable.api import Host, HostSnapshot, Job, JobRuns, Line, LiveRun, RunRecord
+from cronstable_builtin.answers.logs import LogLineJson
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_job_runs, list_members
 from cronstable_builtin.web.server.context import MAX_RUNS, ApiContext
@@ -90,9 +91,9 @@ async def find_origin(
     return node, started_at
 
 
-def describe_line(line: Line) -> dict[str, Json]:
+def describe_line(line: Line) -> LogLineJson:
     """Return a line of output as the API shows it."""
-    fields: dict[str, Json] = {
+    fields: LogLineJson = {
         "stream": line.stream,
         "line": line.text,
         "number": line.number,

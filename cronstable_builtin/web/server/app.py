@@ -10,6 +10,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from cronstable.api import Host
+from cronstable_builtin.answers.node import OpenApiJson
 from cronstable_builtin.web.documents import as_json, openapi
 from cronstable_builtin.web.documents.node_load import NodeLoad
 from cronstable_builtin.web.endpoints.actions import ActionEndpoints
@@ -63,6 +64,7 @@ class Api:
         self.load = NodeLoad(host, settings.node_history)
         self.routes = tuple(self._list_routes())
         self.pages = tuple(Dashboard(self._context).list_routes()) if settings.ui else ()
+        self._openapi: bytes | None = None
         self._public_paths = frozenset(route.path for route in (*self.routes, *self.pages) if route.public)
 
     def _list_routes(self) -> Iterable[Route]:
@@ -83,10 +85,14 @@ class Api:
             self._context, self.streams, Certificates(self._host, self._settings.tls)
         ).list_routes()
 
-    @get("/openapi.json", "Get this OpenAPI document", "OpenApi", 304)
+    @get("/openapi.json", "Get this OpenAPI document", OpenApiJson, 304)
     async def _get_openapi(self, request: web.Request) -> web.Response:
         version, tokens = self._host.snapshot().version, bool(self._settings.tokens)
-        return respond_with_etag(request, as_json.dumps(openapi.build_document(self.routes, version, tokens=tokens)))
+        if self._openapi is None:
+            self._openapi = await self._context.render_in_thread(
+                lambda: as_json.dumps(openapi.build_document(self.routes, version, tokens=tokens))
+            )
+        return respond_with_etag(request, self._openapi)
 
     def create_application(self) -> web.Application:
         """Create the aiohttp application."""

@@ -18,7 +18,6 @@ from cronstable.api import (
     Host,
     HostSnapshot,
     Job,
-    Json,
     NoSuchJob,
     Refused,
     RunRecord,
@@ -26,6 +25,7 @@ from cronstable.api import (
     drop_outranked,
     merge_rows,
 )
+from cronstable_builtin.answers.common import Answer, RefusalJson
 from cronstable_builtin.web.documents.as_json import dumps
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable_builtin.web.documents.removed_jobs import make_stand_in
@@ -62,7 +62,7 @@ class ApiContext:
         """Call ``render`` in a worker thread, so that a large body does not delay the start of jobs."""
         return await self.host.threads.run(render, timeout=RENDER_TIMEOUT, lane="web")
 
-    async def respond_from_thread(self, build: Callable[[], Json]) -> web.Response:
+    async def respond_from_thread(self, build: Callable[[], Answer]) -> web.Response:
         """Build and encode a document in a worker thread, and return it as a JSON response."""
         return respond_encoded(await self.render_in_thread(lambda: dumps(build())))
 
@@ -156,6 +156,11 @@ class ApiContext:
             fail(404, f"there is no job {outcome.job!r}")
         if isinstance(outcome, Refused):
             status = 400 if outcome.invalid else 503 if outcome.temporary else 409
-            fields: dict[str, Json] = {"admission": outcome.admission, "repeats": outcome.repeats}
-            raise ApiError(status, outcome.reason, {name: value for name, value in fields.items() if value})
+            fields: RefusalJson = {"admission": outcome.admission} if outcome.admission else {}
+            raise ApiError(status, outcome.reason, fields | {"repeats": True} if outcome.repeats else fields)
         return outcome
+
+
+def get_count(done: Done) -> int:
+    """Return the number of runs or jobs that a command has affected."""
+    return done.detail if isinstance(done.detail, int) else 0

@@ -15,7 +15,6 @@ from cronstable.api import (
     Decided,
     Event,
     Host,
-    Json,
     LeaderChanged,
     PeerStatus,
     QuorumChanged,
@@ -25,6 +24,8 @@ from cronstable.api import (
     Seconds,
     Verdict,
 )
+from cronstable_builtin.answers.common import Answer
+from cronstable_builtin.answers.events import ClusterEventJson, HelloJson, RemoteEventJson, ResetJson
 from cronstable_builtin.web.documents.as_json import SPREAD, describe_event
 from cronstable_builtin.web.server.streams import encode_event
 
@@ -182,9 +183,9 @@ class EventLog:
         if not entry.encoded:
             match entry.event:
                 case ClusterState():
-                    data = _describe_cluster_state(entry.event)
+                    data: Answer = _describe_cluster_state(entry.event)
                 case RemoteChange(job, node):
-                    data = {"job": job, "node": node}
+                    data = RemoteEventJson(job=job, node=node)
                 case event:
                     data = describe_event(event)
             entry.encoded = encode_event(entry.kind, data, self.format_id(entry.number))
@@ -206,7 +207,7 @@ class EventReader:
         chunk = self._encode_reset(self._reset_reason) if self._reset_reason else b""
         self._reset_reason = ""
         if self._is_first_chunk and not chunk:
-            chunk = encode_event("hello", {"last": self._after}, self._log.format_id(self._after))
+            chunk = encode_event("hello", HelloJson(last=self._after), self._log.format_id(self._after))
         self._is_first_chunk = False
         while not chunk:
             await self._log.wait_after(self._after)
@@ -218,7 +219,7 @@ class EventReader:
 
     def _encode_reset(self, reason: str) -> bytes:
         """Return a ``reset_reason`` event, which tells the client to fetch its state again."""
-        return encode_event("reset", {"reason": reason}, self._log.format_id(self._after))
+        return encode_event("reset", ResetJson(reason=reason), self._log.format_id(self._after))
 
 
 def _strip_output(event: Event) -> Event:
@@ -228,7 +229,7 @@ def _strip_output(event: Event) -> Event:
     return event
 
 
-def _describe_cluster_state(state: ClusterState) -> dict[str, Json]:
+def _describe_cluster_state(state: ClusterState) -> ClusterEventJson:
     return {
         "leader": state.leader,
         "is_leader": state.is_leader,

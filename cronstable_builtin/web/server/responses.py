@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Mapping
 from datetime import datetime
 from typing import Final, NoReturn
 
 from aiohttp import web
 from msgspec import Struct
 
-from cronstable.api import Json
+from cronstable_builtin.answers.common import Answer, ErrorJson, RefusalJson
 from cronstable_builtin.web.documents import as_json
 
 LAST_TIME: Final = 4_102_444_799
@@ -30,7 +29,7 @@ class CachedBody(Struct):
 class ApiError(Exception):
     """An error that the middleware turns into a JSON response. ``fields`` are added to its body."""
 
-    def __init__(self, status: int, reason: str, fields: Mapping[str, Json] | None = None) -> None:
+    def __init__(self, status: int, reason: str, fields: RefusalJson | None = None) -> None:
         super().__init__(reason)
         self.status = status
         self.reason = reason
@@ -42,7 +41,7 @@ def fail(status: int, reason: str) -> NoReturn:
     raise ApiError(status, reason)
 
 
-def respond_json(value: Json) -> web.Response:
+def respond_json(value: Answer) -> web.Response:
     """Return a 200 response with ``value`` as JSON."""
     return web.Response(body=as_json.dumps(value), content_type="application/json")
 
@@ -59,10 +58,10 @@ def respond_encoded(body: bytes) -> web.Response:
     return web.Response(body=body, content_type="application/json")
 
 
-def respond_error(status: int, reason: str, fields: Mapping[str, Json] | None = None) -> web.Response:
+def respond_error(status: int, reason: str, fields: RefusalJson | None = None) -> web.Response:
     """Return an error response with the body ``{"error": reason}``, followed by ``fields``."""
     headers = {"WWW-Authenticate": 'Bearer realm="cronstable"'} if status == 401 else None
-    body = as_json.dumps({"error": reason, **(fields or {})})
+    body = as_json.dumps(ErrorJson(error=reason, **(fields or RefusalJson())))
     return web.Response(status=status, body=body, content_type="application/json", headers=headers)
 
 

@@ -34,8 +34,8 @@ class Query(Struct, frozen=True):
 class Route(Struct, frozen=True):
     """One HTTP method on one path. ``{name}`` in the path is a percent-encoded job name.
 
-    ``codes`` omits the status codes that every route can return. ``response`` and ``body`` name schemas in
-    ``components.json``. ``media`` lists the response types, the default first. A ``public`` route needs no token.
+    ``codes`` omits the status codes that every route can return. ``response`` and ``body`` are types of the
+    package ``answers``. ``media`` lists the response types, the default first. A ``public`` route needs no token.
     """
 
     method: str
@@ -43,10 +43,10 @@ class Route(Struct, frozen=True):
     endpoint: Endpoint
     description: str
     codes: tuple[int, ...] = (200,)
-    response: str = ""
+    response: type | None = None
     media: tuple[str, ...] = (JSON,)
     query: tuple[Query, ...] = ()
-    body: str = ""
+    body: type | None = None
     public: bool = False
 
     @property
@@ -59,11 +59,11 @@ def route(
     method: str,
     path: str,
     description: str,
-    response: str,
+    response: type | None,
     *codes: int,
     media: tuple[str, ...] = (JSON,),
     query: tuple[Query, ...] = (),
-    body: str = "",
+    body: type | None = None,
     public: bool = False,
 ) -> Callable[[Endpoint], Route]:
     """Return a decorator that turns a handler method into a ``Route``. ``codes`` are its status codes besides 200."""

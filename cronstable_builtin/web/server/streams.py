@@ -11,7 +11,8 @@ from typing import Final, Protocol
 import anyio
 from aiohttp import web
 
-from cronstable.api import Clock, Json
+from cronstable.api import Clock
+from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.web.server.responses import fail
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
 
@@ -36,7 +37,7 @@ class StreamSource(Protocol):
         ...
 
 
-def encode_event(event: str, data: Json, event_id: str = "") -> bytes:
+def encode_event(event: str, data: Answer, event_id: str = "") -> bytes:
     """Encode one server-sent event with ``data`` as a single line of JSON."""
     head = f"id: {event_id}\n" if event_id else ""
     return f"{head}event: {event}\ndata: {json.dumps(data, separators=(',', ':'))}\n\n".encode()

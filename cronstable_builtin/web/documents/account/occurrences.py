@@ -4,20 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from cronstable.api import JobHistory, Json, Series, Standing
+from cronstable.api import JobHistory, Series, Standing
+from cronstable_builtin.answers.audit import AuditOccurrenceJson
 from cronstable_builtin.web.documents.as_json import format_time
 
 
-def describe_occurrences(history: JobHistory, first: int, last: int, limit: int) -> Json:
+def describe_occurrences(history: JobHistory, first: int, last: int, limit: int) -> list[AuditOccurrenceJson]:
     """Return the oldest ``limit`` times of a period: the occurrences, and the other times of the present schedule."""
     known = {each.first: _describe(each) for each in history.judge_each(first, last, limit)}
     others = [at for at in history.job.schedule.fires(first - 1, last, limit) if at not in known]
     found = known | dict(_explain_others(history, others))
-    return [{"scheduled_at": format_time(at), **found[at]} for at in sorted(found)[:limit]]
+    return [found[at] for at in sorted(found)[:limit]]
 
 
-def _describe(series: Series) -> dict[str, Json]:
+def _describe(series: Series) -> AuditOccurrenceJson:
     return {
+        "scheduled_at": format_time(series.first),
         "standing": series.standing.value,
         "cause": str(series.cause),
         "text": series.text,
@@ -26,7 +28,7 @@ def _describe(series: Series) -> dict[str, Json]:
     }
 
 
-def _explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[int, dict[str, Json]]]:
+def _explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[int, AuditOccurrenceJson]]:
     """Say why each of these times of the present schedule was no occurrence."""
     schedule = history.job.schedule
     scheduled = [at for row in history.rows if (at := row.key.scheduled_at) is not None] if times else []
@@ -38,4 +40,12 @@ def _explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple
             cause, text = "other-schedule", "the job had another schedule then"
         else:
             cause, text = "not-due", "no run yet"
-        yield at, {"standing": None, "cause": cause, "text": text, "may_have_run": False, "dismissed": False}
+        entry: AuditOccurrenceJson = {
+            "scheduled_at": format_time(at),
+            "standing": None,
+            "cause": cause,
+            "text": text,
+            "may_have_run": False,
+            "dismissed": False,
+        }
+        yield at, entry

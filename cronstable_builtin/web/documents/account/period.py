@@ -8,11 +8,19 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 from itertools import groupby, product
-from typing import Final
+from typing import Final, Literal, TypeAlias, get_args
 
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, JobHistory, Json, Reason, Series, Standing
+from cronstable.api import HostSnapshot, JobHistory, Reason, Series, Standing
+from cronstable_builtin.answers.audit import (
+    AuditCellJson,
+    AuditCountsJson,
+    AuditJobJson,
+    AuditJson,
+    BeginningJson,
+    OmittedJson,
+)
 from cronstable_builtin.web.documents.account.occurrences import describe_occurrences
 from cronstable_builtin.web.documents.account.undone import (
     SERIES_PER_JOB,
@@ -23,6 +31,8 @@ from cronstable_builtin.web.documents.account.undone import (
 )
 from cronstable_builtin.web.documents.as_json import format_time, name_zone
 
+_CellCount: TypeAlias = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired"]
+_CELL_COUNTS: Final[tuple[_CellCount, ...]] = get_args(_CellCount)
 _RANKS: Final = {standing: rank for rank, standing in enumerate(Standing)}
 _BEGINNINGS: Final = {
     "trimmed": "no older rows are kept",
@@ -53,8 +63,8 @@ class AuditDocument:
         self._snapshot = snapshot
         self._request = request
         self._counts: Counter[Standing] = Counter()
-        self._jobs: list[Json] = []
-        self._left_out: list[dict[str, Json]] = []
+        self._jobs: list[AuditJobJson] = []
+        self._left_out: list[OmittedJson] = []
         self._older: list[Series] = []
         self.problems: dict[str, None] = {}
         self.undone = UndoneSeries(snapshot)
@@ -79,18 +89,19 @@ class AuditDocument:
         for history in histories:
             self._older += list_owed(history, since, self._request.first - 1, self._request.last)
 
-    def _describe_job(self, history: JobHistory, found: Sequence[Series]) -> Json:
+    def _describe_job(self, history: JobHistory, found: Sequence[Series]) -> AuditJobJson:
         job, request = history.job, self._request
         scopes = self._snapshot.scopes.get(job.name, ())
-        entry: dict[str, Json] = {
+        entry: AuditJobJson = {
             "name": job.name,
             "node": history.node,
             "timezone": name_zone(job),
             "parents": [*dict.fromkeys(parent for scope in scopes for parent in scope.parents)],
             **_describe_counts(_count(found)),
             "history": describe_beginning(self._snapshot, history, found, request.first, request.last),
-            **({"removed": True} if history.is_removed else {}),
         }
+        if history.is_removed:
+            entry["removed"] = True
         if request.cuts is not None:
             entry["cells"] = _describe_cells(history.judge(request.first, request.last, request.cuts), request.cuts)
         if request.each is not None:
@@ -99,23 +110,22 @@ class AuditDocument:
             entry["joined_at"] = format_time(history.joined_at or None)
         return entry
 
-    def describe(self) -> dict[str, Json]:
+    def describe(self) -> AuditJson:
         """Return the body of the response."""
-        older: dict[str, Json] = {
-            "count": sum(each.count for each in self._older),
-            "first": format_time(min((each.first for each in self._older), default=None)),
-        }
-        return {
+        document: AuditJson = {
             **_describe_counts(self._counts),
             "from": format_time(self._request.first),
             "to": format_time(self._request.last),
             "generated_at": format_time(self._snapshot.at),
             "problems": [*self.problems],
             **self.undone.describe(),
-            "omitted": [*sorted(self._left_out, key=lambda each: str(each["first"]))],
+            "omitted": sorted(self._left_out, key=lambda each: each["first"]),
             "jobs": self._jobs,
-            **({"older": older} if self._older else {}),
         }
+        if self._older:
+            first = format_time(min(each.first for each in self._older))
+            document["older"] = {"count": sum(each.count for each in self._older), "first": first}
+        return document
 
 
 def list_differences(snapshot: HostSnapshot, patterns: Sequence[str]) -> Iterable[str]:
@@ -140,7 +150,7 @@ def list_owed(history: JobHistory, first: int, last: int, now: int, cuts: Iterab
 
 def describe_beginning(
     snapshot: HostSnapshot, history: JobHistory, found: Sequence[Series], first: int, last: int
-) -> dict[str, Json] | None:
+) -> BeginningJson | None:
     """Return where the history begins, if the period has earlier times of the schedule."""
     unknown = [each for each in found if each.standing is Standing.UNKNOWN]
     schedule, text = history.job.schedule, None
@@ -171,7 +181,7 @@ def _is_lost_by_edit(snapshot: HostSnapshot, history: JobHistory, at: int) -> bo
     return until < min(own, default=math.inf) and len(own) < (snapshot.state.max_runs_per_job or math.inf)
 
 
-def _describe_left_out(history: JobHistory, found: Sequence[Series]) -> list[dict[str, Json]]:
+def _describe_left_out(history: JobHistory, found: Sequence[Series]) -> list[OmittedJson]:
     """Return one entry for each reason for which the job's occurrences were left out."""
     groups: dict[tuple[str, str | None], list[Series]] = {}
     for each in (each for each in found if each.standing is Standing.LEFT_OUT):
@@ -202,17 +212,32 @@ def _count(found: Iterable[Series]) -> Counter[Standing]:
     return counts
 
 
-def _describe_counts(counts: Counter[Standing]) -> dict[str, Json]:
-    order = (Standing.DONE, Standing.LEFT_OUT, Standing.NOT_DONE, Standing.OPEN, Standing.UNKNOWN)
-    return {"due": counts.total(), **{standing.value: counts[standing] for standing in order}}
+def _describe_counts(counts: Counter[Standing]) -> AuditCountsJson:
+    return {
+        "due": counts.total(),
+        "done": counts[Standing.DONE],
+        "left_out": counts[Standing.LEFT_OUT],
+        "not_done": counts[Standing.NOT_DONE],
+        "open": counts[Standing.OPEN],
+        "unknown": counts[Standing.UNKNOWN],
+    }
 
 
-def _describe_cells(found: Sequence[Series], cuts: Sequence[int]) -> Json:
-    cells: list[Json] = []
+def _describe_cells(found: Sequence[Series], cuts: Sequence[int]) -> list[AuditCellJson]:
+    cells = []
     for index, group in groupby(found, key=lambda each: bisect_right(cuts, each.first)):
         inside = list(group)
         worst = max(inside, key=lambda each: (_RANKS[each.standing], each.is_repaired, each.last))
-        counts = _describe_counts(_count(inside)) | {"repaired": sum(each.count for each in inside if each.is_repaired)}
-        shown = {"standing": worst.standing.value, "scheduled_at": format_time(worst.last), **describe_cause(worst)}
-        cells.append({"index": index, **shown, **{name: count for name, count in counts.items() if count}})
+        cell: AuditCellJson = {
+            "index": index,
+            "standing": worst.standing.value,
+            "scheduled_at": format_time(worst.last),
+            **describe_cause(worst),
+            **_describe_counts(_count(inside)),
+            "repaired": sum(each.count for each in inside if each.is_repaired),
+        }
+        for name in _CELL_COUNTS:
+            if not cell[name]:
+                cell.pop(name)
+        cells.append(cell)
     return cells

@@ -8,7 +8,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, Job, JobHistory, Json, Series, Standing, Topology, hrw_owner
+from cronstable.api import HostSnapshot, Job, JobHistory, Series, Standing, Topology, hrw_owner
+from cronstable_builtin.answers.audit import CommandJson, RepairJson
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, list_members
 
@@ -46,7 +47,7 @@ class RepairAdvisor:
         is_alone = get_coverage(snapshot).source == "local"
         self._has_history = info is not None and (is_alone or info.topology is Topology.SHARED)
 
-    def describe(self, history: JobHistory, series: Series) -> dict[str, Json]:
+    def describe(self, history: JobHistory, series: Series) -> RepairJson:
         """Return the field ``repair``. For a skipped child, it is the repair of the ancestor."""
         if (root := series.blocked_by) is not None and (ancestor := self._find_ancestor(history, root.job)):
             history, series = ancestor, root
@@ -63,7 +64,7 @@ class RepairAdvisor:
         owners = {"rerun": node, "dismiss": history.node}
         named = {action: ["--node", name] for action, name in owners.items() if name is not None}
         needs_url = address is None and repair.action != "rerun"
-        fields: dict[str, Json] = {
+        fields: RepairJson = {
             "action": repair.action,
             "job": job.name,
             "from": format_time(series.first),
@@ -82,7 +83,7 @@ class RepairAdvisor:
             )
         return fields
 
-    def describe_untimed(self, action: str, job: Job, node: str | None, note: str) -> dict[str, Json]:
+    def describe_untimed(self, action: str, job: Job, node: str | None, note: str) -> CommandJson:
         """Return the field ``repair`` for ``logs``, or for a ``dismiss`` that closes the job's incident on ``node``."""
         is_here = action == "logs" or node == self._snapshot.node_name or node not in self._present
         address = None if is_here or node is None else self._addresses.get(node)

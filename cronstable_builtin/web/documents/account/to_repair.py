@@ -5,7 +5,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Collection, Sequence
 
-from cronstable.api import HostSnapshot, JobHistory, Json, RunRecord, Series, Standing
+from cronstable.api import HostSnapshot, JobHistory, RunRecord, Series, Standing
+from cronstable_builtin.answers.audit import IncidentJson, JobBeginningJson, ToRepairJson
 from cronstable_builtin.web.documents.account.period import describe_beginning, has_needed_each, list_owed
 from cronstable_builtin.web.documents.account.repairs import RepairAdvisor
 from cronstable_builtin.web.documents.account.undone import UndoneSeries
@@ -28,7 +29,7 @@ class ToRepairDocument:
         self._owed = {name: judge.list_undone(snapshot.jobs[name]) for name in self._health}
         self._incidents = {name: dict(health.unrecovered) for name, health in self._health.items()}
         self._in_progress: set[str] = set()
-        self._short: list[Json] = []
+        self._short: list[JobBeginningJson] = []
         self.problems: dict[str, None] = {}
         self.undone = UndoneSeries(snapshot)
         self.to_read = dict.fromkeys(self._health)
@@ -84,7 +85,7 @@ class ToRepairDocument:
                     if not any(each.first <= series.first <= each.last for each in owed):
                         self.undone.add(history, [series])
 
-    def _describe_incident(self, name: str, node: str | None, row: RunRecord) -> Json:
+    def _describe_incident(self, name: str, node: str | None, row: RunRecord) -> IncidentJson:
         """Describe an incident that no rerun can end."""
         job, health = self._snapshot.jobs[name], self._health[name]
         text, note = Series(name, Standing.NOT_DONE, row.outcome, 0, 0, row=row).text, health.note
@@ -102,7 +103,7 @@ class ToRepairDocument:
             "repair": self._advisor.describe_untimed(action, job, node, note or "run it again, or close the incident"),
         }
 
-    def describe(self) -> dict[str, Json]:
+    def describe(self) -> ToRepairJson:
         """Return the body of the response."""
         for name, placed in self._owed.items():  # An edit may just have changed the job's nodes.
             for node, series in placed:

@@ -9,7 +9,8 @@ from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
-from cronstable.api import HostSnapshot, JobHistory, Json, Member, Outcome, Reason, RunRecord, Series, Standing
+from cronstable.api import HostSnapshot, JobHistory, Member, Outcome, Reason, RunRecord, Series, Standing
+from cronstable_builtin.answers.audit import AuditSeriesJson, CauseJson, RepairJson, SpanJson, UndoneWorkJson
 from cronstable_builtin.web.documents.account.repairs import RepairAdvisor, has_started
 from cronstable_builtin.web.documents.as_json import describe_miss, format_time, name_zone
 from cronstable_builtin.web.documents.cluster_runs import list_members
@@ -24,7 +25,7 @@ class UndoneSeries:
         self._snapshot = snapshot
         self._advisor = RepairAdvisor(snapshot)
         self._silent = [each for each in list_members(snapshot) if each.status == "silent" and each.last_contact]
-        self._undone: list[tuple[Series, str | None, dict[str, Json]]] = []
+        self._undone: list[tuple[Series, str | None, AuditSeriesJson]] = []
         self._blocked: dict[str, list[tuple[Series, str | None, str]]] = {}  # by ancestor: its series, node and child
         self._is_cut = False
         self._owed: Counter[str] = Counter()
@@ -42,32 +43,32 @@ class UndoneSeries:
             root = each.blocked_by
             if root is not None:
                 self._blocked.setdefault(root.job, []).append((root, history.node, each.job))
-            entry = describe_undone(self._advisor, history, each) | self._name_lost_node(each)
+            entry = describe_undone(self._advisor, history, each) | {"text": self._name_lost_node(each) or each.text}
             self._undone.append((each, history.node, entry))
 
-    def _name_lost_node(self, series: Series) -> dict[str, Json]:
+    def _name_lost_node(self, series: Series) -> str | None:
         """Return a better ``text`` for an unknown fate, if a node has been silent since before it."""
         lost = max((each for each in self._silent if _get_contact(each) <= series.last), key=_get_contact, default=None)
         if series.cause != Reason.FATE_UNKNOWN or lost is None:
-            return {}
-        return {"text": f"unknown: {lost.name} went silent at {format_time(int(_get_contact(lost)))}"}
+            return None
+        return f"unknown: {lost.name} went silent at {format_time(int(_get_contact(lost)))}"
 
     def list_failures(self) -> list[RunRecord]:
         """Return the rows of the failures that the document names, newest first."""
         rows = (series.row for series, _, _ in self._undone)
         return sorted((row for row in rows if row and row.outcome is Outcome.FAILURE), key=lambda row: -row.order)
 
-    def _list_blocked(self, series: Series, node: str | None) -> Json:
+    def _list_blocked(self, series: Series, node: str | None) -> list[str]:
         found = (each for each in self._blocked.get(series.job, ()) if node in (None, each[1]))
         return [*{child: None for root, _, child in found if root.first <= series.last and series.first <= root.last}]
 
     def _share_repairs(self) -> None:
         """Give a child that has not started the repair of its parent, which runs it too."""
-        by_job: dict[tuple[str, str | None], list[tuple[Series, dict[str, Json]]]] = {}
+        by_job: dict[tuple[str, str | None], list[tuple[Series, AuditSeriesJson]]] = {}
         for series, node, entry in self._undone:
             by_job.setdefault((series.job, node), []).append((series, entry))
 
-        def find_repair(series: Series, node: str | None, entry: dict[str, Json], seen: frozenset[str]) -> Json:
+        def find_repair(series: Series, node: str | None, entry: AuditSeriesJson, seen: frozenset[str]) -> RepairJson:
             scopes = () if series.blocked_by or has_started(series) else self._snapshot.scopes.get(series.job, ())
             for name in (name for scope in scopes for name in scope.required if name not in seen):
                 for parent, own in by_job.get((name, node), ()):
@@ -89,18 +90,21 @@ class UndoneSeries:
                 ranks[name] = max((ranks[parent] + 1 for parent in parents.get(name, ())), default=0)
         return ranks
 
-    def describe(self) -> dict[str, Json]:
+    def describe(self) -> UndoneWorkJson:
         """Return the fields ``undone``, ``owed`` and ``truncated``."""
-        undone: list[Json] = []
+        undone: list[AuditSeriesJson] = []
         self._share_repairs()
         ranks = self._rank_jobs()
         for series, node, entry in sorted(
             self._undone, key=lambda each: (each[0].first, each[0].blocked_by is not None, ranks.get(each[0].job, 0))
         ):
-            error = self.errors.get(str(entry["run_id"]))
-            undone.append({**entry, "blocks": self._list_blocked(series, node), **({"error": error} if error else {})})
-        owed: dict[str, Json] = {name: count for name, count in self._owed.items() if count}
-        return {"undone": undone, **({"owed": owed} if owed else {}), **({"truncated": True} if self._is_cut else {})}
+            undone.append({**entry, "blocks": self._list_blocked(series, node)})
+            if error := self.errors.get(str(entry["run_id"])):
+                undone[-1]["error"] = error
+        fields: UndoneWorkJson = {"undone": undone}
+        if owed := {name: count for name, count in self._owed.items() if count}:
+            fields["owed"] = owed
+        return fields | {"truncated": True} if self._is_cut else fields
 
 
 def is_owed(history: JobHistory, series: Series) -> bool:
@@ -108,7 +112,7 @@ def is_owed(history: JobHistory, series: Series) -> bool:
     return series.standing is Standing.NOT_DONE and (history.needs_each or history.get_version(series.last).needs_each)
 
 
-def describe_undone(advisor: RepairAdvisor, history: JobHistory, series: Series) -> dict[str, Json]:
+def describe_undone(advisor: RepairAdvisor, history: JobHistory, series: Series) -> AuditSeriesJson:
     """Return a series that is not done, with its cause and its repair."""
     root = series.blocked_by
     return {
@@ -119,7 +123,7 @@ def describe_undone(advisor: RepairAdvisor, history: JobHistory, series: Series)
     }
 
 
-def describe_span(history: JobHistory, series: Sequence[Series]) -> dict[str, Json]:
+def describe_span(history: JobHistory, series: Sequence[Series]) -> SpanJson:
     """Return the job, the times and the count of some series, which are oldest first."""
     return {
         "job": history.job.name,
@@ -131,7 +135,7 @@ def describe_span(history: JobHistory, series: Sequence[Series]) -> dict[str, Js
     }
 
 
-def describe_cause(series: Series) -> dict[str, Json]:
+def describe_cause(series: Series) -> CauseJson:
     """Return why a series has its standing, and the run that decides it."""
     row = series.row
     return {

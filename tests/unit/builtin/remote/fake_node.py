@@ -59,7 +59,7 @@ class FakeNode:
         kept = (self.state or {}).get("max_runs_per_job", 20)
         return JobHistory(job, self.rows[-kept:], active=active, due_after=self.time)
 
-    def get(self, path, timeout=None):
+    def get(self, kind, path, timeout=None):
         url = urlsplit(path)
         query = dict(parse_qsl(url.query))
         at = int(datetime.fromisoformat(query.get("after", query.get("at", "2000-01-01T00:00Z"))).timestamp())
@@ -86,10 +86,10 @@ class FakeNode:
                 return describe_runs("a", kept[-limit:], "n") | {"truncated": len(kept) > limit}
         raise ErrorResponse("not found", 404, {})
 
-    def get_rows(self, path):
+    def get_rows(self, kind, path):
         return [{"name": "a", **self.entry}]
 
-    def post(self, path, body=None, key=None):
+    def post(self, kind, path, body=None, key=None):
         self.forced += [body["scheduledAt"]] * ("force=true" in path)
         duplicate = key in self.by_key
         if not duplicate:

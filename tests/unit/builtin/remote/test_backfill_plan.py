@@ -29,10 +29,10 @@ class Node:
     def __init__(self, occurrences, joined_at):
         self.occurrences, self.joined_at = occurrences, joined_at
 
-    def get_rows(self, path):
+    def get_rows(self, kind, path):
         return JOBS
 
-    def get(self, path, timeout=None):
+    def get(self, kind, path, timeout=None):
         query = dict(parse_qsl(urlsplit(path).query))
         found = [self.occurrences[query["job"]]] if int(query.get("from", 0)) <= AT else []
         return {"jobs": [{"occurrences": found, "joined_at": format_time(self.joined_at)}]}

@@ -12,12 +12,12 @@ class ScriptedNode:
     def __init__(self, *answers):
         self.answers = list(answers)
 
-    def get(self, path, body=None):
+    def get(self, kind, path, body=None):
         return self.answers.pop(0)
 
     post = get
 
-    def get_rows(self, path):
+    def get_rows(self, kind, path):
         return self.answers.pop(0) if self.answers else []
 
 

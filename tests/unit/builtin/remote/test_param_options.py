@@ -25,7 +25,7 @@ class Node(FakeNode):
         self.entry["params"] += [{"name": "OTP", "secret": True, "default": "[redacted]"}]
         self.sent = []
 
-    def post(self, path, body=None, key=None):
+    def post(self, kind, path, body=None, key=None):
         self.sent.append(body["params"])
         raise click.exceptions.Exit(0)
 

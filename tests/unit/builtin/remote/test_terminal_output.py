@@ -30,7 +30,7 @@ def send(monkeypatch):
     """Return a function that runs a command against ``documents``, on a terminal if it is given ``columns``."""
 
     def send(command, line, documents, columns=None):
-        def get(self, path, timeout=None):
+        def get(self, kind, path, timeout=None):
             send.paths.append(path)
             if (route := path.partition("?")[0]) not in documents:
                 raise ErrorResponse("404", 404, {"error": f"there is no {route}"})

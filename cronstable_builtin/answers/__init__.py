@@ -1,0 +1,1 @@
+"""The types of the HTTP API. ``web`` builds them, and ``remote`` reads them. See README.md."""

@@ -1,0 +1,112 @@
+"""The answers to POST requests."""
+
+from typing import Annotated, NotRequired, TypedDict
+
+from msgspec import Meta
+
+from cronstable_builtin.answers.audit import StandingName
+from cronstable_builtin.answers.common import OnlyTrue, Time, one_of
+from cronstable_builtin.answers.jobs import PauseStateJson
+
+
+class StartWarningJson(TypedDict, total=False):
+    warning: str
+    overlaps: list[str]
+
+
+class StartedJson(StartWarningJson):
+    started: str
+    run_id: str
+    duplicate: NotRequired[bool]
+    idempotency_scope: NotRequired[Annotated[str, one_of("cluster", "node")]]
+
+
+class RerunStatusJson(TypedDict):
+    job: str
+    scheduled_at: Time
+    status: Annotated[str, one_of("pending", "success", "failure", "cancelled", "interrupted", "skipped", "unknown")]
+    detail: NotRequired[Annotated[str, Meta(description="What the occurrence waits for, or why it was skipped.")]]
+    standing: NotRequired[StandingName]
+    text: NotRequired[str]
+
+
+class RerunItemJson(RerunStatusJson):
+    attempt: int
+
+
+class RerunTargetJson(TypedDict):
+    job: str
+    node: NotRequired[str]
+
+
+class RerunsJson(RerunTargetJson):
+    dry_run: bool
+    occurrences: list[RerunItemJson]
+    spared: NotRequired[list[RerunItemJson]]
+    refusal: NotRequired[str]
+    repeats: NotRequired[Annotated[OnlyTrue, Meta(description="`force` would override the refusal.")]]
+    warning: NotRequired[str]
+
+
+class RefusedRerunJson(RerunTargetJson):
+    reason: str
+    temporary: bool
+
+
+class RerunBatchJson(TypedDict):
+    dry_run: bool
+    reruns: list[RerunsJson]
+    left_out: list[RefusedRerunJson]
+
+
+class DismissedSeriesJson(TypedDict):
+    first: Time
+    last: Time
+    count: int
+    cause: str
+    text: str
+
+
+class DismissedJson(TypedDict):
+    job: str
+    dry_run: bool
+    count: int
+    dismissed: list[DismissedSeriesJson]
+    blocks: list[str]
+    started: NotRequired[list[RerunItemJson]]
+    incident: NotRequired[str]
+    warning: NotRequired[str]
+
+
+class CancelledOnNodeJson(TypedDict):
+    node: str
+    instances: int
+    retry: bool
+    waiting: NotRequired[int]
+
+
+class CancelledJson(TypedDict):
+    cancelled: str
+    instances: int
+    nodes: NotRequired[list[CancelledOnNodeJson]]
+    unconfirmed: NotRequired[list[str]]
+    note: NotRequired[str]
+
+
+class PausedJson(TypedDict):
+    paused: PauseStateJson | None
+    count: NotRequired[int]
+    confirmed: NotRequired[bool]
+    message: NotRequired[str]
+
+
+class DrainedJson(TypedDict):
+    node: str
+    drained: bool
+    running: int
+    idle: bool
+    message: NotRequired[str]
+
+
+class ShuttingDownJson(TypedDict):
+    shuttingDown: OnlyTrue

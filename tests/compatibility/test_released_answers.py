@@ -1,0 +1,95 @@
+"""The API still gives the answers of 2.5, and the commands still read them."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from cronstable.cli.main import run
+from cronstable.testing.clock import run_virtual
+from cronstable_builtin.remote.client import NodeClient
+from tests.compatibility.release_2_5.answers import play
+
+RECORDED = [*map(json.loads, (Path(__file__).parent / "release_2_5/answers.jsonl").read_text().splitlines())]
+ADDED = ("added_at", "joined_at", "owed", "to_repair")
+"""The fields that later releases have added."""
+VARYING = ("version", "run_id", "last_contact", "expiry", "identity")
+"""The fields of which only the type must stay."""
+
+
+def flatten(value, place):
+    """Yield the place and the value of each field."""
+    if value and isinstance(value, dict | list):
+        for key, below in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from flatten(below, f"{place} {key}")
+    else:
+        yield place, type(value) if place.endswith(VARYING) else re.sub(r"\b[0-9a-f]{16}\b", "ID", json.dumps(value))
+
+
+def test_the_same_story_gets_the_same_answers():
+    old, new = (
+        dict(pair for each in answers for pair in flatten({each["status"]: each["body"]}, each["path"]))
+        for answers in (RECORDED, run_virtual(play))
+    )
+    added = {place for place in new if place.startswith("/openapi") or {*place.split()} & {*ADDED}} - old.keys()
+    assert {place: value for place, value in new.items() if place not in added} == old
+
+
+def add_unknown(value):
+    """Return an answer as a later release might send it."""
+    return [*map(add_unknown, value)] if isinstance(value, list) else value | {"future": ["caf\udce9"]}
+
+
+@pytest.fixture
+def type_in(monkeypatch, capsys):
+    """A function that runs a command against the recorded answers, and returns its output."""
+
+    def exchange(self, method, path, *_, **__):
+        wanted = (method, path.partition("?")[0])
+        found = next(each for each in RECORDED if (each["method"], each["path"].partition("?")[0]) == wanted)
+        return found["status"], json.dumps(add_unknown(found["body"])).encode()
+
+    def type_in(line):
+        run([*line.split(), "--url", "http://127.0.0.1:1"])
+        return capsys.readouterr().out
+
+    monkeypatch.setattr(NodeClient, "_exchange", exchange)
+    return type_in
+
+
+COMMANDS = {
+    "status": "a: 7 jobs, 1 running, 1 waiting",
+    "list": "retrying on a",
+    "runs": "REGION=us",
+    "runs fails": "1 run, 0% successful",
+    "audit": "cronstable rerun fails --scheduled-at 2027-01-15T09:00:00+01:00",
+    "health": "ready",
+    "pressure": "2027-01-15T08:00:00Z",
+    "duplicates": "fails, child",
+    "suggest": "* * *",
+    "run works": "started works, run",
+    "pause rests": "paused rests until 2027-01-15T08:59:59Z",
+    "resume --all": "resumed 7 jobs",
+    "cancel waits": "1 waiting attempt on a",
+    "rerun fails --dry-run": "would rerun 2 occurrences",
+    "dismiss fails --from 2027-01-15 --to 2027-01-15 --reason checked": "dismissed 1 occurrence of fails",
+    "drain": "drained a, which still has 1 run",
+}
+REWORDING = {
+    "why fails": "ran on a: failure in 1.0 s: exit 3",
+    "why waits": "held back on a",
+    "next fails": "2027-01-15T09:00:00Z",
+    "logs fails --grep caf": "1: caf",
+}
+"""The commands whose ``--json`` is not the whole answer."""
+
+
+@pytest.mark.parametrize(("line", "text"), (COMMANDS | REWORDING).items())
+def test_a_command_reads_the_answers_of_the_release(type_in, line, text):
+    assert text in type_in(line)
+
+
+@pytest.mark.parametrize("line", COMMANDS)
+def test_json_keeps_an_unknown_field(type_in, line):
+    assert r'"future": ["caf\udce9"]' in json.dumps(json.loads(type_in(f"{line} --json")))
