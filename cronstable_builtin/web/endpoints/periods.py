@@ -59,9 +59,10 @@ _OF_AUDIT: Final = (
         "each", "List up to N single occurrences of each job", {"type": "integer", "minimum": 1, "maximum": MAX_EACH}
     ),
 )
-_OF_REPAIRS: Final = tuple(each for each in (*_PERIOD, *_OF_AUDIT) if each.name in ("job", "without", "since", "from"))
+_ANY_SINCE: Final = Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999})
+_OF_REPAIRS: Final = (_ANY_SINCE, *(each for each in (*_PERIOD, *_OF_AUDIT) if each.name in ("job", "without", "from")))
 _FILTERS: Final = (
-    Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999}),
+    _ANY_SINCE,
     Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
     Query("run", "Only the run with this ID", _TEXT),
     Query("before", "The `next` of the previous page", _TEXT),
