@@ -34,7 +34,10 @@ class Step:
 
 
 class Story:
-    """``due`` has the parent that each (step, time) had. ``waived`` has those that were dismissed or paused."""
+    """``due`` has the parent that each (step, time) had. ``waived`` has those that were dismissed or paused.
+
+    ``skipped`` has the paused ones. They are not owed, but the rerun of a parent may still run them.
+    """
 
     def __init__(self, seed, is_alone):
         self.rng, self.log = random.Random(seed), []
@@ -42,7 +45,7 @@ class Story:
         self.steps[4] = Step("backup", node=None if is_alone else "c")
         self.numbers = {step.name: number for number, step in self.steps.items()}
         self.second, self.paused, self.is_night = 0, None, True
-        self.due, self.waived, self.starts = {}, set(), []
+        self.due, self.waived, self.skipped, self.starts = {}, set(), set(), []
         stores = {"state": "local"} if is_alone else {"election": "claims", "state": "shared"}
         self.fleet = Fleet(*self.list_jobs(), at=DUE - 30, **stores)
         self.fleet.timing, self.fleet.script = LeaseTiming.for_ttl(15), self.script
@@ -59,7 +62,7 @@ class Story:
     def script(self, process):
         key = self.numbers[process.job], process.at
         assert key not in self.list_done(), f"{process.job} is repeated"
-        assert key not in self.waived, f"{process.job} was given up"
+        assert key not in self.waived - self.skipped, f"{process.job} was given up"
         process.lasts, process.exit_code = RUN_TIME, int(self.is_night and self.rng.random() < 0.3)
         self.starts.append((key, process))
 
@@ -119,6 +122,7 @@ class Story:
         await self.fleet.wait_until(night * DAY + 85)
         if self.paused in self.steps:
             self.waive(self.paused, at, with_children=True)
+            self.skipped |= {key for key in self.waived if key[1] == at}
         self.is_night, self.paused = False, None
 
     async def crash(self):
@@ -146,7 +150,7 @@ class Story:
         self.steps[number].name += "x"
         self.numbers[self.steps[number].name] = number
         if any(step.parent == number for step in self.steps.values()) and self.rng.random() < 0.5:
-            self.steps[number].command += " anew"  # Only its children show that it was renamed.
+            self.steps[number].command += " anew"  # The audit then sees a removed job and a new one.
         await self.deploy()
 
     async def remove(self):
