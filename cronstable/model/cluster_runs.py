@@ -8,10 +8,7 @@ from typing import Final, Literal
 
 from cronstable.model.admission import PoolUse, WaitingAttempt
 from cronstable.model.decision import OVERLAP_SKIPS, STUCK
-from cronstable.model.job_state import (
-    JobState,
-    judge_job,
-)
+from cronstable.model.job_state import JobState, judge_job
 from cronstable.model.results import LastRun
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, merge_rows
 

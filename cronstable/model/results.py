@@ -9,11 +9,7 @@ from typing import Final
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Reason
-from cronstable.model.job_state import (
-    covers,
-    get_failed_time,
-    select_deciding,
-)
+from cronstable.model.job_state import covers, get_failed_time, select_deciding
 from cronstable.model.runs import (
     LiveRun,
     Outcome,

@@ -6,13 +6,7 @@ from msgspec import Meta
 
 from cronstable_builtin.answers.audit import AuditSeriesJson
 from cronstable_builtin.answers.common import FindingJson, JsonObject, OnlyTrue, RunsSource, Time, ZonedJson, one_of
-from cronstable_builtin.answers.runs import (
-    ActiveRunJson,
-    FailTextJson,
-    MissedJson,
-    OutcomeName,
-    RunJson,
-)
+from cronstable_builtin.answers.runs import ActiveRunJson, FailTextJson, MissedJson, OutcomeName, RunJson
 
 HealthName = Literal["ok", "running", "retrying", "failing", "missed", "undone", "blocked", "stuck"]
 _Except = TypedDict("_Except", {"except": list[str]}, total=False)

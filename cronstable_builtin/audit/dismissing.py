@@ -16,18 +16,11 @@ from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import Series, Standing, judge_row
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
-from cronstable.model.job_state import (
-    JobState,
-)
+from cronstable.model.job_state import JobState
 from cronstable.model.runs import MAX_LABEL
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories
 from cronstable.plugin.contract.commands import CommandOutcome, DismissOccurrences, Done, NoSuchJob, Refused
-from cronstable_builtin.audit.rules.dismissals import (
-    MAX_REASON,
-    explain_nothing_undone,
-    make_closing_row,
-    make_row,
-)
+from cronstable_builtin.audit.rules.dismissals import MAX_REASON, explain_nothing_undone, make_closing_row, make_row
 from cronstable_builtin.audit.rules.undone import recall
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.versions import JobVersions

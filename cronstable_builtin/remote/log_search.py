@@ -14,11 +14,7 @@ from cronstable.cli.terminal import format_time, sanitize, sanitize_output
 from cronstable.model.clock import Seconds
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.logs import LogMatchJson, LogPageJson, LogSearchJson
-from cronstable_builtin.remote.client import (
-    NodeClient,
-    build_job_path,
-    to_rows,
-)
+from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
 from cronstable_builtin.remote.log_writer import LineWriter
 from cronstable_builtin.remote.node_options import build_query
 from cronstable_builtin.remote.run_ids import require_run

@@ -23,9 +23,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.job_state import (
-    judge_job,
-)
+from cronstable.model.job_state import judge_job
 from cronstable.model.runs import RunRecord, merge_rows
 
 

@@ -12,9 +12,7 @@ from cronstable.engine.journal.rules.row_order import is_fresh, order_stored, se
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock
 from cronstable.model.daily_counts import Day
-from cronstable.model.job_state import (
-    select_deciding,
-)
+from cronstable.model.job_state import select_deciding
 from cronstable.model.output import discard_output, measure_output
 from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import Outcome, RunRecord, identify_row, merge_rows

@@ -45,12 +45,7 @@ from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import Reason
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job
-from cronstable.model.job_state import (
-    CLOSING,
-    covers,
-    judge_job,
-    select_deciding,
-)
+from cronstable.model.job_state import CLOSING, covers, judge_job, select_deciding
 from cronstable.model.output import shorten_output
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RowKind, RunRecord, merge_rows
@@ -98,9 +93,7 @@ class Alerts(RunObserver):
             current=self._current, state=self._state, reports=self._reports, queue=self._queue, host=self._host
         )
         self._missed: dict[str, list[MissedRow]] = {}  # by incident: the rows of a queued update that has not begun
-        self._dismissals: dict[
-            str, Sequence[RunRecord]
-        ] = {}  # by job: those that a read has found, and that still count
+        self._dismissals: dict[str, Sequence[RunRecord]] = {}  # by job: those that were read, and still count
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""

@@ -14,10 +14,7 @@ from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import ELECTION_SKIPS
-from cronstable.model.job_state import (
-    judge_job,
-    select_deciding,
-)
+from cronstable.model.job_state import judge_job, select_deciding
 from cronstable.model.results import LastRun, drop_outranked, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, merge_rows
 

@@ -21,13 +21,7 @@ from cronstable_builtin.remote.history.audit_text import (
     format_repairs,
     format_summary,
 )
-from cronstable_builtin.remote.history.period import (
-    Bound,
-    Query,
-    build_period_query,
-    fetch_period,
-    period_options,
-)
+from cronstable_builtin.remote.history.period import Bound, Query, build_period_query, fetch_period, period_options
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 
 INCOMPLETE: Final = 3

@@ -24,9 +24,7 @@ from cronstable_builtin.answers.audit import (
     ToRepairJson,
 )
 from cronstable_builtin.remote.client import to_object, to_rows
-from cronstable_builtin.remote.history.period import (
-    find_common_zone,
-)
+from cronstable_builtin.remote.history.period import find_common_zone
 from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
 

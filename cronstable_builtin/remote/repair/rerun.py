@@ -16,14 +16,7 @@ from cronstable.model.job import Json
 from cronstable_builtin.answers.actions import RerunBatchJson, RerunsJson
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import (
-    ErrorResponse,
-    NodeClient,
-    NodeError,
-    build_job_path,
-    to_object,
-    to_rows,
-)
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.rerun_plans import (

@@ -13,12 +13,7 @@ from msgspec import Struct
 from cronstable.api import HostSnapshot, Job, Seconds
 from cronstable_builtin.web.documents.admission import describe_admission, describe_retry, find_retries, find_waiting
 from cronstable_builtin.web.documents.as_json import describe_job_parts, dumps
-from cronstable_builtin.web.documents.cluster_runs import (
-    add_job_runs,
-    get_coverage,
-    get_job_runs,
-    list_members,
-)
+from cronstable_builtin.web.documents.cluster_runs import add_job_runs, get_coverage, get_job_runs, list_members
 from cronstable_builtin.web.documents.health import HealthJudge
 from cronstable_builtin.web.server.responses import CachedBody, compute_etag
 from cronstable_builtin.web.server.routes import JSON

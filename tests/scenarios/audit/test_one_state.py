@@ -7,15 +7,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from cronstable.api import (
-    CancelRun,
-    DismissOccurrences,
-    Done,
-    RerunOccurrence,
-    Standing,
-    StartRun,
-    template_variables,
-)
+from cronstable.api import CancelRun, DismissOccurrences, Done, RerunOccurrence, Standing, StartRun, template_variables
 from cronstable_builtin.web.documents.health import HealthJudge
 from tests.daemons import DUE, REPORT, virtual
 from tests.gossip import Gossip

@@ -11,11 +11,7 @@ from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
-from cronstable.model.job_state import (
-    CLOSING,
-    FAILED,
-    add_failed_time,
-)
+from cronstable.model.job_state import CLOSING, FAILED, add_failed_time
 from cronstable.model.runs import RunRecord
 
 REPEAT_AFTER: Final[Seconds] = 86_400.0

@@ -7,12 +7,7 @@ from collections.abc import Collection, Container, Sequence
 from msgspec import Struct
 
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
-from cronstable.model.job_state import (
-    add_failed_time,
-    covers,
-    get_failed_time,
-    judge_job,
-)
+from cronstable.model.job_state import add_failed_time, covers, get_failed_time, judge_job
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RunRecord
 
