@@ -178,7 +178,7 @@ def test_the_keyboard_filters_searches_and_moves(node: Any, open_page: Any) -> N
     row(page, "bad").get_by_role("button", name="Run bad").click()
     confirm(page)
     expect(row(page, "bad")).to_contain_text("exit 3")
-    expect(page).to_have_title(f"(1 failing) {node.get('summary')['node_name']} · cronstable")
+    expect(page).to_have_title(f"(1 to repair) {node.get('summary')['node_name']} · cronstable")
     page.locator("#main").focus()
     page.keyboard.press("2")
     expect(rows(page)).to_have_count(1)
@@ -273,7 +273,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
         confirm(page)
         expect(row(page, name)).to_contain_text("ago")
     page.get_by_role("link", name="Incidents").click()
-    expect(page.locator("#main .big")).to_have_text(re.compile(r"^2 jobs fail \(exit 3\) since .*UTC$"))
+    expect(page.locator("#main .big")).to_have_text(re.compile(r"^2 to repair: 2 jobs fail \(exit 3\) since .*UTC$"))
     incidents = page.locator("#main .decisions li")
     expect(incidents).to_have_count(2)
     expect(incidents.first).to_contain_text("bad failed exit 3")  # the newest first
@@ -283,7 +283,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     page.get_by_role("button", name="Copy as Markdown").click()
     expect(page.get_by_role("button", name="Copied")).to_be_visible()
     text = page.evaluate("navigator.clipboard.readText()")
-    assert text.startswith("**2 jobs fail (exit 3) since ")
+    assert text.startswith("**2 to repair: 2 jobs fail (exit 3) since ")
     assert "| one\\|two | exit 3 | " in text
     assert text.count("`tick` | pipe") == 2
     # One job recovers, and the page updates on its own.
@@ -308,7 +308,7 @@ def test_an_incident_is_reported_even_if_its_details_fail_to_load(
     expect(row(page, "bad")).to_contain_text("ago")
     page.route("**/jobs/bad/logs*", lambda route: route.fulfill(status=404, json={"error": "no such run"}))
     page.get_by_role("link", name="Incidents").click()
-    expect(page.locator("#main .big")).to_have_text(re.compile(r"^bad fails \(exit 3\) since "))
+    expect(page.locator("#main .big")).to_have_text(re.compile(r"^1 to repair: bad fails \(exit 3\) since "))
     expect(page.locator(".incidents")).to_contain_text("Output is missing: no such run.")
 
 

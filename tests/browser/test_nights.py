@@ -102,8 +102,9 @@ def test_the_first_screen_shows_friday_and_two_clicks_repair_it(nights, open_pag
     nights.follower.wait_for(f"audit?job={chain}-*&since=604800", lambda audit: audit["done"] == 9)
     assert nights.list_steps(chain) == [*STEPS]
     expect(friday).to_have_count(0)
-    expect(page.locator("#incident-count")).to_have_text("1")
-    expect(page.get_by_role("group", name="Not done").get_by_role("heading")).to_have_text("3 occurrences are not done")
+    expect(page.locator("#incident-count")).to_have_text("3")
+    expect(page.locator("[data-filter=undone]")).to_have_text(re.compile(r"to repair\s*3"))
+    expect(page.get_by_role("group", name="Not done").get_by_role("heading")).to_have_text("3 occurrences are owed")
     expect(page.locator('[data-filter="undone"] b')).to_have_text("3")
     page.goto(f"{nights.follower.url}#/timeline")
     expect(nights.find_cell(page, f"{chain}-mail")).to_have_class("fate f-repaired")

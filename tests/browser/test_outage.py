@@ -117,7 +117,7 @@ def test_a_remembered_user_repairs_ten_failures_in_four_taps_and_then_a_selectio
     follower, folder, link = outage
     page = open_tab(sign_in(follower.url, remember=True), link)  # tap 1
     expect(page.locator("#drawer .content")).to_contain_text("503 Service Unavailable")
-    page.get_by_role("button", name="Show all 12 incidents").tap()  # tap 2
+    page.get_by_role("button", name="Show all incidents").tap()  # tap 2
     expect(page.locator(".group h2")).to_have_text(["10 jobs: exit 3"])
     expect(page.locator("[data-name=export] .error-line")).to_contain_text("<b>Unauthorized</b>")
     assert page.evaluate(OVERFLOWING) == []

@@ -57,7 +57,7 @@ def test_the_first_screen_shows_all_trouble(follower, open_page, size):
         expect(page.locator(f'[data-job="{name}"] .chip')).to_have_text(health)
         expect(page.locator(f'[data-job="{name}"] .c-last')).to_be_in_viewport(ratio=1)
     expect(page.locator('[data-job="payout"] .c-next')).to_contain_text("retry 1 in")
-    expect(page.locator("#incident-count")).to_have_text("3")
+    expect(page.locator("#incident-count")).to_have_text("2")  # A job that will be retried needs no repair yet.
     if size[0] < size[1]:
         assert page.locator('[data-job="backup"]').bounding_box()["y"] < size[1] / 3
 

@@ -81,7 +81,8 @@ export class Drawer {
     this.slot = h("div", { class: "slot" });
     this.panel = this.#createPanel();
     const close = renderButton("close", "Close", () => this.#actions.close(), { iconOnly: true, quiet: true });
-    this.others = renderLink("", () => this.#actions.navigate("incidents"), { class: "name others", hidden: true });
+    const showIncidents = () => this.#actions.navigate("incidents");
+    this.others = renderLink("Show all incidents", showIncidents, { class: "name others", hidden: true });
     const title = h("div", { class: "title" }, h("h2", { tabindex: "-1" }, name), this.state, close);
     const header = h("header", {}, title, this.summary, this.others, this.buttons);
     setChildren(this.#element, header, this.tabs, this.slot, this.panel);
@@ -158,13 +159,12 @@ export class Drawer {
       job.late,
       failure,
       job.health_note?.replaceAll("`", ""),
-      job.undone && `${formatCount(job.undone.count, "occurrence")} not done`,
+      job.undone && `${formatCount(job.undone.count, "occurrence")} to repair`,
       describeNodes(job),
     ];
     setText(this.summary, parts.filter(Boolean).join(" · "));
     const incidents = job.incident || job.undone ? this.#model.incidents.length : 0;
     this.others.hidden = incidents < 2;
-    setText(this.others, `Show all ${incidents} incidents`);
     if (this.#tab === "flow") this.#drawFlow(job);
     if (this.#remoteChanged) this.#log?.followRun(job.running_on?.at(-1).run_id ?? job.last_run?.run_id);
   }

@@ -236,22 +236,22 @@ function drawConnection() {
 }
 
 function updateTitle() {
-  const failing = model.incidents.length;
-  setText(getElement("incident-count"), model.version ? String(failing) : "");
-  getElement("incident-count").classList.toggle("bad", failing > 0);
+  const toRepair = model.countToRepair();
+  setText(getElement("incident-count"), model.version ? String(toRepair) : "");
+  getElement("incident-count").classList.toggle("bad", toRepair > 0);
   const title = [drawer.name, model.summary?.node_name, "cronstable"].filter(Boolean).join(" · ");
-  document.title = failing ? `(${failing} failing) ${title}` : title;
-  drawFavicon(failing);
+  document.title = toRepair ? `(${toRepair} to repair) ${title}` : title;
+  drawFavicon(toRepair);
 }
 
-/** Show a green clock, or the number of failing jobs on red. Without contact, the icon is grey. */
-function drawFavicon(failing) {
-  const colour = failing ? "%23c4320a" : "%230b7a5b";
+/** Show a green clock, or the number of things to repair on red. Without contact, the icon is grey. */
+function drawFavicon(toRepair) {
+  const colour = toRepair ? "%23c4320a" : "%230b7a5b";
   const font = 'font-size="10" font-family="sans-serif" font-weight="bold"';
-  const count = `<text x="8" y="12" ${font} text-anchor="middle" fill="white">${Math.min(failing, 99)}</text>`;
+  const count = `<text x="8" y="12" ${font} text-anchor="middle" fill="white">${Math.min(toRepair, 99)}</text>`;
   const hands = '<path d="M8 4v4.4l2.8 1.8" fill="none" stroke="white" stroke-width="1.8" stroke-linecap="round"/>';
   const disc = `<circle cx="8" cy="8" r="8" fill="${model.contact.ok ? colour : "%23888"}"/>`;
-  const shapes = disc + (failing ? count : hands);
+  const shapes = disc + (toRepair ? count : hands);
   const href = `data:image/svg+xml,<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16">${shapes}</svg>`;
   const favicon = document.querySelector("link[rel=icon]");
   if (favicon.href !== href) favicon.setAttribute("href", href);

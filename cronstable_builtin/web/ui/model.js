@@ -138,7 +138,12 @@ export class Model extends EventTarget {
     return job.undone?.series.filter(({ blocked_by: root }) => !root || !isListed(root)) ?? [];
   }
 
-  /** Return the number of occurrences that are not done, including those of skipped children. */
+  /** Return the number that `cronstable status` shows as "to repair". */
+  countToRepair() {
+    return [...this.jobs.values()].reduce((sum, job) => sum + (job.to_repair ?? 0), 0);
+  }
+
+  /** Return the number of occurrences that jobs owe, including those of skipped children. */
   countUndone() {
     return [...this.jobs.values()].reduce((sum, job) => sum + (job.undone?.count ?? 0), 0);
   }

@@ -50,7 +50,7 @@ const FILTERS = [
   ["off", "off", (job) => !job.enabled || job.never_fires],
   ["late", "late or slow", (job) => Boolean(job.late) || job.slow],
   ["waiting", "waiting", (job) => Boolean(job.waiting) || job.state === "waiting"],
-  ["undone", "not done", (job) => Boolean(job.undone)],
+  ["undone", "to repair", (job) => Boolean(job.to_repair)],
   ["blocked", "blocked", (job) => job.state === "blocked"],
 ];
 const RARE_FILTERS = ["undone", "blocked"]; // shown only while a job matches
@@ -311,7 +311,7 @@ export class JobsView {
     if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
     const hasRules = jobs.some((job) => job.parents || job.pools);
     FILTERS.forEach(([name, , predicate], index) => {
-      const count = name === "undone" ? this.#model.countUndone() : jobs.filter(predicate).length;
+      const count = name === "undone" ? this.#model.countToRepair() : jobs.filter(predicate).length;
       const pill = this.pills.children[index];
       setText(pill.lastChild, this.#model.version ? String(count) : "");
       pill.classList.toggle("some", count > 0);
@@ -500,7 +500,7 @@ function renderTags(job) {
   const all = [];
   const absence = job.incident ? `only on ${job.incident.node}` : "removed";
   if (job.removed) all.push(h("span", { class: "tag warn", title: "not in this node's configuration" }, absence));
-  if (job.undone?.count > 1) all.push(h("span", { class: "tag bad" }, `${job.undone.count} not done`));
+  if (job.undone?.count > 1) all.push(h("span", { class: "tag bad" }, `${job.undone.count} to repair`));
   if (job.slow) all.push(h("span", { class: "tag warn", title: "at least twice its usual duration" }, "slow"));
   if (job.late && job.state !== "late") all.push(h("span", { class: "tag warn", title: job.late }, "late"));
   if (job.running_on && !["running", "stuck"].includes(job.state)) all.push(h("span", { class: "tag run" }, "running"));

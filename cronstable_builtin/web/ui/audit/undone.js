@@ -22,9 +22,9 @@ export function renderUndoneSummary(model, actions) {
   ];
 }
 
-/** Return a text such as "2 occurrences are not done". */
-export function describeUndoneCount(count) {
-  return `${formatCount(count, "occurrence")} ${count === 1 ? "is" : "are"} not done`;
+/** Return a text such as "2 occurrences are owed". */
+function describeUndoneCount(count) {
+  return `${formatCount(count, "occurrence")} ${count === 1 ? "is" : "are"} owed`;
 }
 
 /** Render the `series` of a job, and say how many occurrences the node has left off its list. */

@@ -1,21 +1,20 @@
 // All incidents as one line, as merged output, and as Markdown.
 
 import { stripEscapes } from "../ansi.js";
-import { describeUndoneCount } from "../audit/undone.js";
 import { formatDetail, formatTime, now } from "../format.js";
 
 const MAX_LINES = 60;
 
-/** Summarize the incidents in one line. `count` occurrences are not done. */
+/** Summarize the incidents in one line. It begins with the `count` of what is to repair. */
 export function summarize(incidents, count) {
   const failing = incidents.filter((incident) => !incident.isUndone);
-  const undone = count && describeUndoneCount(count);
-  if (!failing.length) return undone || "No failing jobs.";
+  const total = count && `${count} to repair`;
+  if (!failing.length) return total || "No failing jobs.";
   const since = formatShortTime(Math.min(...failing.map((incident) => Date.parse(incident.since))));
   const causes = new Set(failing.map((incident) => incident.cause));
   const subject = failing.length === 1 ? `${failing[0].name} fails` : `${failing.length} jobs fail`;
   const text = `${subject} (${causes.size === 1 ? [...causes][0] : "different reasons"}) since ${since}`;
-  return undone ? `${text}; ${undone}` : text;
+  return total ? `${total}: ${text}` : text;
 }
 
 /** Return the last output lines of all incidents in time order. */
@@ -25,7 +24,7 @@ export function mergeOutput(incidents) {
 }
 
 /** Format the incidents as Markdown. */
-export function formatMarkdown(incidents, summary, undone) {
+export function formatMarkdown(incidents, summary, toRepair) {
   const cell = (text) =>
     String(text ?? "")
       .replace(/\s+/g, " ")
@@ -48,7 +47,7 @@ export function formatMarkdown(incidents, summary, undone) {
     return `| ${cells.map(cell).join(" | ")} |`;
   });
   return [
-    `**${cell(summarize(incidents, undone))}**`,
+    `**${cell(summarize(incidents, toRepair))}**`,
     "",
     `Seen on ${cell(summary?.node_name ?? "a node")} at ${formatTime(now(), "UTC")}.`,
     "",
