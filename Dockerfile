@@ -28,10 +28,13 @@ RUN set -eu; \
 
 FROM ${PYTHON_IMAGE}
 COPY --from=build /opt/cronstable /opt/cronstable
+# A build that has not named the plugin ssh must work without apt.
+ARG PLUGINS=all
 RUN if /opt/cronstable/bin/python -c 'import cronstable_ssh' 2>/dev/null && ! command -v ssh; then \
       apt-get update \
    && apt-get install -y --no-install-recommends openssh-client \
-   && rm -rf /var/lib/apt/lists/*; \
+   && rm -rf /var/lib/apt/lists/* \
+   || { echo "openssh-client could not be installed, so jobs with ssh cannot run" >&2; [ "$PLUGINS" = all ]; }; \
     fi
 # A new volume takes the owner of its mount point. /certs is for gossip certificates.
 RUN groupadd --gid 10001 cronstable \
