@@ -160,10 +160,11 @@ def test_the_sync_alerts_once_and_recovers_with_any_run(open_recipe, shell, tmp_
     recipe.set_up()
 
     (tmp_path / "broken-sync-orders").touch()
-    for night in recipe.third_night, recipe.night_before, recipe.last_night:
+    for count, night in enumerate((recipe.third_night, recipe.night_before, recipe.last_night), 1):
         recipe.expect_messages()
         # A rerun does not count towards afterFailures.
         shell.run(f"cronstable run sync --scheduled-at {night} --wait && exit 1 || true")
+        wait_until(lambda count=count: len(recipe.list_outcomes("sync")) > 3 * count, 60, "the retries")
     assert recipe.list_outcomes("sync") == ["failure"] * 9 + ["success"]
 
     (tmp_path / "broken-sync-orders").unlink()

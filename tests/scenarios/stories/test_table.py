@@ -183,7 +183,7 @@ def test_the_guarantees_page_has_the_same_differences(repo):
     )
     assert sorted(setups) == sorted(SETUPS)
     differing = {
-        row[0]: {setup for setup, cell in zip(setups[1:], row[2:], strict=True) if cell != "The same."} for row in rows
+        row[0]: {setup for setup, cell in zip(setups[1:], row[2:], strict=True) if cell != row[1]} for row in rows
     }
     # The stories have no crash, partition or wrong clock. The fault tests cover those cases.
     for case in FAULT_CASES:
