@@ -36,7 +36,7 @@ class Step:
 class Story:
     """``due`` has the parent that each (step, time) had. ``waived`` has those that were dismissed or paused.
 
-    ``skipped`` has the paused ones. They are not owed, but the rerun of a parent may still run them.
+    ``skipped`` has the paused ones. A rerun of their parent makes them owed again.
     """
 
     def __init__(self, seed, is_alone):
@@ -62,7 +62,7 @@ class Story:
     def script(self, process):
         key = self.numbers[process.job], process.at
         assert key not in self.list_done(), f"{process.job} is repeated"
-        assert key not in self.waived - self.skipped, f"{process.job} was given up"
+        assert key not in self.waived, f"{process.job} was given up"
         process.lasts, process.exit_code = RUN_TIME, int(self.is_night and self.rng.random() < 0.3)
         self.starts.append((key, process))
 
@@ -82,6 +82,15 @@ class Story:
             if (parent, key[1]) == (number, at) and key not in started:
                 self.waive(*key, with_children=True)
 
+    def ask_again(self, number, at):
+        """A rerun must also run the descendants that a pause has skipped."""
+        for key in (key for key, parent in self.due.items() if (parent, key[1]) == (number, at)):
+            if key in self.skipped:
+                self.skipped.remove(key)
+                self.waived.remove(key)
+            if key not in self.waived:
+                self.ask_again(*key)
+
     def pick_node(self):
         return self.rng.choice([each for each in self.fleet.nodes if each.is_running and each.name != "c"])
 
@@ -90,6 +99,8 @@ class Story:
         owed, result = self.list_owed(), await type_in(node, line)
         self.log.append(f"$ {node.name}: {line}\n{result.text}")
         words = shlex.split(line)
+        if words[0] == "rerun" and result.code == 0:
+            self.ask_again(self.numbers[words[1]], to_seconds(words[words.index("--scheduled-at") + 1]))
         if words[0] == "dismiss" and "--succeeded" not in words and result.code == 0:
             times = [
                 to_seconds(words[i + 1]) for i, word in enumerate(words) if word in ("--scheduled-at", "--from", "--to")

@@ -138,7 +138,7 @@ class CrontabLines:
     def stamp(self, row: RunRecord) -> RunRecord:
         """Return a history row with the line key of the command that it is about.
 
-        An operator names the line that has the name now, even for an earlier time.
+        A dismissal belongs to the line that had the name when it was typed, even if it is for an earlier time.
         """
         if row.line_key is not None or row.key.job not in self.history:
             return row

@@ -10,7 +10,7 @@ from cronstable_ssh.settings import SCHEMA, check_job, describe, parse
 
 @hookimpl
 def cronstable_runners() -> Iterable[RunnerBackend]:
-    """Register the job key ``ssh``. It is not idempotent, because a second start could choose another host."""
+    """Register the job key ``ssh``. A start is never repeated, because a second one could choose another host."""
     yield RunnerBackend(
         name="ssh",
         factory="cronstable_ssh.runner:SshRunner",
