@@ -26,12 +26,12 @@ def find_ports(count):
 
 
 @contextmanager
-def run_release(python, store, config, main=MAIN):
+def run_release(python, store, config, main=MAIN, file="cronstable.yaml"):
     """Yield the release's process and a client of its API. Kill the process at the end."""
     (port,) = find_ports(1)
     url = f"http://127.0.0.1:{port}"
-    store.write_config({**config, "web": {"listen": [url]}})
-    with subprocess.Popen([python, "-I", "-c", main, "-c", "cronstable.yaml"]) as daemon:
+    store.write_config({**config, "web": {"listen": [url]}}, file)
+    with subprocess.Popen([python, "-I", "-c", main, "-c", file]) as daemon:
         try:
             wait_until(lambda: get(port, "/version"), 60, "the daemon")
             with httpx.Client(base_url=url, trust_env=False, timeout=30) as api:

@@ -45,9 +45,9 @@ def load_files(contents):
 class Store:
     """An empty store in the working directory. ``stack`` stops its server. ``sections`` is its configuration."""
 
-    def write_config(self, config):
+    def write_config(self, config, file="cronstable.yaml"):
         sections = {name: section | config.get(name, {}) for name, section in self.sections.items()}
-        Path("cronstable.yaml").write_text(yaml.safe_dump(config | sections))
+        Path(file).write_text(yaml.safe_dump(config | sections))
 
     def add_state(self):
         """Make sure of a state store. A backend that has none gets a shared directory."""

@@ -147,11 +147,11 @@ def record_bucket(python, store, directory):
 SINGLE_DAEMONS = (("full-disk", record_full_disk), ("bucket", record_bucket))
 
 
-def record_single_daemons(python, directory, recorders=SINGLE_DAEMONS):
+def record_on_files(python, directory, recorders=SINGLE_DAEMONS, kind=Single):
     directory = Path(directory).absolute()
     for name, record_one in recorders:
         with tempfile.TemporaryDirectory() as scratch, chdir(scratch):
-            store = Single(None, None)
+            store = kind(None, None)
             recording = record_one(python, store, directory) | {"ended": time.time(), "contents": store.dump()}
             (directory / f"{name}.json").write_text(f"{json.dumps(recording, indent=1)}\n")
 
@@ -159,4 +159,4 @@ def record_single_daemons(python, directory, recorders=SINGLE_DAEMONS):
 if __name__ == "__main__":
     record_stores(record, *sys.argv[1:])
     if not sys.argv[3:] or "single" in sys.argv[3:]:
-        record_single_daemons(*sys.argv[1:3])
+        record_on_files(*sys.argv[1:3])

@@ -45,7 +45,10 @@ def record_edits(python, store, directory):
     return {"config": {"jobs": after}, "due": due, "audit": audit}
 
 
+SINGLE_DAEMONS = (("edits", record_edits), *release_2_4.SINGLE_DAEMONS)
+
+
 if __name__ == "__main__":
     record_stores(partial(release_2_4.record, version="2.5.0"), *sys.argv[1:])
     if not sys.argv[3:] or "single" in sys.argv[3:]:
-        release_2_4.record_single_daemons(*sys.argv[1:3], (("edits", record_edits), *release_2_4.SINGLE_DAEMONS))
+        release_2_4.record_on_files(*sys.argv[1:3], SINGLE_DAEMONS)
