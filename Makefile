@@ -179,7 +179,8 @@ $(KUBERNETES)/runtime/.ready: | $(KUBERNETES)/bin/kubelet
 	plugins/cronstable-k8s/tests/node/install $(KUBERNETES)
 
 test-pods: $(READY) $(KUBERNETES)/runtime/.ready ## run the part of test-kubernetes with real pods (needs root on Debian 12, and cgroup v1)
-	$(ON_NODE) $(LONG_PYTEST) -c pyproject.toml plugins/cronstable-k8s/tests/jobs/test_pods.py tests/packaging/test_on_kubernetes.py $(PYTEST_ARGS)
+	$(ON_NODE) $(LONG_PYTEST) -c pyproject.toml plugins/cronstable-k8s/tests/jobs/test_pods.py tests/packaging/test_on_kubernetes.py \
+	  'tests/live/test_runner_table.py::test_the_reference_has_each_runners_answers[kubernetesJob]' $(PYTEST_ARGS)
 
 bench-pods: $(READY) $(KUBERNETES)/runtime/.ready ## compare the cost of a real pod's output with that of a command's
 	@$(ON_NODE) $(BIN)/python benchmarks/pod_output.py

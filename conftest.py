@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import tempfile
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
@@ -39,6 +40,14 @@ settings.load_profile("cronstable")
 def pytest_sessionstart() -> None:
     """Collect garbage as rarely as the daemon does."""
     gc.set_threshold(20_000, 20, 20)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Keep the files of real daemons out of the user's home."""
+    folder = tempfile.TemporaryDirectory(prefix="cronstable-state-", ignore_cleanup_errors=True)
+    config.add_cleanup(folder.cleanup)
+    os.environ["XDG_STATE_HOME"] = folder.name
+    os.environ.pop("STATE_DIRECTORY", None)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

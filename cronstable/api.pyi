@@ -64,6 +64,8 @@ from cronstable.model.events import UndeliveredReport as UndeliveredReport
 from cronstable.model.finding import KeyPath as KeyPath
 from cronstable.model.finding import Problem as Problem
 from cronstable.model.finding import Severity as Severity
+from cronstable.model.health import HealthJudge as HealthJudge
+from cronstable.model.health import JobHealth as JobHealth
 from cronstable.model.hooks import Alert as Alert
 from cronstable.model.hooks import JobEvent as JobEvent
 from cronstable.model.hooks import Lateness as Lateness
@@ -100,10 +102,16 @@ from cronstable.model.metrics import Metrics as Metrics
 from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 from cronstable.model.metrics import NotifierTally as NotifierTally
 from cronstable.model.metrics import Tally as Tally
+from cronstable.model.policies import AlertPolicy as AlertPolicy
+from cronstable.model.policies import RetryPolicy as RetryPolicy
 from cronstable.model.printable import is_printable as is_printable
 from cronstable.model.printable import strip_controls as strip_controls
 from cronstable.model.redaction import is_secret_variable as is_secret_variable
 from cronstable.model.redaction import list_secret_parts as list_secret_parts
+from cronstable.model.repair_list import RepairList as RepairList
+from cronstable.model.repair_plan import RepairPlan as RepairPlan
+from cronstable.model.repairs import Repair as Repair
+from cronstable.model.repairs import RepairEntry as RepairEntry
 from cronstable.model.results import LastRun as LastRun
 from cronstable.model.results import drop_outranked as drop_outranked
 from cronstable.model.runs import Line as Line
@@ -201,6 +209,8 @@ from cronstable.plugin.contract.runner import Runner as Runner
 from cronstable.plugin.contract.runner import RunnerUnavailable as RunnerUnavailable
 from cronstable.plugin.contract.runner import StartRefused as StartRefused
 from cronstable.plugin.contract.runner import StartRequest as StartRequest
+from cronstable.plugin.contract.runner import SupportsDiscard as SupportsDiscard
+from cronstable.plugin.contract.runner import SupportsLiveness as SupportsLiveness
 from cronstable.plugin.contract.runner import SupportsWarmUp as SupportsWarmUp
 from cronstable.plugin.contract.runner import WriteOutput as WriteOutput
 from cronstable.plugin.contract.state_store import Damage as Damage
@@ -254,6 +264,7 @@ from cronstable.plugin.errors import NotDelivered as NotDelivered
 from cronstable.plugin.errors import PluginError as PluginError
 from cronstable.plugin.expanded_text import ExpandedText as ExpandedText
 from cronstable.plugin.hookspecs import hookimpl as hookimpl
+from cronstable.plugin.judging import make_judge as make_judge
 from cronstable.plugin.keepalive import list_keepalive_options as list_keepalive_options
 from cronstable.plugin.reloading import Reloading as Reloading
 from cronstable.plugin.retry_after import parse_retry_after as parse_retry_after
@@ -263,4 +274,5 @@ from cronstable.plugin.text_files import read_text_file as read_text_file
 from cronstable.plugin.tls import TlsLoader as TlsLoader
 from cronstable.plugin.tls import load_key_pair as load_key_pair
 from cronstable.plugin.tls_files import TlsFiles as TlsFiles
+from cronstable.plugin.transfer_limit import TransferLimit as TransferLimit
 from cronstable.plugin.variables import template_variables as template_variables

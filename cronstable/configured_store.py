@@ -14,7 +14,7 @@ import anyio
 
 from cronstable.config import format_findings, load
 from cronstable.config.model import StateConfig
-from cronstable.config.state_section import StateReader
+from cronstable.config.one_section import SectionReader
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.finding import Problem, Severity
 from cronstable.offline_host import OfflineHost
@@ -82,7 +82,7 @@ class ConfiguredStore:
 
 
 def _load_state(path: str, plugins: Plugins, clock: Clock) -> StateConfig:
-    now, reader = clock.now().wall, partial(StateReader, environ=os.environ)
+    now, reader = clock.now().wall, partial(SectionReader, name="state", environ=os.environ)
     result = load(path, plugins=plugins, environ=os.environ, hostname=socket.gethostname(), now=now, make_reader=reader)
     if result.config is None:
         errors = [finding for finding in result.findings if finding.severity is Severity.ERROR]

@@ -25,6 +25,7 @@ RELEASES = {
     "2.3.0": "88031acc",
     "2.4.0": "bd8d60e1",
     "2.5.0": "1efaa984",
+    "2.6.0": "bde8733c",
 }
 """The commit of each release, oldest first."""
 LAST_RELEASE = list(RELEASES)[-1]

@@ -226,6 +226,15 @@ class _Files(SystemFiles):
         return super().open(str(path), *args, **keys)
 
 
+class _NodeFiles(dict):
+    write = dict.__setitem__
+
+    def read(self, key):
+        if key not in self:
+            raise FileNotFoundError(key)
+        return self[key]
+
+
 class _Threads(InlineThreads):
     def __init__(self, node):
         super().__init__(node.clock)
@@ -240,6 +249,10 @@ class _Threads(InlineThreads):
 class _Reaper(Reaper):
     def collect(self):
         """Leave the children of the test process alone."""
+
+    def _has_unknown_child(self):
+        """Ignore an earlier test's server. It would end a timer, and so reorder the timers that are due together."""
+        return False
 
 
 class _Log(logging.Logger):
@@ -280,6 +293,7 @@ class Node:
             threads=self.threads,
             processes=NoProcesses(),
             make_node_lock=self.make_node_lock,
+            node_files=self.fleet.disks.setdefault(self.name, _NodeFiles()),
         )
         return Dependencies(
             seams=seams,
@@ -538,7 +552,7 @@ class Fleet:
         self.expects_tracebacks = False
         self.nodes, self.stores, self.processes, self.by_run_id = [], {}, {}, {}
         self.starts, self.messages, self.requests, self.state_calls = [], [], [], []
-        self._last_pid = 0
+        self.disks, self._last_pid = {}, 0
 
     def script(self, process):
         """Change what a new process will do."""

@@ -21,7 +21,7 @@ from multidict import CIMultiDict, MultiDict
 
 from cronstable.cli.main import run
 from cronstable_builtin.remote import node_options
-from cronstable_builtin.remote.client import NodeClient
+from cronstable_builtin.remote.client import Message, NodeClient
 from cronstable_builtin.remote.repair import backfill, rerun_plans
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
@@ -59,6 +59,13 @@ async def type_in(node, line):
                 declared.append(_find_route(chosen, method, path)[0].response)
                 return answer
 
+            def stream(self, path, after="", idle=None):
+                """Each "hello" makes a waiting command read the history."""
+                assert path.startswith("/events"), path
+                while True:
+                    sleep(1)
+                    yield Message("hello", {}, "")
+
             def _parse_object(self, kind, status, body):
                 assert status != 200 or kind is declared[-1], "the command expects another type than the route's"
                 return super()._parse_object(kind, status, body)
@@ -84,6 +91,11 @@ async def type_in(node, line):
         while (wish := wishes.get()) is not None:
             answers.put(await wish())
     return Result(codes[0], output.getvalue())
+
+
+async def fetch(node, path):
+    """Return the body of a node's answer to a GET."""
+    return (await _request(node, "GET", path, b"", None))[1].decode()
 
 
 def _find_route(node, method, path):
@@ -117,5 +129,6 @@ async def _request(node, method, path, body, key):
         response = await route.endpoint(request)
     except ApiError as error:
         return error.status, json.dumps({"error": error.reason, **(error.fields or {})}).encode()
-    check_document(route.response, json.loads(response.body))
+    if route.response is not None:
+        check_document(route.response, json.loads(response.body))
     return response.status, response.body

@@ -24,7 +24,7 @@ _MONITORING: Final[dict[str, JsonSchema]] = {
         minRuntimeSeconds=seconds("Minimum time that a successful run should take.", 60, exclusiveMinimum=0),
     ),
     "alert": mapping(
-        "Send one message when the job starts failing, then reminders, and one when it recovers.",
+        "Send one message when the job fails, then reminders, and one when it recovers.",
         {"repeatAfter": 86400},
         enabled=flag("If false, the job sends no alerts.", True),
         afterFailures=define(

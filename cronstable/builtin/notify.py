@@ -1,4 +1,4 @@
-"""The schema of ``notify.events``, which selects the events of nodes to report."""
+"""The schema of the section ``notify``, which selects the events of nodes to report."""
 
 from __future__ import annotations
 
@@ -17,12 +17,17 @@ EVENTS: Final = (
     "node_recovery",
     "job_set_difference",
     "job_set_recovery",
+    "node_count_low",
+    "node_count_recovery",
+    "reload_failure",
+    "reload_recovery",
+    "store_rollback",
 )
 
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """Provide ``notify.events``. Each reporter adds its own key under ``notify.report``."""
+    """Provide its own keys. Each reporter adds its own key under ``notify.report``."""
     yield ConfigFragment(
         id="https://cronstable.dev/schema/notify",
         schemas={
@@ -32,6 +37,12 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "default": ["leader_change", "quorum_loss"],
                 "description": "The events of nodes to report.",
                 "examples": [["quorum_loss", "quorum_recovery", "state_store_failure", "node_silence"]],
+            },
+            "notify.minNodes": {
+                "type": "integer",
+                "minimum": 1,
+                "description": "How many nodes should be up. `status` and the event `node_count_low` tell of fewer.",
+                "examples": [3],
             },
         },
     )

@@ -30,7 +30,7 @@ defaults:
   # timezone: Europe/Berlin
   captureStdout: true           # `cronstable logs` and reports show both streams
   captureStderr: true
-  # One message when a job starts failing, a daily reminder, and one message when it recovers.
+  # One message when a job fails, a daily reminder, and one message when it recovers.
   alert:
     onMissed: true              # a run that was missed, as in an outage, counts as a failure
     repeatAfter: 1d

@@ -39,6 +39,16 @@ def load_once(path: str, *, offline: bool = False) -> LoadResult:
     return create_loader(path, load_plugins_and_warn(warn), offline=offline)()
 
 
+def load_section(path: str, name: str) -> LoadResult:
+    """Load only one section. That needs none of the jobs' users, variables and secret files."""
+    from cronstable.config.one_section import SectionReader
+
+    plugins, reader = load_plugins(os.environ), partial(SectionReader, name=name, environ=os.environ)
+    hostname, now = socket.gethostname(), SystemClock().now().wall
+    read = partial(load, path, plugins=plugins, environ=os.environ, hostname=hostname, now=now, make_reader=reader)
+    return load_in_time(read, ShareReads())
+
+
 def warn(message: str) -> None:
     """Print a warning on stderr."""
     print(f"cronstable: warning: {message}", file=sys.stderr)

@@ -42,6 +42,7 @@ from cronstable.system.clock import SystemClock, SystemIds, SystemRng, read_mono
 from cronstable.system.console import Console, ConsoleHandler, hold_standard_descriptors
 from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
+from cronstable.system.node_files import StateDirectoryFiles
 from cronstable.system.node_lock import NodeLockFile
 from cronstable.system.threads import ThreadLanes
 
@@ -103,6 +104,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
             threads=threads,
             processes=HostProcesses(spawner, clock, os.environ),
             make_node_lock=partial(NodeLockFile, os.environ.get("TMPDIR") or "/tmp"),
+            node_files=StateDirectoryFiles(os.environ, options.path),
         ),
         plugins=plugins,
         features=import_features(),

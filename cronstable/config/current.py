@@ -8,6 +8,7 @@ from types import MappingProxyType
 from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.config.model import ClusterConfig, Config
 from cronstable.model.job import Job, Json
+from cronstable.model.renames import Renames
 
 
 class Current:
@@ -19,6 +20,7 @@ class Current:
         """The cluster section in force. ``ClusterManager`` sets it, and may keep the old one after a reload."""
         self.lines = CrontabLines()
         """The commands behind the names of crontab jobs. ``LineRecords`` loads them when the jobs come into force."""
+        self.renames = Renames()
         self.stopping = False
         self.set_config(config)
 
@@ -26,6 +28,10 @@ class Current:
         """Replace the configuration."""
         self.config = config
         self.jobs: Mapping[str, Job] = MappingProxyType({job.name: job for job in config.jobs})
+
+    def find_job(self, name: str) -> Job | None:
+        """Return the configured job for which the runs of ``name`` count. It may have been renamed."""
+        return self.jobs.get(self.renames.get_present(name))
 
     def list_secret_sources(self) -> Sequence[Mapping[str, Json]]:
         """Return the secrets of the sections outside the jobs."""

@@ -192,8 +192,7 @@ class OptionsBuilder(Struct):
         if options.env_file is not None:
             problems += self._check_env_file(options.env_file)
         problems += check_accounts(options)
-        if options.has_alert:
-            problems += _check_after_failures(options)
+        problems += _check_after_failures(options)
         if options.params:
             # Imported late, because most configurations have no parameters.
             from cronstable.config.validation.params import check_declarations
@@ -254,8 +253,7 @@ class OptionsBuilder(Struct):
 
 
 def _check_after_failures(options: JobOptions) -> Iterator[Problem]:
-    alert = options.raw.get("alert")
-    if not isinstance(alert, dict) or alert.get("enabled") is False or alert.get("afterFailures") in (None, 1):
+    if options.alert is None or options.alert.after_failures == 1:
         return
     path, hint = ("alert", "afterFailures"), "remove it, or give such a job `alert: {afterFailures: 1}`"
     if options.on_missed is OnMissed.RUN_ALL:

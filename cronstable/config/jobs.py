@@ -78,7 +78,7 @@ class JobCollector(Struct):
         if "onFailure" in job.options.raw:
             from cronstable.config.validation.retries import check_retries
 
-            problems += check_retries(job.name, schedule.without_calendars, job.options.raw)
+            problems += check_retries(job.name, schedule.without_calendars, job.options)
         del self.unscheduled[job.name]
         self.replace(replace(job, schedule=schedule))
         for problem in problems if job.options.enabled else ():
@@ -316,7 +316,7 @@ def _check_retries(name: str, schedule: Schedule, options: JobOptions) -> list[P
     # Imported late, because most configurations have no retries.
     from cronstable.config.validation.retries import check_retries
 
-    return check_retries(name, schedule, options.raw)
+    return check_retries(name, schedule, options)
 
 
 def _read_command(command: Json, options: JobOptions) -> tuple[_Action | None, list[Problem]]:

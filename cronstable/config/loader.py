@@ -39,6 +39,7 @@ from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.foreign_keys import explain_foreign_key
 from cronstable.config.validation.host_zone import check_host_zone
 from cronstable.config.validation.messages import UNKNOWN_KEY, quote
+from cronstable.config.validation.min_nodes import check_min_nodes, read_min_nodes
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
 from cronstable.config.validation.variables import VariableChecks
@@ -156,6 +157,7 @@ class _Loader(Struct):
             section_files={key: document.file for key, document in self._section_documents.items()},
             file_keys=self._file_keys,
             empty_files=self._empty_files,
+            min_nodes=read_min_nodes(self.sections.get("notify", {}), self.plugins),
         )
         return LoadResult(config, findings, watched)
 
@@ -180,6 +182,8 @@ class _Loader(Struct):
             root = Layer(documents["notify"], ())
             jobs = self.job_set.by_name.values()
             for problem in no_effect.check_notify(root.keys["notify"], jobs, documents, self.plugins):
+                self.job_set.report_once(root, problem)
+            for problem in check_min_nodes(root.keys["notify"], self.cluster, documents, self.plugins):
                 self.job_set.report_once(root, problem)
 
     def _check_elected_starts(self) -> None:

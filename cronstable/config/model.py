@@ -87,6 +87,7 @@ class Config(Struct, frozen=True, dict=True):
     section_files: Mapping[str, str] = field(default_factory=dict)
     file_keys: Mapping[str, Set[str]] = field(default_factory=dict)
     empty_files: Set[str] = frozenset()
+    min_nodes: int = 0  # ``notify.minNodes``
 
     def explain_unread_calendars(self) -> str | None:
         """Say which calendars hold their jobs back because a file has never answered, or return None."""

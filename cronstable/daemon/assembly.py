@@ -125,6 +125,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.slots.stop,
             parts.survivors.leave_all,
             parts.durable_runs.leave_all,
+            parts.lost_runs.leave_all,
             *added.on_stop,
         ],
         stop_steps=added.stop_steps,
@@ -138,6 +139,7 @@ def _list_service_loops(parts: Components) -> list[Step]:
     return [
         parts.deferred_ends.run,
         parts.run_lists.run,
+        parts.forgotten_period.run,
         parts.old_streams.run,
         parts.run_history.run,
         parts.pauses.run,

@@ -320,6 +320,7 @@ class Daemon:
             job_set_id=self._current.config.job_set_id,
             calendars=self._current.config.calendars,
             reload=self._reloader.health,
+            min_nodes=self._current.config.min_nodes,
             cluster_configured=self._cluster.configured,
             election_configured=self._cluster.elects,
             cluster=view,

@@ -42,6 +42,7 @@ class SnapshotFields(Struct, kw_only=True):
     cluster_runs: ClusterRuns | None = None
     histories: Histories | None = None
     undone: Mapping[str, Mapping[str | None, Sequence[Series]]] = {}
+    blocked_jobs: Mapping[str, Mapping[str | None, Sequence[Series]]] = {}
     different_jobs: tuple[JobDifference, ...] = ()
     output_faults: Mapping[str, str] = {}
     run_logs: RunLogs | None = None

@@ -10,6 +10,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from cronstable.election.seen_writes import SeenWrites
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import DecisionRecord, DecisionRing, finalise_old_skip
@@ -20,6 +21,7 @@ from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome
 from cronstable.plugin.contract.host import FleetReport, HostSnapshot
 from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Threads
 from cronstable.system.event_bus import EventBus
+from cronstable.system.node_files import NodeFiles
 from cronstable.system.node_lock import NodeLock
 
 
@@ -34,6 +36,7 @@ class Seams(Struct, frozen=True):
     threads: Threads
     processes: Processes
     make_node_lock: Callable[[str], NodeLock | None]
+    node_files: NodeFiles | None = None
 
 
 class DaemonAccess(Struct, frozen=True):
@@ -60,6 +63,7 @@ class DaemonHost:
         self.threads = seams.threads
         self.processes = seams.processes
         self.make_node_lock = seams.make_node_lock
+        self.seen_writes = SeenWrites(seams.node_files, seams.threads, seams.clock, log)
         self.log = log
         self._bus = bus
         self._hub = hub

@@ -47,6 +47,7 @@ from cronstable.election.rules.lease_state import (
 from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.election.rules.rollback import WARNING, RollbackWatch, make_nonce
 from cronstable.election.rules.store_health import StoreHealth
+from cronstable.election.seen_writes import HasSeenWrites
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, StoreUnavailable
@@ -142,6 +143,7 @@ class LeaseBackend:
         self._rollback_watch = RollbackWatch()
         self._nonce_counts = itertools.count(1)
         self.__own_writes = OwnWrites(context, host)
+        self.__seen_writes = host.seen_writes if isinstance(host, HasSeenWrites) else None
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -226,7 +228,7 @@ class LeaseBackend:
     @property
     def term(self) -> HeldTerm | None:
         """The current term with the run ids that it inherited, or None."""
-        return self._returned_claims.make_term(self.grant)
+        return self._returned_claims.make_term(self.grant, self._rollback_watch.forgot_until)
 
     @property
     def leads(self) -> bool:
@@ -264,6 +266,9 @@ class LeaseBackend:
                 dead_writes = await self.__own_writes.inherit()
                 self._state = structs.replace(self._state, dead_writes=dead_writes)
                 tasks.start_soon(self.__own_writes.run)
+                if (seen := self.__seen_writes) is not None:
+                    self._rollback_watch = RollbackWatch(await seen.recall(self._context), is_recalled=True)
+                    tasks.start_soon(seen.run)
                 tasks.start_soon(self._watch_deadlines)
                 await self._run_first_round()
                 task_status.started()
@@ -338,9 +343,11 @@ class LeaseBackend:
     def _watch_for_rollback(self, request: Request, event: Event) -> None:
         if isinstance(event, Answered):
             before, boot = self._rollback_watch, self._host.clock.now().boot
-            self._rollback_watch = before.apply(event.observation, boot, renewing=isinstance(request, Renew))
-            if self._rollback_watch.found_at != before.found_at:
+            watch = self._rollback_watch = before.apply(event.observation, boot, renewing=isinstance(request, Renew))
+            if watch.found_at != before.found_at:
                 self._log.log_note(Note("rollback", NoteLevel.WARNING, WARNING))
+            if self.__seen_writes is not None:
+                self.__seen_writes.record(watch)
 
     async def _send_with_timeout(self, request: Request) -> Event:
         cut = request.cut if isinstance(request, Observe) else None

@@ -74,6 +74,9 @@ class UndoneAdviser(Adviser):
         """Return what keeps a job's incident open. That includes skipped descendants, whose skips send no alert."""
         return ()
 
+    async def read(self, jobs: Sequence[str], since: EpochSeconds) -> None:
+        """Wait until the rows of the jobs from ``since`` on are judged."""
+
     async def read_for_alert(self, job: str, since: EpochSeconds) -> tuple[Series, ...]:
         """Like ``list_for_alert``, but first read the rows from ``since`` on."""
         return ()

@@ -13,7 +13,7 @@ from typing import Final, Literal
 
 from cronstable.cron.counting import count_occurrences
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decision import Reason, because
+from cronstable.model.decision import NEW_CLUSTER, Reason, because
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.results import find_interrupted, find_result, is_done
 from cronstable.model.runs import INTERRUPTED, Outcome, Params, RowKind, RunRecord
@@ -90,16 +90,21 @@ class Series:
         """The cause in plain words. It is meant for people, and its wording may change."""
         if (row := self.row) is None:
             return _TEXTS.get(self.cause, self.cause)
-        text = _explain_skip(row, self) if row.outcome is Outcome.SKIPPED else _explain_run(row)
-        return text if row.key.job == self.job else f"{text} (under its former name {row.key.job})"
+        is_renamed = row.key.job != self.job
+        if row.outcome is Outcome.SKIPPED:  # The text of a skip may name a parent.
+            return _explain_skip(row, self) + (f" ({self.job} was called {row.key.job})" if is_renamed else "")
+        return _explain_run(row) + (f" (under its former name {row.key.job})" if is_renamed else "")
 
 
 def _explain_skip(row: RunRecord, series: Series) -> str:
     if row.kind is RowKind.DISMISSAL:
         return f"dismissed by {row.key.started_by}: {row.skip_detail}"
     if row.skip_reason == Reason.FATE_UNKNOWN:
-        is_new = series.standing is Standing.UNKNOWN
-        return "unknown: the cluster was new" if is_new else "missed: a node was lost, and may have started it"
+        if series.standing is Standing.UNKNOWN:
+            return f"unknown: {NEW_CLUSTER}"
+        return (
+            f"unknown: {row.skip_detail}" if is_forgotten(row) else "missed: a node was lost, and may have started it"
+        )
     if row.skip_reason == Reason.PAUSED and row.skip_detail:
         return row.skip_detail
     is_missed = row.missed or (series.standing is Standing.NOT_DONE and is_dropped(row))
@@ -136,6 +141,7 @@ class JobHistory:
     Without a later version, a finite ``in_force_until`` says that the job was removed.
     ``needs_each``: the job or an ancestor has ``onMissed: run-all``, so that no occurrence makes up for another.
     ``added_at``: when the job was added. ``joined_at``: when it became a step of its chain. 0 stands for unknown.
+    ``repairs_paused_after``: since when it has ``onPaused: repair``. ``paused_after``: when its present pause began.
     """
 
     job: Job
@@ -154,6 +160,8 @@ class JobHistory:
     needs_each: bool = field(default=False, repr=False)
     added_at: EpochSeconds = field(default=0, repr=False)
     joined_at: EpochSeconds = field(default=0, repr=False)
+    repairs_paused_after: float = field(default=math.inf, repr=False)
+    paused_after: float = field(default=math.inf, repr=False)
 
     @property
     def is_removed(self) -> bool:
@@ -191,6 +199,24 @@ class JobHistory:
                 break
         return self.judge(first, times[:limit][-1], times)[:limit] if times else []
 
+    @property
+    def has_needed_each(self) -> bool:
+        """True if any version of the job has needed each occurrence."""
+        return self.needs_each or (self.former is not None and self.former.has_needed_each)
+
+    def is_needed(self, series: Series) -> bool:
+        """Return True if a series is not done, and no later run makes up for it."""
+        return series.standing is Standing.NOT_DONE and (self.needs_each or self.get_version(series.last).needs_each)
+
+    def list_needed(
+        self, first: EpochSeconds, last: EpochSeconds, now: EpochSeconds, cuts: Iterable[EpochSeconds] = ()
+    ) -> list[Series]:
+        """Like ``judge``, but return what ``is_needed``. That begins after lost rows, which may hold a repair."""
+        if not self.has_needed_each:
+            return []
+        lost = (each.last for each in self.judge(first, now) if each.cause == NO_HISTORY and each.row is None)
+        return [each for each in self.judge(max(lost, default=first), last, cuts) if self.is_needed(each)]
+
     def is_dismissed(self, row: RunRecord) -> bool:
         """Return True if a dismissal, also of an ancestor, has left none of a row's occurrences undone."""
         seen = {self.job.name}
@@ -209,7 +235,7 @@ class JobHistory:
             yield from self.former._iter_judged(first, min(last, edited), cuts)
             first = edited + 1
         for piece in self._iter_pieces(first, last, cuts):
-            yield self._add_ancestors(piece, {self.job.name}) if piece.cause in RULED_OUT else piece
+            yield self._add_ancestors(piece, {self.job.name}) if _depends_on_parents(piece) else piece
 
     def _list_later_times(self, piece: Series, limit: int) -> Sequence[EpochSeconds]:
         """Return the times of a piece after its first. Those of an unknown schedule are taken as evenly spaced."""
@@ -253,7 +279,8 @@ class JobHistory:
 
     def _iter_pieces(self, first: EpochSeconds, last: EpochSeconds, cuts: Sequence[EpochSeconds]) -> Iterator[Series]:
         """Divide the period into ranges in which the same rows and limits apply, and judge each."""
-        limits = (self.due_after, self.due_until, self.complete_after, self.settled_until)
+        pauses = self.repairs_paused_after, self.paused_after
+        limits = (self.due_after, self.due_until, self.complete_after, self.settled_until, *pauses)
         edges = {first, last + 1, *cuts, *(math.floor(each) + 1 for each in limits if math.isfinite(each))}
         edges.update(self._times, (at + 1 for at in self._times))
         edges.update(edge for gap in self._gaps for edge in (gap.first, gap.last + 1))
@@ -315,24 +342,40 @@ class JobHistory:
         if result is None:
             return self._judge_without_result(at, next((row for row in rows if row.kind is RowKind.NOT_HERE), None))
         result = self._find_cause(own, result, at)
-        standing = Standing.LEFT_OUT if _is_asked_for(result) and not self._owes(result) else Standing.NOT_DONE
+        standing = (
+            Standing.LEFT_OUT if _is_asked_for(result) and not self._owes(result, at, self) else Standing.NOT_DONE
+        )
         if self._is_before_first_start(result):
             standing = Standing.UNKNOWN
         return Series(name, standing, _name_cause(result), at, at, 1, result)
 
-    def _owes(self, row: RunRecord | None) -> bool:
-        """Return True if the job needs each occurrence, and a row has dropped one without anybody's choice."""
-        if row is None or not (self.needs_each or self.job.options.on_missed is OnMissed.RUN_ALL):
+    def _owes(self, row: RunRecord | None, at: EpochSeconds, skipped: JobHistory) -> bool:
+        """Return True if the job needs a time that a row has left out. ``skipped`` is the job or an ancestor.
+
+        A child with its own schedule needs its parent's dropped time, because the parent's next run does not start it.
+        """
+        if row is None:
+            return False
+        if row.skip_reason == Reason.PAUSED:
+            return self.repairs_paused_after < at <= skipped.paused_after
+        if not (self.needs_each or self.job.options.on_missed is OnMissed.RUN_ALL) and (
+            skipped is self or row.skip_reason == Reason.DISABLED or self._is_due_next(skipped, at)
+        ):
             return False
         # Of the nodes that run a job for themselves, the one that holds the slot does the work for all.
         return is_dropped(row) and not (self.node is not None and row.skip_reason == Reason.SLOT_HELD)
+
+    def _is_due_next(self, parent: JobHistory, at: EpochSeconds) -> bool:
+        """Return True if the job is due at the parent's first time after ``at``."""
+        following = parent.get_version(at).job.schedule.next_after(at)
+        return following is None or self.job.schedule.next_after(following - 1) == following
 
     def _is_before_first_start(self, row: RunRecord) -> bool:
         """Return True for the skip with which a new cluster begins the history of a job."""
         if row.skip_reason != Reason.FATE_UNKNOWN or self.origin != "new" or (first := row.key.scheduled_at) is None:
             return False
         is_early = (row.skipped_until or first) <= self.due_after + FIRST_MINUTE < math.inf
-        return is_early and first <= self._first_result
+        return is_early and first <= self._first_result and not is_forgotten(row)
 
     @cached_property
     def _first_result(self) -> float:
@@ -378,8 +421,8 @@ class JobHistory:
                 if found.cause in RULED_OUT and not parent.is_removed:
                     queue.append((parent, found))
                     continue
-                found = parent._add_ancestors(found, seen) if found.cause in RULED_OUT else found
-                if found.standing is Standing.LEFT_OUT and self._owes(found.row):
+                found = parent._add_ancestors(found, seen) if _depends_on_parents(found) else found
+                if found.standing is Standing.LEFT_OUT and self._owes(found.row, found.first, parent):
                     found = replace(found, standing=Standing.NOT_DONE)
                 if found.blocked_by is None and parent._was_removed_undone(found):
                     orphans.add(child.job)
@@ -439,6 +482,12 @@ class _Gap:
         return self.first + low * length // steps, self.first + (high - 1) * length // steps, high - low
 
 
+def _depends_on_parents(series: Series) -> bool:
+    """Return True for a skip that a parent may have caused, or whose repair may have to begin with a parent."""
+    is_paused = series.cause == Reason.PAUSED and series.standing is Standing.NOT_DONE and series.count == 1
+    return is_paused or series.cause in RULED_OUT
+
+
 def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:
     """Judge a skipped child, none of whose ``ancestors`` needs a repair."""
     if dismissed := next((each for each in ancestors if each.cause == DISMISSED), None):
@@ -460,6 +509,11 @@ def has_joined_later(at: EpochSeconds, *, joined_at: EpochSeconds, ancestor_adde
 def is_dropped(row: RunRecord) -> bool:
     """Return True if another run of the job or an edit has ended an occurrence, as under ``Forbid`` or ``Replace``."""
     return row.kind in (RowKind.DROPPED, RowKind.REPLACED)
+
+
+def is_forgotten(row: RunRecord) -> bool:
+    """Return True if a row says that the record of its times was lost, as after a restore of the store."""
+    return row.skip_reason == Reason.FATE_UNKNOWN and row.skip_detail not in (None, NEW_CLUSTER)
 
 
 def judge_row(row: RunRecord) -> Series:

@@ -17,6 +17,7 @@ STUCK_OCCURRENCES_AT_FIRST: Final = 10
 """The occurrences that a run must hold back to be stuck, if its job has no success to compare it with."""
 STUCK_FACTOR: Final = 3
 MIN_STUCK_SECONDS: Final = 30.0
+UNENDED: Final = "a timeout or a cancel could not end the run"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,11 +56,15 @@ class JobRuns:
         return judge_job(rows, needs_time=needs_time, holds=holds)
 
     def find_stuck(self, waits: Iterable[float] = ()) -> RunRecord | None:
-        """Return a row that describes the oldest active run, if it is stuck.
+        """Return a row that describes a stuck run, if there is one.
 
-        It is stuck if it has held back several occurrences, and lasts far longer than usual. ``waits`` are the times at
-        which attempts of the job began to wait for a pool. No clock is read, so all nodes get the same result.
+        A run is stuck if it cannot be ended. The oldest run is also stuck if it has held back several occurrences, and
+        lasts far longer than usual. ``waits`` are the times at which attempts of the job began to wait for a pool.
+        No clock is read, so all nodes get the same result.
         """
+        for node, run in self.running:
+            if run.stuck_since is not None:
+                return _make_stuck_row(node, run, run.stuck_since, describe_unended(run))
         if not self.running:
             return None
         node, run = self.running[0]
@@ -75,9 +80,18 @@ class JobRuns:
             return None
         compared = "" if usual is None else f", while a run usually takes {_format_span(usual)}"
         detail = f"a run has lasted over {_format_span(lasts)}{compared}, and later occurrences cannot start"
-        return RunRecord(
-            run.key, Outcome.SKIPPED, None, run.started_at, max(held), None, None, STUCK, node=node, skip_detail=detail
-        )
+        return _make_stuck_row(node, run, max(held), detail)
+
+
+def describe_unended(run: LiveRun) -> str:
+    """Say that a run cannot be ended, and where to look for it."""
+    place = run.handle or "the log of its node lists the processes"
+    return f"{UNENDED}, so it stays active; end it by hand ({place})"
+
+
+def _make_stuck_row(node: str, run: LiveRun, at: float, detail: str) -> RunRecord:
+    started = run.started_at
+    return RunRecord(run.key, Outcome.SKIPPED, None, started, at, None, None, STUCK, node=node, skip_detail=detail)
 
 
 def _format_span(seconds: float) -> str:

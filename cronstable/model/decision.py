@@ -182,6 +182,8 @@ REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.
 
 NEW_CLUSTER: Final = "the cluster was new"
 """The detail of an unknown fate in a cluster's first seconds. Such a skip causes no alert."""
+ROLLED_BACK: Final = "the store went back in time, as after a restore"
+"""The detail of an unknown fate after a rollback."""
 _SAID_BY_DETAIL: Final = frozenset(
     {Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.PAUSED, Reason.FATE_UNKNOWN, STUCK}
 )

@@ -21,13 +21,13 @@ from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, drop_defau
 from cronstable.model.job import (
     FAILS_WHEN_FIELDS,
     JOB_KEYS,
-    RETRY_DEFAULTS,
     SECRET_SOURCES,
     FailsWhen,
     Job,
     JobOptions,
     Json,
 )
+from cronstable.model.policies import RETRY_DEFAULTS
 from cronstable.model.redaction import contains_secret, is_secret_path, looks_secret
 
 KEY_OF_FIELD: Final[Mapping[str, str]] = MappingProxyType(

@@ -21,13 +21,13 @@ from cronstable.cron.lint import get_zone_name
 from cronstable.model.job import (
     FAILS_WHEN_FIELDS,
     JOB_KEYS,
-    RETRY_DEFAULTS,
     SECRET_SOURCES,
     InId,
     Job,
     JobOptions,
     Json,
 )
+from cronstable.model.policies import RETRY_DEFAULTS
 
 SCHEME = "v1"
 REDACTED = "<redacted>"

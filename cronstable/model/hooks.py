@@ -7,6 +7,7 @@ from typing import Final, Literal, TypeAlias
 
 from cronstable.model.account import Series
 from cronstable.model.clock import Seconds
+from cronstable.model.repairs import Repair, RepairEntry
 from cronstable.model.runs import Outcome
 
 JobEvent: TypeAlias = Literal["onFailure", "onPermanentFailure", "onSuccess", "onLate"]
@@ -36,6 +37,8 @@ class Alert:
     ``last_success_at``: wall time of the last success before them, if one is known.
     ``undone``: the occurrences that keep the incident open although the job has succeeded since, oldest first. The
     ``event`` of such a message is ``onFailure``, and its ``record`` is the row of the first.
+    ``to_repair``: those occurrences with their repairs. A reminder also has them if the job has not succeeded since.
+    ``repair``: that of the ``record``, if it is a skip. ``retries``: how many runs of the ``streak`` were retries.
     """
 
     kind: Literal["failing", "reminder", "recovered"]
@@ -43,6 +46,9 @@ class Alert:
     since: float
     last_success_at: float | None = None
     undone: tuple[Series, ...] = field(default=(), repr=False)
+    to_repair: tuple[RepairEntry, ...] = field(default=(), repr=False)
+    repair: Repair | None = field(default=None, repr=False)
+    retries: int = field(default=0, repr=False)
 
 
 def select_hooks(outcome: Outcome, *, will_retry: bool) -> tuple[JobEvent, ...]:

@@ -20,6 +20,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.cron.forms import MAX_ITEMS
 from cronstable.cron.lengths import SECONDS_FORMAT
 from cronstable.cron.schema import SCHEDULE_ITEM
+from cronstable.model.policies import AlertPolicy, RetryPolicy, read_alert_policy, read_retry_policy
 
 Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json]"
 """Any JSON value, such as a part of a validated configuration."""
@@ -138,6 +139,11 @@ class JobOptions:
         return OnMissed(self._read("onMissed"))
 
     @property
+    def repairs_paused(self) -> bool:
+        """True if ``onPaused`` is ``repair``."""
+        return bool(self._read("onPaused") == "repair")
+
+    @property
     def starting_deadline(self) -> float | None:
         """The seconds by which a run may start late, or None if there is no limit."""
         seconds = self._read("startingDeadlineSeconds")
@@ -196,6 +202,21 @@ class JobOptions:
     def has_alert(self) -> bool:
         """True if the job has an ``alert`` section."""
         return self._read("alert") is not None
+
+    @property
+    def alert(self) -> AlertPolicy | None:
+        """The settings of ``alert``, or None if the job sends no alerts."""
+        return read_alert_policy(self._read("alert"))
+
+    @property
+    def output_as_message(self) -> bool:
+        """True if the report of a success is only the run's stdout."""
+        return bool(self._read("outputAsMessage"))
+
+    @property
+    def retry(self) -> RetryPolicy:
+        """The settings of ``onFailure.retry``. The default allows no retry."""
+        return read_retry_policy(self.raw)
 
     @property
     def params(self) -> Mapping[str, Mapping[str, Any]]:
@@ -326,11 +347,6 @@ _FAILS_WHEN: Final = (
 )
 FAILS_WHEN_FIELDS: Final[Mapping[str, str]] = MappingProxyType({key: name for key, name, _ in _FAILS_WHEN})
 """The field of ``FailsWhen`` for each key below ``failsWhen``."""
-
-RETRY_DEFAULTS: Final[Mapping[str, Json]] = MappingProxyType(
-    {"maximumRetries": 0, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2}
-)
-"""The values of the keys that ``onFailure.retry`` leaves out."""
 
 _IDENTITY: Final = (
     JobKey("name", InId.SPECIAL, _text("The name of the job, unique in the whole configuration.", "nightly-backup")),
@@ -590,6 +606,15 @@ _RUNS: Final = (
         needs_state=True,
     ),
     JobKey(
+        "onPaused",
+        InId.NEVER,
+        _choice(
+            "With `repair`, the times that a pause skips are to repair after it. Needs `run-all`.", ["skip", "repair"]
+        ),
+        default="skip",
+        overridable=True,
+    ),
+    JobKey(
         "startingDeadlineSeconds",
         InId.NEVER,
         _define(
@@ -630,6 +655,13 @@ _MONITORING: Final = (
     JobKey("onFailure", InId.SPECIAL),
     JobKey("onPermanentFailure", InId.SPECIAL),
     JobKey("onSuccess", InId.SPECIAL),
+    JobKey(
+        "outputAsMessage",
+        InId.NEVER,
+        _flag("If true, `onSuccess` sends only stdout, with its first line as the subject. No output sends nothing."),
+        default=False,
+        overridable=True,
+    ),
     JobKey("onLate", InId.NEVER),
     JobKey("sla", InId.NEVER),
     JobKey("alert", InId.NEVER, overridable=True),

@@ -9,10 +9,12 @@ import math
 import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Final
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.runs import Outcome, RowKind, RunRecord
+from cronstable.model.job import JobOptions
+from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger
 
 CLOSING: Final = frozenset({RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.DISMISSAL})
 FAILED: Final = frozenset({RowKind.FAILURE, RowKind.LOST, RowKind.INTERRUPTED, RowKind.UNKNOWN})
@@ -37,12 +39,20 @@ class JobState:
     @property
     def incident(self) -> RunRecord | None:
         """The row that needs a person, or None if the job has recovered."""
+        if self.failure and self.missed and _is_retry_of(self.missed, self.failure):
+            return self.missed  # It may have succeeded.
         return self.failure or self.held or self.missed
 
     @property
     def note(self) -> str | None:
         """How to release a held job. It is meant for people, and its wording may change."""
         return None if self.held is None else f"held by onlyIfLastSucceeded {explain_release(self.held.key.job)}"
+
+
+def _is_retry_of(row: RunRecord, failure: RunRecord) -> bool:
+    """Return True if a row stands for the retry of a manual run. The account judges those of occurrences."""
+    is_manual = row.key.scheduled_at is None and failure.key.scheduled_at is None
+    return is_manual and row.key.trigger is Trigger.RETRY and row.order >= failure.order
 
 
 def explain_release(job: str, node: str | None = None) -> str:
@@ -60,6 +70,23 @@ def judge_job(rows: Sequence[RunRecord], *, needs_time: bool = False, holds: boo
     failure = _find_open((row for row in rows if row.kind in FAILED or row.kind in CLOSING), needs_time=needs_time)
     missed = _find_open(_iter_for_missed(rows), needs_time=needs_time)
     return JobState(failure, missed, _find_open(_iter_for_hold(rows), needs_time=False) if holds else None)
+
+
+def count_failed(rows: Sequence[RunRecord], *, with_missed: bool = False) -> int:
+    """Return how many occurrences and manual runs have failed in a row. ``rows`` are oldest first."""
+    streak = (row for row in takewhile(lambda row: row.kind not in CLOSING, reversed(rows)) if not row.key.attempt)
+    return sum(row.occurrences for row in streak if row.kind in FAILED or (with_missed and row.missed))
+
+
+def is_tolerated(options: JobOptions, occurrences: int, runs: int, limit: int | None = None) -> bool:
+    """Return True while failures in a row are within the job's retries and its ``alert.afterFailures``.
+
+    ``occurrences`` counts those that no retry follows. ``runs`` also counts retries, as those may have no limit.
+    ``limit`` replaces ``afterFailures``.
+    """
+    limit = limit or (1 if (alert := options.alert) is None else alert.after_failures)
+    is_overdue = runs >= limit * (max(0, options.retry.maximum) + 1)
+    return occurrences + is_overdue < limit
 
 
 def get_failed_time(failed: RunRecord) -> EpochSeconds | None:

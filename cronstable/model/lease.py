@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from cronstable.model.clock import Seconds
@@ -96,10 +96,12 @@ class HeldTerm:
     """The term that this process holds, identified by the lease's ``fence``.
 
     ``returned``: ids of runs that the previous holder claimed but had not started when it released the lease.
+    ``forgot_until``: the store went back in time, and may lack the claims that were made up to this boot time.
     """
 
     fence: int
     returned: tuple[str, ...] = ()
+    forgot_until: float | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -150,12 +150,16 @@ class LiveRun:
     """A run that is still going. ``started_at`` is in wall seconds. ``pid`` is 0 if it has no local process.
 
     ``handle`` is a runner's name for the run, once the runner has confirmed the start. It is None for a command.
+    ``stuck_since`` is when the run was found to have outlived the SIGKILL of a timeout or a cancel.
+    ``was_lost`` is True if the run was given up and has a row, but its engine has answered since.
     """
 
     key: RunKey
     pid: int
     started_at: float
     handle: str | None = None
+    stuck_since: float | None = field(default=None, repr=False)
+    was_lost: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -323,6 +327,11 @@ def identify_row(record: RunRecord, own_node: str | None = None) -> RowId:
 def is_interruption(fail_reason: str | None) -> bool:
     """Return True if a ``fail_reason`` says that the run was interrupted."""
     return (fail_reason or "").partition(":")[0] == INTERRUPTED
+
+
+def find_own_exit_code(exit_code: int | None, fail_reason: str | None) -> int | None:
+    """Return the exit code of a failed run, or None if it only stands for a runner's failed start or lost result."""
+    return None if (fail_reason or "").startswith(("launch failed: ", LOST)) else exit_code
 
 
 def rank_certainty(record: RunRecord) -> int:

@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 from cronstable.model.finding import Problem
 from cronstable.model.job import JobOptions, Json
 
-API_VERSION: tuple[int, int] = (2, 6)
+API_VERSION: tuple[int, int] = (2, 7)
 """The major and minor version of ``cronstable.api``. A plugin written for another major version is refused.
 
 The API, the host and its plugins start at 2.0, because the public package index has an unrelated cronstable 1.x.
@@ -119,10 +119,14 @@ class RunnerBackend:
     ``cancellable``: ``cancel`` works. Without it, settings that end runs are refused.
     ``interrupted_if_unknown``: a lost run, an unconfirmed start and a timeout with an unconfirmed end all count as
     ``RunEnd.interrupted``. Without it they are failures, and a retry can double their work.
+    ``enforces_timeout``: the engine ends a run at its ``executionTimeout``. A daemon that takes the run over cannot
+    know how long the start took, so it then waits 30 s longer before it asks for the end.
     ``capture_stdout``: the default of the job key ``captureStdout``.
     ``secret_variables``: ``start`` also gets the variables that come ``fromFile``. Without it, they are refused.
     ``verbatim``: the keys, at any depth of the section, in whose values ``${VAR}`` is not expanded, such as scripts.
     ``check(settings, options)`` yields the problems of other job keys with this section. Paths start at the job.
+    ``ignored_keys``: the job keys that have no effect, as dotted paths, each with a remedy. Validation warns of those
+    that a job sets itself.
     """
 
     name: str
@@ -135,11 +139,13 @@ class RunnerBackend:
     node_local: Callable[[Any], bool] | None = None
     cancellable: bool = True
     interrupted_if_unknown: bool = False
+    enforces_timeout: bool = False
     lifespan: str | None = None
     capture_stdout: bool = False
     secret_variables: bool = False
     verbatim: frozenset[str] = frozenset()
     check: Callable[[Any, JobOptions], Iterable[Problem]] | None = None
+    ignored_keys: Mapping[str, str] = field(default_factory=dict)
     api: tuple[int, int] = API_VERSION
 
 

@@ -69,7 +69,13 @@ YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker",
 """The entries of ``PATHS`` that were free in an earlier release. A third-party plugin that provides one keeps it."""
 
 OVERRIDABLE_KEYS: Final = frozenset(
-    {"heartbeat", "calendars", "jobs[].http", *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable)}
+    {
+        "heartbeat",
+        "calendars",
+        "notify.minNodes",
+        "jobs[].http",
+        *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable),
+    }
 )
 """Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""
 

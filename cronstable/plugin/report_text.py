@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
 from typing import Final, TypeAlias
 
 from cronstable.model.account import Series, is_dropped, judge_row
+from cronstable.model.cluster_runs import UNENDED
 from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.hooks import Alert
 from cronstable.model.job import ClusterPolicy
 from cronstable.model.job_state import explain_release
-from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines
+from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
 from cronstable.model.printable import format_count, strip_controls
+from cronstable.model.repairs import Repair, RepairEntry, advise_alone
 from cronstable.model.runs import INTERRUPTED, MISSING_OUTPUT, Outcome, RowKind, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 
@@ -39,8 +41,22 @@ _Line: TypeAlias = tuple[str, str]
 """A label and its text. A line without text is left out."""
 
 
+def is_silent(report: Report) -> bool:
+    """Return True if the job writes its own message, and this run has written none."""
+    return _split_own_message(report) == []
+
+
+def _split_own_message(report: Report) -> list[str] | None:
+    """Return the lines of stdout if ``outputAsMessage`` applies to the report."""
+    if report.event != "onSuccess" or report.alert is not None or not report.job.options.output_as_message:
+        return None
+    return strip_controls(report.record.stdout or "").strip().splitlines()
+
+
 def format_subject(report: Report) -> str:
     """Return what has happened to the job, in one line."""
+    if own := _split_own_message(report):
+        return _cut_middle(own[0], CHAT_LINE_LENGTH)
     if report.record.skip_reason == UNSTORED:
         phrase = "may run twice"
     else:
@@ -49,8 +65,8 @@ def format_subject(report: Report) -> str:
 
 
 def _name_alert(record: RunRecord, alert: Alert) -> str:
-    if alert.undone:
-        left = _count_undone(alert)
+    if listed := alert.undone or [each.series for each in _select_listed(record, alert)]:
+        left = _count_undone(listed)
         return f"runs again, but {left}" if alert.kind == "recovered" else f"still needs a repair: {left}"
     if alert.kind == "recovered":
         return "has recovered" if record.kind is not RowKind.DISMISSAL else "needs no repair any more"
@@ -58,17 +74,23 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
     if record.skip_reason == STUCK:
         return "is stuck" if is_first else "has not succeeded since it got stuck"
     if record.outcome is Outcome.SKIPPED or is_dropped(record):
-        runs = format_count(max(record.occurrences, alert.streak), "run")
+        runs = format_count(max(record.occurrences, alert.streak - alert.retries), "run")
         return f"missed {runs}" if is_first else "has not succeeded since it missed a run"
     if record.kind is RowKind.CANCELLED:
         return "is held after a cancelled run" if is_first else "is still held"
     if record.interrupted:
         return "was interrupted" if is_first else "has not succeeded since it was interrupted"
-    return "is failing" if is_first else "is still failing"
+    return "has failed" if is_first else "still needs a repair"
 
 
-def _count_undone(alert: Alert) -> str:
-    count = sum(each.count for each in alert.undone)
+def _select_listed(record: RunRecord, alert: Alert) -> Sequence[RepairEntry]:
+    """Return the occurrences that the message lists, or none if it is only about its run."""
+    has_others = any(not each.series.first == each.series.last == record.key.nominal_time for each in alert.to_repair)
+    return alert.to_repair if alert.undone or (has_others and record.skip_reason != STUCK) else ()
+
+
+def _count_undone(listed: Sequence[Series]) -> str:
+    count = sum(each.count for each in listed)
     return f"{format_count(count, 'occurrence')} {'is' if count == 1 else 'are'} not done"
 
 
@@ -86,6 +108,8 @@ def describe_missed(record: RunRecord, zone: tzinfo | None = UTC) -> str:
 
 def format_short_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
     """Return the report for a chat, with at most ``CHAT_LINES`` last lines of its output. stderr gets half or more."""
+    if own := _split_own_message(report):
+        return _format_tail(own[1:] or own, CHAT_LINES) + "\n"
     out, err = (split_lines(strip_controls(text or "").rstrip()) for text in (stdout, stderr))
     err_count = min(len(err), max(CHAT_LINES // 2, CHAT_LINES - len(out)))
     stdout, stderr = _format_tail(out, CHAT_LINES - err_count), _format_tail(err, err_count)
@@ -108,40 +132,54 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
 
     ``is_cut``: the streams are only a part of the record's, and have no marker for that.
     """
-    if report.alert is not None and (report.alert.undone or report.alert.kind == "recovered"):
-        return _format_recovery(report, report.alert) + "\n"
-    streams = [f"{name}:\n{text.rstrip()}" for name, text in (("stderr", stderr), ("stdout", stdout)) if text]
+    record, alert, error = report.record, report.alert, _find_error(report.record, stderr)
+    if own := _split_own_message(report):
+        return truncate_output("\n".join([*(own[1:] or own), ""]))[0] or ""
+    if alert is not None and (listed := _select_listed(record, alert)):
+        return _join_lines(_list_undone(report, listed, error)) + "\n"
+    if alert is not None and alert.kind == "recovered" and not alert.undone:
+        return _format_end(report, alert) + "\n"
+    streams = {name: text.rstrip() for name, text in (("stderr", stderr), ("stdout", stdout)) if text}
     if report.event == "onSuccess" and not streams:
         return ""
-    lines = [*_list_cause(report, reason, stderr), *_list_place(report)]
-    if report.record.skip_reason == UNSTORED:
-        lines += [("run", report.record.key.run_id), ("details", report.url or "")]
+    lines = [*_list_cause(report, reason), ("error", error)]
+    if record.skip_reason == UNSTORED:
+        lines += [*_list_context(report), ("run", record.key.run_id)]
     else:
-        lines += [*_list_advice(report), ("details", report.url or ""), *_list_streak(report), *_list_run(report)]
-        lines += _list_output_advice(report, "\n".join(streams), is_cut=is_cut)
-    return "\n\n".join([_join_lines(lines), *streams]) + "\n"
+        lines += [*_list_advice(report), *_list_context(report)]
+        lines += _list_run(report) if alert is None else _list_streak(report, alert)
+        lines += _list_output_advice(report, "\n".join(streams.values()), is_cut=is_cut)
+    output = (f"{name}:\n{text}" for name, text in streams.items() if alert is None or text != error)
+    return "\n\n".join([_join_lines(lines), *output]) + "\n"
 
 
-def _list_cause(report: Report, reason: str, stderr: str | None) -> Iterator[_Line]:
-    record = report.record
+def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
+    record, zone = report.record, report.job.schedule.zone
+    yield "job", report.job.name
+    yield "scheduled for", _format_time(record.key.nominal_time, zone)
+    if report.alert is not None and record.key.nominal_time is None:
+        yield "started", _format_time(record.started_at, zone)
     if report.alert is not None and (record.missed or is_dropped(record)):
-        reason = describe_missed(record, report.job.schedule.zone)
+        reason = describe_missed(record, zone)
     yield "reason", _LOST_NODE_TEXTS.get(reason, reason)
-    if record.outcome is Outcome.FAILURE and (stderr := (stderr or "").partition(MISSING_OUTPUT)[0]):
-        line, half = stderr.rstrip().rpartition("\n")[2].strip(), MAX_ERROR_LENGTH // 2
-        yield "error", line if len(line) <= MAX_ERROR_LENGTH else f"{line[:half]} [...] {line[-half:]}"
 
 
-def _list_place(report: Report) -> Iterator[_Line]:
-    job, node = report.job, report.record.node or report.node
-    yield "job", job.name
-    yield "description", " ".join(job.options.description.split())
-    yield "scheduled for", _format_time(report.record.key.nominal_time, job.schedule.zone)
+def _find_error(record: RunRecord, stderr: str | None) -> str:
+    """Return the last line that a failed run has written to stderr."""
+    text = (stderr or "").partition(MISSING_OUTPUT)[0] if record.outcome is Outcome.FAILURE else ""
+    return _cut_middle(text.rstrip().rpartition("\n")[2].strip(), MAX_ERROR_LENGTH)
+
+
+def _list_context(report: Report) -> Iterator[_Line]:
+    node = report.record.node or report.node
+    yield "blocks", _join_names(report.blocked)
+    yield "description", " ".join(report.job.options.description.split())
     yield "node", node
     # The machine that sends the report need not be the one that ran the job.
-    if report.host != node and report.node in ("", node):
+    if report.host != node and report.node in ("", node) and not (report.alert and node):
         yield "host", report.host
     yield "ran as", report.record.handle or ""
+    yield "details", report.url or ""
 
 
 def _find_own_node(report: Report) -> str | None:
@@ -156,19 +194,18 @@ def _format_target(job: str, node: str | None) -> str:
 
 def _list_advice(report: Report) -> Iterator[_Line]:
     job, record, name = report.job, report.record, shlex.quote(report.job.name)
-    more = f" and {len(report.blocked) - NAMED_JOBS} more" if len(report.blocked) > NAMED_JOBS else ""
-    yield "blocks", ", ".join(report.blocked[:NAMED_JOBS]) + more
     is_final = report.event == "onPermanentFailure" or report.alert is not None
     node = _find_own_node(report)
     target = _format_target(job.name, node)
     if record.skip_reason == STUCK:
         yield "to look", f"cronstable logs {target}"
-        yield "to end it" if node is None else f"to end it, on node {node}", f"cronstable cancel {name}"
+        if not (record.skip_detail or "").startswith(UNENDED):
+            yield "to end it" if node is None else f"to end it, on node {node}", f"cronstable cancel {name}"
     elif is_final and record.key.scheduled_at is not None:
-        at = _format_time(record.key.scheduled_at, job.schedule.zone)
-        needs_force = judge_row(record).may_have_run and not job.options.rerun_unfinished
-        yield from _list_repair(target, at, "to repair", needs_force=needs_force)
+        known = None if report.alert is None else report.alert.repair
+        yield from _list_repair(job.name, known or advise_alone(job, node, judge_row(record)))
         if record.occurrences > 1:
+            at = _format_time(record.key.scheduled_at, job.schedule.zone)
             yield "to list all", f"cronstable audit {name} --from {at}"
     elif report.alert is not None and job.name != SAMPLE_NAME and not job.options.only_if_last_succeeded:
         yield "to close the alert", f"cronstable dismiss {target} --reason WHY"
@@ -176,18 +213,19 @@ def _list_advice(report: Report) -> Iterator[_Line]:
         yield "held", f"onlyIfLastSucceeded skips the job {explain_release(job.name, node)}"
 
 
-def _list_repair(target: str, at: str, label: str, *, needs_force: bool) -> Iterator[_Line]:
-    if needs_force:
-        yield "check first", "the run may have succeeded, so repeating it needs --force"
-        yield "if it has succeeded", f"cronstable dismiss {target} --scheduled-at {at} --succeeded"
-    yield label, f"cronstable rerun {target} --scheduled-at {at}{' --force' if needs_force else ''}"
+def _list_repair(job: str, repair: Repair, *, is_single: bool = True) -> Iterator[_Line]:
+    """Yield the lines of a repair. If it acts on an ancestor of ``job``, they name that ancestor."""
+    subject, order = ("it", "") if repair.job == job else (repair.job, f"{repair.job} comes first; ")
+    yield "note", order + repair.note if repair.note else ""
+    yield f"if {subject} has succeeded", repair.confirm or ""
+    yield "to repair" if is_single or not repair.confirm else f"if {subject} has not", repair.command
 
 
-def _list_streak(report: Report) -> Iterator[_Line]:
-    if (alert := report.alert) is not None:
-        yield "failures in a row", str(alert.streak)
-        yield "first failure", _format_time(alert.since, report.job.schedule.zone)
-        yield "last success", _format_time(alert.last_success_at, report.job.schedule.zone) or "none known"
+def _list_streak(report: Report, alert: Alert) -> Iterator[_Line]:
+    zone = report.job.schedule.zone
+    if (count := alert.streak - alert.retries) > 1:
+        yield "failures in a row", f"{count}, since {_format_time(alert.since, zone)}"
+    yield "last success", _format_time(alert.last_success_at, zone)
 
 
 def _list_run(report: Report) -> Iterator[_Line]:
@@ -212,35 +250,53 @@ def _list_output_advice(report: Report, output: str, *, is_cut: bool) -> Iterato
         yield "to read the log", f"cronstable logs {shlex.quote(job.name)} --run {record.key.run_id}"
 
 
-def _format_recovery(report: Report, alert: Alert) -> str:
-    """Return one line, and more only if occurrences are still undone."""
+def _format_end(report: Report, alert: Alert) -> str:
+    """Say in one line why the alert has ended."""
     name, record, zone = report.job.name, report.record, report.job.schedule.zone
-    if alert.undone:
-        node = _find_own_node(report)
-        lines = [line for each in alert.undone[:NAMED_SERIES] for line in _list_undone(each, zone, node)]
-        if len(alert.undone) > NAMED_SERIES:
-            lines += [("to list all", f"cronstable audit --from {_format_time(alert.undone[0].first, zone)}")]
-        return f"{name} runs again, but {_count_undone(alert)}.\n{_join_lines([*lines, ('details', report.url or '')])}"
     if record.kind is RowKind.DISMISSAL:
-        what = f"the incident of {name}" if record.key.scheduled_at is None else f"the work of {name} that was not done"
-        return f"{record.key.started_by} has dismissed {what}: {record.skip_detail}"
-    failures = format_count(alert.streak, "failure")
+        times = " to ".join(
+            _format_time(at, zone) for at in dict.fromkeys([record.key.scheduled_at, record.skipped_until]) if at
+        )
+        what = f"given up {record.key.job} for {times}" if times else f"dismissed the failure of {name}"
+        return f"{record.key.started_by} has {what}: {record.skip_detail}"
+    failures = format_count(alert.streak - alert.retries, "failure")
     text = f"{name} has recovered after {failures} since {_format_time(alert.since, zone)}."
     if record.confirmed and (at := record.key.nominal_time) is not None:
         text += f" {record.key.started_by} has confirmed the run of {_format_time(at, zone)}: {record.skip_detail}"
     return text
 
 
-def _list_undone(series: Series, zone: tzinfo | None, node: str | None) -> Iterator[_Line]:
-    """Describe a series. The commands for a skipped child name the ancestor that it waits for."""
-    first, last = _format_time(series.first, zone), _format_time(series.last, zone)
+def _list_undone(report: Report, listed: Sequence[RepairEntry], error: str) -> Iterator[_Line]:
+    """Describe the occurrences, and their repair. A blocked child has no command, because it follows its parent."""
+    roots = [each for each in listed if each.series.blocked_by is None] or listed
+    is_single = sum(each.series.count for each in roots) == 1
+    for entry in roots[:NAMED_SERIES]:
+        yield from _list_entry(report, entry, error, is_single=is_single)
+    if not is_single and (jobs := {each.repair.job: None for each in roots if not each.repair.force}):
+        yield "to repair", shlex.join(["cronstable", "rerun", "--to-repair", *jobs])
+    if len(roots) > NAMED_SERIES:
+        yield "to list all", "cronstable audit --to-repair"
+    blocked = {each.job.name: None for each in listed if each.series.blocked_by}
+    yield "blocks", _join_names([name for name in blocked if name != report.job.name])
+    yield "details", report.url or ""
+
+
+def _list_entry(report: Report, entry: RepairEntry, error: str, *, is_single: bool) -> Iterator[_Line]:
+    series, repair = entry.series, entry.repair
+    first, last = (_format_time(at, entry.job.schedule.zone) for at in (series.first, series.last))
     times = first if series.count == 1 else f"{format_count(series.count, 'occurrence')} from {first} to {last}"
-    yield "not done", f"{series.job}, {times}: {series.text}"
-    if series.blocked_by is None:
-        target, label = _format_target(series.job, node), "to repair" if series.count == 1 else "to repair the first"
-        yield from _list_repair(target, first, label, needs_force=series.may_have_run)
-        span = f"--scheduled-at {first}" if series.count == 1 else f"--from {first} --to {last}"
-        yield "to give up", f"cronstable dismiss {target} {span} --reason WHY"
+    yield "not done", f"{series.job}, {times}: {entry.text}"
+    if series.row is not None and series.row.key.run_id == report.record.key.run_id:
+        yield "error", error
+    if is_single or repair.force:
+        yield from _list_repair(series.job, repair, is_single=is_single)
+    if is_single:
+        target = _format_target(series.job, entry.node)
+        yield "to give up", f"cronstable dismiss {target} --scheduled-at {first} --reason WHY"
+
+
+def _join_names(jobs: Sequence[str]) -> str:
+    return ", ".join(jobs[:NAMED_JOBS]) + (f" and {len(jobs) - NAMED_JOBS} more" if len(jobs) > NAMED_JOBS else "")
 
 
 def _join_lines(lines: Iterable[_Line]) -> str:

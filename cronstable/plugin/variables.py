@@ -44,6 +44,17 @@ _HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
         "{detail}. Give all nodes the same files, or a takeover will change what runs.",
     ),
     "job_set_recovery": ("the nodes have the same jobs again", "All nodes that are up have the same jobs again."),
+    "node_count_low": (
+        "too few nodes are up",
+        "Too few nodes are up{why}. Start the missing ones, or lower notify.minNodes.",
+    ),
+    "node_count_recovery": ("enough nodes are up again", "Enough nodes are up again."),
+    "reload_failure": (
+        "node {node} cannot reload its configuration",
+        "Node {node} cannot reload its configuration{why}. Edits may not apply, and a restart may fail.",
+    ),
+    "reload_recovery": ("reloads no longer fail", "All nodes that are up have loaded their configuration."),
+    "store_rollback": ("the store went back in time", "{detail}"),
 }
 """The subject and the message of each event."""
 

@@ -23,11 +23,11 @@ T = TypeVar("T")
 
 WORKERS_PER_LANE = 2
 IDLE_EXIT: Seconds = 10.0
-SINGLE_WORKER_LANES: Final = frozenset({"definitions", "node-lock"})
+SINGLE_WORKER_LANES: Final = frozenset({"definitions", "node-files", "node-lock"})
 """Lanes with one worker, for slow calls that API clients can trigger repeatedly, or calls that must not overlap."""
 RARELY_USED_LANES: Final = frozenset({"config"})
 """Lanes that are used once a minute. Their threads exit at once instead of waiting for more work."""
-FIXED_LANES: Final = frozenset({"config", "definitions", "node-lock", "web"})
+FIXED_LANES: Final = frozenset({"config", "definitions", "node-files", "node-lock", "web"})
 """Lanes that never replace a thread. More threads would only add load, or let calls overlap that must not."""
 PROMPT_REPLACEMENTS = 16
 """Hung threads per lane that are replaced at once. After that, the n-th replacement waits n seconds."""

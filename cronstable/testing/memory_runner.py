@@ -22,6 +22,8 @@ BUGS: Final = (
     "ignores cancel",
     "finds only active runs",
     "finds nothing in an outage",
+    "calls an ended run alive",
+    "discards the result",
 )
 
 
@@ -118,3 +120,12 @@ class MemoryRunner:
             return None
         run = self._reach().get(handle := self._name(occurrence))
         return None if run is None or (run.ended.is_set() and self._bug == "finds only active runs") else handle
+
+    async def is_run_alive(self, handle: str) -> bool:
+        run = self._reach().get(handle)
+        return run is not None and (not run.ended.is_set() or self._bug == "calls an ended run alive")
+
+    async def discard_output(self, handle: str) -> None:
+        self._reach()[handle].output = b""
+        if self._bug == "discards the result":
+            del self._engine.runs[handle]

@@ -11,7 +11,16 @@ from typing import Final, Protocol, TypeVar
 import anyio
 import pytest
 
-from cronstable.api import Occurrence, RunEnd, Runner, RunnerBackend, StartRefused, StartRequest
+from cronstable.api import (
+    Occurrence,
+    RunEnd,
+    Runner,
+    RunnerBackend,
+    StartRefused,
+    StartRequest,
+    SupportsDiscard,
+    SupportsLiveness,
+)
 from cronstable.testing.kit import AsyncContractKit
 
 _T = TypeVar("_T")
@@ -79,6 +88,12 @@ async def _run(harness: RunnerHarness, end: Callable[[Runner, str], Awaitable[No
         assert not results, "follow returned before the run ended"
         await _in_time(end(runner, handle))
     return results[0]
+
+
+async def _wait_until_alive(runner: SupportsLiveness, handle: str) -> None:
+    while not await runner.is_run_alive(handle):
+        with anyio.move_on_after(0.3):
+            await anyio.sleep_forever()
 
 
 def _if_durable(test: _Test) -> _Test:
@@ -186,3 +201,24 @@ class RunnerContract(AsyncContractKit, suite=True):
                 await _follow(harness, handle)
             with pytest.raises((OSError, StartRefused)):
                 await _start(harness, replace(_FIRST, attempt=1))
+
+    @_if_durable
+    async def test_a_run_is_alive_until_its_end(self, harness: RunnerHarness) -> None:
+        """This applies with ``SupportsLiveness``. A run that wrongly counts as alive can block its job."""
+        if isinstance(runner := harness.runner(), SupportsLiveness):
+            handle = await _start(harness)
+            assert await harness.count_running() == 1
+            await _in_time(_wait_until_alive(runner, handle))
+            await harness.finish(handle, 0, b"")
+            await _follow(harness, handle)
+            assert not await _in_time(runner.is_run_alive(handle))
+
+    @_if_durable
+    async def test_a_result_outlasts_its_discarded_output(self, harness: RunnerHarness) -> None:
+        """This applies with ``SupportsDiscard``. The next leader could repeat a run that has no result."""
+        if isinstance(runner := harness.runner(), SupportsDiscard):
+            await harness.finish(handle := await _start(harness), 3, b"one\n")
+            first, _ = await _follow(harness, handle, runner)
+            await _in_time(runner.discard_output(handle))
+            assert await _in_time(harness.runner().find(_FIRST)) == handle
+            assert (await _follow(harness, handle))[0].exit_code == first.exit_code

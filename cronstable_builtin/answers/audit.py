@@ -146,6 +146,34 @@ class ToRepairJson(AccountJson):
     jobs: list[JobBeginningJson]
 
 
+class RerunKeyJson(TypedDict):
+    """An item of `occurrences` in POST /rerun."""
+
+    job: str
+    scheduledAt: Time
+    node: str | None
+
+
+class PlannedRepairJson(SpanJson):
+    text: str
+    rerun: RerunKeyJson
+
+
+class UnplannedRepairJson(SpanJson):
+    reason: str
+
+
+class RepairPlanJson(TypedDict):
+    """Each queue is a list of steps. Send a step's reruns together, once those of the step before it have ended."""
+
+    to_repair: int
+    generated_at: Time
+    problems: list[str]
+    queues: list[list[list[PlannedRepairJson]]]
+    left_out: list[UnplannedRepairJson]
+    paused: dict[str, list[str]]
+
+
 class AuditJson(AccountJson, AuditCountsJson, _Period):
     jobs: list[AuditJobJson]
     omitted: NotRequired[list[OmittedJson]]

@@ -45,10 +45,6 @@ class RecentRunsJson(ProgressJson):
     history: list[PastOutcomeJson]
 
 
-class NodeRunsJson(RecentRunsJson):
-    node: str
-
-
 class SlotJson(TypedDict):
     held: bool
     holder: str | None
@@ -72,6 +68,11 @@ class RetryJson(TypedDict):
     delaySeconds: float | None
     scheduledAt: NotRequired[Time | None]
     node: NotRequired[str]
+
+
+class NodeRunsJson(RecentRunsJson):
+    node: str
+    retry: NotRequired[RetryJson]
 
 
 class BreachJson(TypedDict):
@@ -145,6 +146,7 @@ class JobExtrasJson(_Except, total=False):
     health_note: str
     undone: UndoneJson
     to_repair: int
+    next_repair: AuditSeriesJson
     incident: RunJson
 
 

@@ -96,7 +96,7 @@ class Dismissing:
                 return UndoneWork(undone, history.node, [f"the history is incomplete: {each}" for each in problems])
         why = explain_nothing_undone(command.job, judged)
         if (incident := self._judge(job, None).incident) is not None and incident.key.scheduled_at is None:
-            why += f"; to close the job's incident, use `cronstable dismiss {shlex.quote(job.name)} --reason WHY`"
+            why += f"; to close the job's failure, use `cronstable dismiss {shlex.quote(job.name)} --reason WHY`"
         return Refused(f"{nothing}, because {why}{self._point_to_leader()}")
 
     async def _check(self, command: DismissOccurrences) -> Job | NoSuchJob | Refused:
@@ -126,7 +126,7 @@ class Dismissing:
             return Refused(f"nothing is dismissed, because {referral}")
         incident, last = self._judge(job, node).incident, self._runs.get_job(job, node).last
         if incident is None and (advice := self._point_to_leader()):
-            return Refused(f"nothing is dismissed, because no incident is known{advice}")
+            return Refused(f"nothing is dismissed, because no failure is known{advice}")
         warnings = []
         if not command.dry_run:
             newest = incident if last is None or (incident and incident.order > last.run.order) else last.run
@@ -146,12 +146,11 @@ class Dismissing:
         return node not in (None, self._current.node), self._refer_to(node) is not None
 
     def _refer_to(self, node: str | None) -> str | None:
-        """Return where to send the command, if the runs are those of another node that is up."""
+        """Return how to reach their node, if the runs are those of another node that is up."""
         found = (each for each in self._runs.list_members() if each.name == node and each.status == "up")
-        if node == self._current.node or (member := next(found, None)) is None:
+        if node == self._current.node or not any(found):
             return None
-        url = f" (--url {member.address})" if (member.address or "").startswith(("http://", "https://")) else ""
-        return f"only {node} can do that for its own runs; send the command to {node}{url}"
+        return f"those are the runs of {node}; name it with --node {node}"
 
     def _point_to_leader(self) -> str:
         leader = self._calls.find_name() if self._runs.get_coverage().source == "none" else None
@@ -174,7 +173,7 @@ def _check_command(command: DismissOccurrences) -> str | None:
     """Return what is wrong with a command, or None."""
     reason, needs_reason = command.reason, not (command.dry_run or command.succeeded)
     if command.incident and (command.first or command.last or command.succeeded):
-        return "the dismissal of an incident has no time, and confirms nothing"
+        return "a dismissal with `incident` has no time, and confirms nothing"
     if command.succeeded and command.first != command.last:
         return "a confirmation is for one scheduled time, not for a range"
     if not (command.incident or 0 < command.first <= command.last):

@@ -11,6 +11,8 @@ from cronstable_builtin.audit.dismissing import Dismissing
 from cronstable_builtin.audit.drops import DroppedOccurrences
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.audit.own_history import OwnHistory
+from cronstable_builtin.audit.pause_watch import PauseWatch
+from cronstable_builtin.audit.rollbacks import Rollbacks
 from cronstable_builtin.audit.rules.messages import AskHistory
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.undone_watch import UndoneWatch
@@ -33,6 +35,7 @@ class AuditFeature:
         self._build_histories(core, view)
         self.undone_list = UndoneList(current=core.current, versions=self._versions)
         self._build_unrecorded_watch(core, view)
+        self._build_rollbacks(core, view)
         view.replica.observers.append(self.undone_list)
         self._undone_watch = UndoneWatch(
             current=core.current,
@@ -44,6 +47,7 @@ class AuditFeature:
             clock=core.clock,
             log=core.log,
         )
+        self._pause_watch = PauseWatch(pauses=core.pauses, undone=self.undone_list, clock=core.clock)
         self._versions.watchers += (self.undone_list.load, self._undone_watch.load)
         self._drops = DroppedOccurrences(
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
@@ -59,6 +63,22 @@ class AuditFeature:
             histories=self.cluster_histories,
             calls=view.leader_calls,
             clock=core.clock,
+        )
+
+    def _build_rollbacks(self, core: Components, view: ClusterViewFeature) -> None:
+        self._rollbacks = Rollbacks(
+            current=core.current,
+            state=core.state_client,
+            history=core.run_history,
+            histories=self.cluster_histories,
+            versions=self._versions,
+            journal=core.journal,
+            replica=view.replica,
+            missed=core.missed_runs,
+            reports=core.reports,
+            background=core.background_tasks,
+            clock=core.clock,
+            log=core.log,
         )
 
     def _build_unrecorded_watch(self, core: Components, view: ClusterViewFeature) -> None:
@@ -96,6 +116,7 @@ class AuditFeature:
             current=core.current,
             state=core.state_client,
             scopes=core.job_scopes,
+            pauses=core.pauses,
             versions=self._versions,
             snapshots=core.job_set_snapshots,
             catch_up=core.catch_up,
@@ -109,18 +130,20 @@ class AuditFeature:
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self.undone_list, self._drops]
+        return [self.undone_list, self._drops, self._rollbacks]
 
     @feature_hook
     def list_phases(self) -> Phases:
         return Phases(
             service_loops=[self._undone_watch.run],
             on_load=[self._versions.load, self.undone_list.load, self._undone_watch.load],
+            restore_steps=[self._versions.wait_current],
             on_leadership_change=[self._versions.follow_leader],
             scheduling_loops=[
                 self._versions.run,
                 self._versions.follow_store,
                 self._undone_watch.plan,
+                self._pause_watch.run,
                 self._unrecorded_watch.run,
             ],
         )
@@ -132,4 +155,4 @@ class AuditFeature:
     @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.histories = self.cluster_histories
-        fields.undone = self.undone_list.view
+        fields.undone, fields.blocked_jobs = self.undone_list.views

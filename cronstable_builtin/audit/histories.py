@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
+from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import identify_job
@@ -23,12 +24,14 @@ from cronstable.engine.state.rules.records import decode_run
 from cronstable.model.account import RULED_OUT, JobHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
+from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
 from cronstable.model.results import is_done
 from cronstable.model.runs import RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange
 from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
+from cronstable_builtin.audit.pause_watch import find_pause_start
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.rules.nodes import NodeShare, divide
 from cronstable_builtin.audit.rules.versions import JobVersion
@@ -72,6 +75,7 @@ class ClusterHistories:
     _current: Current
     _state: StateClient
     _scopes: JobScopes
+    _pauses: Pauses
     _versions: JobVersions
     _snapshots: JobSetSnapshots
     _catch_up: CatchUp
@@ -270,6 +274,8 @@ class ClusterHistories:
             needs_each=job.name in self._versions.counted,
             added_at=added_at,
             joined_at=joined_at,
+            repairs_paused_after=self._versions.index.get_repairs_paused_after(job.name),
+            paused_after=find_pause_start(self._pauses, job.name, self._clock.now().wall),
         )
 
     def _add_versions(self, history: JobHistory, share: NodeShare, reading: _Reading, links: list[_Link]) -> JobHistory:
@@ -301,6 +307,7 @@ class ClusterHistories:
             due_until=min(until, share.until),
             in_force_until=until,
             needs_each=version.needs_each,
+            repairs_paused_after=version.repairs_paused_after,
             origin="restart" if history.origin == "restart" else "new" if job.options.enabled else "disabled",
         )
 
@@ -376,5 +383,6 @@ def _find_first_need(link: _Link, since: EpochSeconds) -> EpochSeconds | None:
     """Return the first time for which a job needs its parents: for a skip, a miss, or a repair after an edit."""
     child, edited = link.child, -math.inf if link.child.former is None else link.child.former.in_force_until
     undone = (row for row in child.rows if not is_done(row))
-    rows = (row for row in undone if row.skip_reason in RULED_OUT or row.missed or since <= edited)
+    reasons = (*RULED_OUT, Reason.PAUSED) if child.repairs_paused_after < math.inf else RULED_OUT
+    rows = (row for row in undone if row.skip_reason in reasons or row.missed or since <= edited)
     return min((at for row in rows if (at := row.key.scheduled_at) and at <= child.in_force_until), default=None)

@@ -74,11 +74,13 @@ class OwnHistory:
     async def read(self, job: Job, since: EpochSeconds, limit: int) -> ReachedRows:
         """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones of each name."""
         stored, earlier = await self._read_names(job, since, limit) if self._state.configured else ([], [])
-        self._active.ends.flush(job.name)
+        rows = [*(stored or ()), *earlier]
         # An older failure in memory may have outlived the row of its repair.
-        first = stored[0].order if stored and self._state.shared else -math.inf
-        recent = [row for row in self._replica.table.list_newest(job.name) if row.order >= first]
-        rows = [*(stored or ()), *earlier, *self._versions.index.select_rows(job.name, job.name, recent)]
+        first = rows[0].order if rows and self._state.shared else -math.inf
+        for name in (job.name, *self._current.renames.list_former(job.name)):
+            self._active.ends.flush(name)
+            recent = [row for row in self._replica.table.list_newest(name) if row.order >= first]
+            rows += self._versions.index.select_rows(job.name, name, recent)
         due_after = self._find_start(job) if job.name in self._due else None
         if stored is None:
             return ReachedRows(rows, math.inf, due_after, problem="the state store does not answer")

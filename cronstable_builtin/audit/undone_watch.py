@@ -19,6 +19,7 @@ from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.system import Threads
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.own_history import PARSE_TIMEOUT, ROWS_ON_THE_LOOP
+from cronstable_builtin.audit.rules.blocked import has_recovered, update_blocked
 from cronstable_builtin.audit.rules.undone import find_reach, is_trimmed, update_undone
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.versions import JobVersions
@@ -32,7 +33,7 @@ MAX_REST: Final[Seconds] = 0.5
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class UndoneWatch:
-    """Reads each counted job's history once, and then only back to a row that can change what is undone."""
+    """Reads each watched job's history once, and then only back to a row that can change what is undone."""
 
     _current: Current
     _versions: JobVersions
@@ -51,11 +52,11 @@ class UndoneWatch:
         self._planned = EventWakeup()
 
     def load(self) -> None:
-        """Plan the first read of each newly counted job."""
-        counted = self._undone.counted
-        self._read_until = {name: at for name, at in self._read_until.items() if name in counted}
-        self._due = {name: at for name, at in self._due.items() if name in counted}
-        self._due |= {name: 0.0 for name in counted if name in self._undone.unread}
+        """Plan the first read of each newly watched job."""
+        watched, unread = self._undone.watched, self._undone.unread
+        self._read_until = {name: at for name, at in self._read_until.items() if name in watched and name not in unread}
+        self._due = {name: at for name, at in self._due.items() if name in watched}
+        self._due |= {name: 0.0 for name in watched if name in unread}
         self._planned.set()
 
     async def plan(self) -> None:
@@ -83,7 +84,7 @@ class UndoneWatch:
                 try:
                     await self._read(*request)
                 except Exception:  # noqa: BLE001 - a bug must not stop the daemon
-                    self._log.exception("job %s: looking for undone occurrences failed", request[0])
+                    self._log.exception("job %s: looking for occurrences to repair failed", request[0])
                 finally:
                     self._undone.end_read()
                 if not self._undone.is_awaited:
@@ -94,11 +95,11 @@ class UndoneWatch:
         if (job := self._versions.find_job(name)) is None:
             return
         known, now = self._undone.get(name), int(self._clock.now().wall)
-        if name in self._undone.counted:
+        if name in self._undone.watched:
             since = min(since, self._read_until.get(name, 0))
         reach = min((find_reach(job, series, since) for series in known.values()), default=since)
         try:
-            histories = await self._histories.read([name], reach)
+            histories = await self._read_histories(name, reach)
             found = {each.node: await self._judge(each, known.get(each.node, ()), reach, now) for each in histories}
         except TimeoutError:
             self._plan_next(job, reach, is_complete=False)
@@ -110,20 +111,31 @@ class UndoneWatch:
         self._plan_next(job, now if is_complete else reach, is_complete=is_complete)
         for history in histories:
             self._warn_of_trim(history, [each for each in found[history.node] if each.first >= reach])
+        has_changed = name in self._undone.counted and self._undone.get(name) != known
         own = next((each.rows for each in histories if each.node in (None, self._current.node)), ())
-        self._alerts.review_undone(job, own, has_changed=self._undone.get(name) != known)
+        self._alerts.review_undone(job, own, has_changed=has_changed)
+
+    async def _read_histories(self, name: str, since: EpochSeconds) -> Sequence[JobHistory]:
+        """Most children have succeeded last time. Their first read then needs only that row."""
+        if not since and name not in self._undone.counted:
+            newest = await self._histories.read([name], 0, 1)
+            if all(map(has_recovered, newest)):
+                return newest
+        return await self._histories.read([name], since)
 
     async def _judge(
         self, history: JobHistory, known: Sequence[Series], since: EpochSeconds, now: EpochSeconds
     ) -> Sequence[Series]:
-        update = partial(update_undone, history, known, since, now)
+        update = partial(
+            update_undone if history.job.name in self._undone.counted else update_blocked, history, known, since, now
+        )
         if len(history.rows) <= ROWS_ON_THE_LOOP:
             return update()
         return await self._threads.run(update, timeout=PARSE_TIMEOUT, lane="web")
 
     def _plan_next(self, job: Job, read_until: EpochSeconds, *, is_complete: bool) -> None:
         name, pause = job.name, self._pauses.pop(job.name, None)
-        if name not in self._undone.counted:
+        if name not in self._undone.watched:
             return
         self._read_until[name], now = read_until, self._clock.now().boot
         if not is_complete:

@@ -33,6 +33,7 @@ from cronstable_builtin.audit.rules.versions import (
     apply_edit,
     describe_jobs,
     follow_lines,
+    list_renames,
 )
 
 STREAM: Final = "roster/versions"
@@ -82,7 +83,16 @@ class JobVersions:
         self._is_confirmed |= self._loaded_at is not None and self._is_leader()
         self._loaded_at = self._clock.now().wall
         self._count()
+        self._load_renames()
         self._woken.set()
+
+    def _load_renames(self) -> None:
+        """Tell the core of a reload's renames at once, because a new name may be due before the store answers."""
+        jobs, versions = self._gate.configured, self._indexed
+        if any(each.until is None and each.job not in jobs for each in versions):
+            loaded = describe_jobs(jobs, self._current.config.rules, {}, self._current.lines.keys)
+            versions = apply_edit(versions, loaded, jobs, int(self._clock.now().wall))
+        self._current.renames.load(list_renames(versions, jobs))
 
     def follow_leader(self) -> None:
         """Read the versions again, because another node may have led meanwhile."""
@@ -141,10 +151,11 @@ class JobVersions:
             record = self._choose_record(loaded, versions, now) if is_known else None
             self._indexed, self._indexed_jobs = versions if record is None else record.versions, jobs
             self.index = VersionIndex(self._indexed, now + MAX_SKEW)
+            before = self.counted, self._current.renames.by_former
+            self._current.renames.load(list_renames(self._indexed, jobs))
             is_done = is_known and (record is None or self._write(record))
-        before = self.counted
         self._count()
-        for watcher in self.watchers if self.counted != before else ():
+        for watcher in self.watchers if (self.counted, self._current.renames.by_former) != before else ():
             watcher()
         return is_done
 

@@ -26,6 +26,7 @@ SCHEMA: Final[JsonSchema] = mapping(
     success=_check_in("Check in when a run succeeds."),
     fail=_check_in("Check in when a run fails, with the reason and the end of the output."),
     method=choice("The HTTP method. GET sends no body.", "POST", "GET"),
+    untilRepaired=flag("If true, a success checks in as a failure while the job has something to repair.", False),
     log=flag("Send the end of the output of every run.", False),
 )
 

@@ -5,7 +5,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from urllib.parse import urlsplit, urlunsplit
+
+from msgspec.structs import replace
 
 from cronstable.api import (
     Deliveries,
@@ -19,6 +22,7 @@ from cronstable.api import (
     RunKey,
     RunRecord,
     Seconds,
+    make_judge,
 )
 from cronstable_builtin.check_ins.settings import Monitor, RunVariables, join_url, parse_monitor, render_template
 
@@ -100,7 +104,9 @@ class CheckIns(Observer):
             return
         run, body = describe_run(record.key, record), build_body(record)
         self._submit(monitor, "log", run, body)
-        if record.outcome is Outcome.SUCCESS:
+        if record.outcome is Outcome.SUCCESS and monitor.until_repaired:
+            self._queue.submit(job.name, partial(self._send_by_list, monitor, job, record))
+        elif record.outcome is Outcome.SUCCESS:
             self._submit(monitor, "success", run, b"")
         else:
             self._submit(monitor, "fail", run, body)
@@ -109,20 +115,34 @@ class CheckIns(Observer):
         self.on_finished(job, record)
 
     def _submit(self, monitor: Monitor, signal: str, run: RunVariables, body: bytes) -> None:
-        async def send() -> None:
-            url = await self._find_url(monitor, signal, run)
-            if not url:
-                return
-            headers = {"content-type": "text/plain; charset=utf-8"}
-            content = body if monitor.method == "POST" else b""
-            answer = await self._host.http.request(
-                monitor.method, url, headers=headers, content=content, timeout=TIMEOUT
-            )
-            if answer.status >= 300:
-                raise NotDelivered(f"HTTP {answer.status}")
-
         if monitor.signals[signal]:
-            self._queue.submit(run.name, send)
+            self._queue.submit(run.name, partial(self._send, monitor, signal, run, body))
+
+    async def _send_by_list(self, monitor: Monitor, job: Job, success: RunRecord) -> None:
+        run = describe_run(success.key, success)
+        if count := await self._count_to_repair(job, success):
+            text = f"{count:,} to repair"
+            run = replace(run, exit_status=1, fail_reason=text, fail_text=text)
+            await self._send(monitor, "fail", run, text.encode())
+        else:
+            await self._send(monitor, "success", run, b"")
+
+    async def _count_to_repair(self, job: Job, success: RunRecord) -> int:
+        if (runs := self._host.snapshot().cluster_runs) is not None:
+            await runs.refresh(job.name)
+        health, at = make_judge(self._host.snapshot()).judge(job), success.key.scheduled_at or 0
+        # With a slow store, the list still has the time that this run has repaired.
+        own = (series for node, series in health.undone if node in (None, success.node))
+        return health.to_repair - any(each.first <= at <= each.last for each in own)
+
+    async def _send(self, monitor: Monitor, signal: str, run: RunVariables, body: bytes) -> None:
+        if not monitor.signals[signal] or not (url := await self._find_url(monitor, signal, run)):
+            return
+        headers = {"content-type": "text/plain; charset=utf-8"}
+        content = body if monitor.method == "POST" else b""
+        answer = await self._host.http.request(monitor.method, url, headers=headers, content=content, timeout=TIMEOUT)
+        if answer.status >= 300:
+            raise NotDelivered(f"HTTP {answer.status}")
 
     async def _find_url(self, monitor: Monitor, signal: str, run: RunVariables) -> str | None:
         """Return the address of a check-in, or None if it needs ``url`` and that is empty."""

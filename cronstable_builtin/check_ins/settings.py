@@ -26,6 +26,7 @@ class Monitor(Struct, frozen=True):
     url: SecretSource | None
     method: str
     signals: Mapping[str, bool | str]
+    until_repaired: bool = False
 
     def __repr__(self) -> str:
         # A template can be a whole address, which is a secret.
@@ -52,7 +53,8 @@ def parse_monitor(keys: Mapping[str, Json]) -> Monitor | None:
     if not isinstance(section, dict):
         return None
     signals = {key: _parse_signal(section.get(key, key != "log")) for key in ("start", "success", "fail", "log")}
-    return Monitor(SecretSource.of(section.get("url")), str(section.get("method", "POST")), signals)
+    url, method = SecretSource.of(section.get("url")), str(section.get("method", "POST"))
+    return Monitor(url, method, signals, section.get("untilRepaired") is True)
 
 
 def _parse_signal(value: Json) -> bool | str:

@@ -64,9 +64,10 @@ class OwnWork:
         return [run.key for run in self._active.list_runs(name)]
 
     def list_times(self, name: str) -> list[EpochSeconds]:
-        """Return the job's occurrences that have an active run or a waiting attempt."""
+        """Return the job's occurrences that have an active run, or an attempt that waits or is about to start."""
         times = [key.scheduled_at for key in self.list_keys(name)]
         times += [each.key.scheduled_at for each in self._admissions.list_waiting(name)]
+        times += self._admissions.list_starting(name)
         return [at for at in times if at is not None]
 
     def find_job(self, name: str) -> Job | None:

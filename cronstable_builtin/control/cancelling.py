@@ -14,7 +14,7 @@ import anyio
 from attrs import define
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.cluster_runs import Cancelled
+from cronstable.model.cluster_runs import Cancelled, describe_unended
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import CancelRun, CommandOutcome, Done, NoSuchJob, Refused
 from cronstable.system.shared_call import MIN_INTERVAL
@@ -97,10 +97,17 @@ class Cancelling:
             found.silent = [node for node in self._list_silent(job) if node not in covered]
             is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
         if found.confirmed:
+            found.stuck = self._describe_stuck(job, {each.node for each in found.confirmed})
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
         if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
             return NoSuchJob(job)
         return Refused(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
+
+    def _describe_stuck(self, name: str, nodes: set[str]) -> list[str]:
+        """Describe the job's runs on ``nodes`` that a cancel cannot end."""
+        job = self._own.find_job(name)
+        running = () if job is None else self._cluster_runs.get_job(job).running
+        return [describe_unended(run) for node, run in running if node in nodes and run.stuck_since is not None]
 
     def _list_silent(self, name: str) -> list[str]:
         """Return the nodes that could have started the job without this node's knowledge."""

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 import anyio
 from attrs import define
@@ -45,7 +46,6 @@ from cronstable.plugin.contract.commands import (
     Undrain,
 )
 from cronstable.plugin.contract.system import Ids
-from cronstable_builtin.audit.dismissing import Dismissing
 from cronstable_builtin.audit.rules.dismissals import MAX_REASON
 from cronstable_builtin.control.cancelling import Cancelling
 from cronstable_builtin.control.draining import Draining
@@ -53,12 +53,14 @@ from cronstable_builtin.control.idempotent_starts import IdempotentStarts
 from cronstable_builtin.control.pausing import Pausing
 from cronstable_builtin.control.pool_permits import PoolPermits
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
-from cronstable_builtin.repairs.confirming import Confirming
+from cronstable_builtin.repairs.dismiss_commands import DismissCommands
 from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rerun_commands import RerunCommands
 
 SPAWN_WAIT: Seconds = 5.0
 """How long an idempotent start waits for a refusal, such as a slot that another node holds."""
+READY_WAIT: Final[Seconds] = 3.0
+"""How long a manual start waits for a starting daemon to find the runs that it could overlap."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -71,8 +73,7 @@ class Commands(RunObserver, CommandAdviser):
     _permits: PoolPermits
     _repairs: Repairs
     _reruns: RerunCommands
-    _dismissing: Dismissing
-    _confirming: Confirming
+    _dismissals: DismissCommands
     _pausing: Pausing
     _draining: Draining
     _cancelling: Cancelling
@@ -85,6 +86,11 @@ class Commands(RunObserver, CommandAdviser):
 
     def __attrs_post_init__(self) -> None:
         self._awaited: dict[str, Callable[[Decision | None], None]] = {}  # by run id
+        self._ready = anyio.Event()
+
+    async def note_ready(self) -> None:
+        """Call this once the daemon has restored its state."""
+        self._ready.set()
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
         outcome: CommandOutcome
@@ -95,7 +101,7 @@ class Commands(RunObserver, CommandAdviser):
         elif isinstance(command, RerunOccurrence | RerunJobs):
             outcome = await self._reruns.do(command, by.label)
         elif isinstance(command, DismissOccurrences):
-            outcome = await (self._confirming if command.succeeded else self._dismissing).do(command, by.label)
+            outcome = await self._dismissals.do(command, by.label)
         elif isinstance(command, CancelRun):
             outcome = await self._cancelling.cancel(command, by.label)
         elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
@@ -116,6 +122,9 @@ class Commands(RunObserver, CommandAdviser):
         return None
 
     async def _start(self, command: StartRun, by: Actor) -> CommandOutcome:
+        if not self._ready.is_set():
+            with anyio.move_on_after(READY_WAIT):
+                await self._ready.wait()
         if (job := self._gate.jobs.get(command.job)) is None:
             return NoSuchJob(command.job)
         if isinstance(params := _accept_params(job, command), Refused):
@@ -247,7 +256,7 @@ def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
         return f"refused: {outcome.reason if isinstance(outcome, Refused) else 'there is no such job'}"
     detail = None
     if isinstance(command, DismissOccurrences) and command.incident:
-        detail = "closed the incident"
+        detail = "closed the failure"
     elif outcome.detail is not None:
         unit = "run" if isinstance(command, CancelRun) else "job"
         count = f"{outcome.detail} {unit}{'' if outcome.detail == 1 else 's'}"

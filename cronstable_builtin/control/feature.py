@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import feature_hook
+from cronstable.daemon.phases import Phases
 from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
-from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.control.cancellable_work import CancellableWork
 from cronstable_builtin.control.cancelling import Cancelling
@@ -28,7 +28,6 @@ class ControlFeature:
         core: Components,
         view: ClusterViewFeature,
         monitors: MonitorsFeature,
-        audit: AuditFeature,
         repairs: RepairsFeature,
     ) -> None:
         keys = KeyStores(core.current, core.cluster_manager, core.state_client)
@@ -49,8 +48,7 @@ class ControlFeature:
             permits=permits,
             repairs=repairs.repairs,
             reruns=repairs.rerun_commands,
-            dismissing=audit.dismissing,
-            confirming=repairs.confirming,
+            dismissals=repairs.dismiss_commands,
             pausing=_build_pausing(core, view),
             draining=_build_draining(core, view),
             cancelling=_build_cancelling(core, view),
@@ -65,6 +63,10 @@ class ControlFeature:
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
         return [self._commands]
+
+    @feature_hook
+    def list_phases(self) -> Phases:
+        return Phases(scheduling_loops=[self._commands.note_ready])
 
     @feature_hook
     def list_advisers(self) -> list[Adviser]:

@@ -75,5 +75,10 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
         check=_check_http,
         describe=str,
         durable=False,
+        ignored_keys={
+            "successExitCodes": "list the statuses that count as a success in `http.expectedStatus`",
+            "failsWhen.nonzeroReturn": "list the statuses that count as a success in `http.expectedStatus`",
+            "killTimeout": "remove it; a timeout or a cancel closes the connection at once",
+        },
         lifespan="cronstable_builtin.http.connections:share_connections",
     )

@@ -14,6 +14,7 @@ from cronstable_builtin.leaseless.lost_work import LostWork
 from cronstable_builtin.leaseless.open_work import OpenWorkList
 from cronstable_builtin.leaseless.other_owners import OtherOwners
 from cronstable_builtin.leaseless.peer_edits import PeerEdits
+from cronstable_builtin.leaseless.peer_runs import PeerRuns
 from cronstable_builtin.leaseless.rollout import Rollout
 from cronstable_builtin.leaseless.rollout_starts import RolloutStarts
 from cronstable_builtin.leaseless.rules.departures import Departures
@@ -50,12 +51,13 @@ class LeaselessFeature:
         self._peer_edits = PeerEdits(cluster=core.cluster_manager, reloader=core.reloader, clock=core.clock)
 
     def _build_open_work(self, core: Components, view: ClusterViewFeature) -> None:
-        departures = Departures()
+        departures = self._departures = Departures()
         watch = DepartureWatch(
             cluster=core.cluster_manager, departures=departures, description=view.self_description, clock=core.clock
         )
         view.replica.observers.append(watch)
         self._open_work = OpenWorkList(
+            current=core.current,
             cluster=core.cluster_manager,
             state=core.state_client,
             scopes=core.job_scopes,
@@ -72,14 +74,31 @@ class LeaselessFeature:
         )
 
     def _build_lost_work(self, core: Components, view: ClusterViewFeature) -> None:
+        self._peer_runs = PeerRuns(
+            current=core.current,
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            gate=core.gate,
+            runners=core.runner_factories,
+            durable_runs=core.durable_runs,
+            launcher=core.launcher,
+            interruptions=core.interruptions,
+            repeats=core.repeats,
+            replica=view.replica,
+            feed=view.peer_feed,
+            clock=core.clock,
+        )
         self._former_owners = FormerOwners(
+            current=core.current,
+            departures=self._departures,
+            peer_runs=self._peer_runs,
             cluster=core.cluster_manager,
             admissions=core.admissions,
             own=view.own_work,
             replica=view.replica,
             feed=view.peer_feed,
         )
-        view.replica.observers.append(self._former_owners)
+        view.replica.observers += [self._former_owners, self._peer_runs]
         self._other_owners = OtherOwners(
             state=core.state_client, gate=core.gate, replica=view.replica, retries=core.retries, alerts=core.alerts
         )
@@ -98,14 +117,14 @@ class LeaselessFeature:
             downtime=core.downtime,
             interruptions=core.interruptions,
             retry_ends=core.retry_ends,
-            repeats=core.repeats,
+            peer_runs=self._peer_runs,
             clock=core.clock,
             log=core.log,
         )
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self._rollout, self._open_work]
+        return [self._rollout, self._open_work, self._peer_runs]
 
     @feature_hook
     def list_phases(self) -> Phases:
@@ -114,7 +133,7 @@ class LeaselessFeature:
             restore_steps=[self._lost_work.restore],
             scheduling_loops=[self._rollout_starts.run, self._lost_work.run, self._peer_edits.run],
             on_leadership_change=[self._lost_work.wake],
-            leave_steps=[self._rollout_starts.announce_stop],
+            leave_steps=[self._lost_work.hand_over, self._rollout_starts.announce_stop],
             flush_steps=[self._lost_work.finish],
         )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from attrs import define
 
+from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.advisers import OverlapAdviser
@@ -13,17 +14,22 @@ from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.rules.messages import Update
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica, ReplicaObserver
+from cronstable_builtin.leaseless.peer_runs import PeerRuns
+from cronstable_builtin.leaseless.rules.departures import Departures
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class FormerOwners(OverlapAdviser, ReplicaObserver):
     """The peers' runs that a new start of their job must not overlap."""
 
+    _current: Current
     _cluster: ClusterManager
     _admissions: Admissions
     _own: OwnWork
     _replica: Replica
     _feed: PeerFeed
+    _departures: Departures
+    _peer_runs: PeerRuns
 
     def __attrs_post_init__(self) -> None:
         self._fetched_for: object = None  # the last roles under which this node has fetched the peers' runs
@@ -54,7 +60,7 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
 
     def replace(self, run: OpenRun) -> None:
         # A run from a run list names its daemon. It is taken over first, and then replaced here.
-        if run.node is not None and run.daemon is None:
+        if run.node is not None and run.daemon is None and not run.left:
             self._feed.replace(run.node, run.key.run_id)
 
     def _describe_roles(self) -> object:
@@ -68,9 +74,20 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
         return is_exclusive and self._cluster.has_peers and not self._own.is_per_node(job.name)
 
     def _find(self, job: Job) -> OpenRun | None:
-        """Return a run of a stopping peer, or a scheduled run of a peer in contact. A dead node's run is ignored."""
-        for node, run in self._replica.table.list_running(job.name):
+        """Return a run of a stopping peer, or a scheduled run of a peer in contact.
+
+        A dead node's run counts only if this node is going to adopt it.
+        """
+        running = self._replica.table.list_running(job.name)
+        for node, run in running:
             is_scheduled = run.key.scheduled_at is not None
             if self._replica.is_stopping(node) or (is_scheduled and node in self._feed.list_peers()):
                 return OpenRun(run.key, node, run.started_at)
-        return None
+        if not self._peer_runs.can_move(job):
+            return None
+        known = {self._replica.node, *self._feed.list_peers()}
+        left = [OpenRun(run.key, node, run.started_at, left=True) for node, run in running if node not in known]
+        names = (job.name, *self._current.renames.list_former(job.name))
+        orphans = (each for name in names for each in self._departures.orphans.get(name, ()) if not each.has_failed)
+        left += [OpenRun(each.key, each.node, each.started_at, left=True) for each in orphans]
+        return next(iter(left), None)

@@ -19,7 +19,6 @@ from cronstable.engine.missed.downtime import Downtime
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.occurrences.ranges import subtract
 from cronstable.engine.recovery.interruptions import Interruptions
-from cronstable.engine.recovery.repeats import Repeats
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
@@ -28,7 +27,7 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import ClusterView, PeerStatus
 from cronstable.model.decision import Verdict
 from cronstable.model.job import ClusterPolicy, Job
-from cronstable.model.open_run import OpenRun, needs_repeat
+from cronstable.model.renames import restore_name
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, PeerExchange
 from cronstable.system.concurrency import for_each
@@ -36,10 +35,11 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT, list_known
 from cronstable_builtin.cluster_view.rules.messages import decode, encode, take_page
 from cronstable_builtin.cluster_view.runs.replica import Replica
-from cronstable_builtin.cluster_view.runs.stop_notices import LAST_TIMEOUT, StopNotices
+from cronstable_builtin.cluster_view.runs.stop_notices import FIRST_TIMEOUT, LAST_TIMEOUT, StopNotices
 from cronstable_builtin.leaseless.former_owners import FormerOwners
 from cronstable_builtin.leaseless.open_work import OpenWorkList
 from cronstable_builtin.leaseless.other_owners import OtherOwners
+from cronstable_builtin.leaseless.peer_runs import PeerRuns
 from cronstable_builtin.leaseless.rules.fates import Losses, find_losses
 from cronstable_builtin.leaseless.rules.messages import AskFates, Fates, OpenWork, OrphanedRun
 
@@ -72,7 +72,7 @@ class LostWork:
     _downtime: Downtime
     _interruptions: Interruptions
     _retry_ends: RetryEnds
-    _repeats: Repeats
+    _peer_runs: PeerRuns
     _clock: Clock
     _log: logging.Logger
 
@@ -105,6 +105,19 @@ class LostWork:
                 self._log.exception("cluster: the check for lost work failed")
             delay = time_until_next_tick(CHECK_INTERVAL, self._clock.now())
             await self._woken.wait(delay if self._cluster.has_peers else None)
+
+    async def hand_over(self) -> None:
+        """At the stop, leave the durable runs to the peers, if those that answer all adopt runs."""
+        exchange, orphans = self._notices.exchange, self._peer_runs.list_to_leave()
+        if exchange is None or not orphans:
+            return
+        if not all(each.adopts for each in await _collect(exchange, AskFates(()), FIRST_TIMEOUT)):
+            return
+        for question in _split([OpenWork(each.key.job, "", (), (each,)) for each in orphans]):
+            answers = await _collect(exchange, question, LAST_TIMEOUT)
+            if not (answers and all(each.adopts for each in answers)):
+                return
+            self._peer_runs.leave(each.key.run_id for work in question.work for each in work.orphans)
 
     async def finish(self) -> None:
         """At the stop, pass the open work on to the peers."""
@@ -147,28 +160,18 @@ class LostWork:
 
     def _find_owned(self, name: str) -> Job | None:
         """Return the job if this node reports its losses, or else None. For an ``EveryNode`` job, the leader does."""
-        if (job := self._gate.jobs.get(name)) is None:
+        if (job := self._open.find_present(name)) is None:
             return None
         led = (
             replace(job, options=replace(job.options, cluster_policy=ClusterPolicy.LEADER))
             if is_every_node(job)
             else job
         )
-        return job if self._gate.check_leadership(led).verdict is Verdict.RUN else None
+        return restore_name(job, name) if self._gate.check_leadership(led).verdict is Verdict.RUN else None
 
     async def _ask(self, exchange: PeerExchange, question: AskFates) -> list[Fates] | None:
         """Ask all peers, and close the work that one of them knows. Return the answers, or None if one is missing."""
-        names = exchange.list_peers()
-        answers: list[Fates] = []
-        message = encode(question)
-
-        async def ask(name: str) -> None:
-            with suppress(OSError, ValueError):
-                answers.append(decode(await exchange.ask(name, message), Fates))
-
-        async with anyio.create_task_group() as tasks:
-            for name in names:
-                tasks.start_soon(ask, name)
+        names, answers = exchange.list_peers(), await _collect(exchange, question)
         for name, fates in (pair for answer in answers for pair in answer.jobs.items()):
             self._open.close(name, fates.known, fates.over)
         return answers if len(answers) == len(names) else None
@@ -218,11 +221,22 @@ class LostWork:
             bare = RunRecord(key, Outcome.FAILURE, None, orphan.started_at, orphan.seen_at, None, node=orphan.node)
             self._retry_ends.abandon(job.name, key.scheduled_at, key.attempt + 1, NODE_LOST)
             self._retry_ends.give_up(job, next(rows, bare))
-            return
-        will_repeat = needs_repeat(job, key) and not is_every_node(job)
-        run = OpenRun(key, orphan.node, orphan.started_at)
-        if self._interruptions.resolve_unlisted(job, run, will_repeat=will_repeat) and will_repeat:
-            self._repeats.start(job, run)
+        else:
+            self._peer_runs.resolve(job, orphan)
+
+
+async def _collect(exchange: PeerExchange, question: AskFates, timeout: Seconds = math.inf) -> list[Fates]:
+    """Ask all peers, and return the answers that come in time."""
+    answers, message = list[Fates](), encode(question)
+
+    async def ask(name: str) -> None:
+        with anyio.move_on_after(timeout), suppress(OSError, ValueError):
+            answers.append(decode(await exchange.ask(name, message), Fates))
+
+    async with anyio.create_task_group() as tasks:
+        for name in exchange.list_peers():
+            tasks.start_soon(ask, name)
+    return answers
 
 
 def _split(work: Sequence[OpenWork]) -> list[AskFates]:

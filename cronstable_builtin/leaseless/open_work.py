@@ -10,6 +10,7 @@ from typing import Final
 from attrs import define
 from msgspec.structs import replace
 
+from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
@@ -32,7 +33,7 @@ from cronstable_builtin.cluster_view.runs.self_description import SETTLING_TIME,
 from cronstable_builtin.leaseless.rollout import Rollout
 from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
 from cronstable_builtin.leaseless.rules.fates import add_times, intersect, is_over, keep_single_times
-from cronstable_builtin.leaseless.rules.messages import AskFates, Fates, JobFates, OpenWork, OrphanedRun
+from cronstable_builtin.leaseless.rules.messages import LEFT, AskFates, Fates, JobFates, OpenWork, OrphanedRun
 
 REMOVED_JOBS_KEPT: Final = 86_400
 """For so many seconds a node remembers which occurrences of a removed job have run."""
@@ -49,6 +50,7 @@ class OpenWorkList(RunObserver):
     row for it. An *orphan* is a run or a retry of a daemon that has fallen silent. ``Departures`` holds the orphans.
     """
 
+    _current: Current
     _state: StateClient
     _scopes: JobScopes
     _gate: Gate
@@ -98,6 +100,10 @@ class OpenWorkList(RunObserver):
         """Return the job if it has occurrences that an election assigns."""
         job = self._jobs.get(name)
         return job if job is not None and name in self._due and self._scopes.is_elected(job) else None
+
+    def find_present(self, name: str) -> Job | None:
+        """Return the job for which the runs of ``name`` count. It may have been renamed."""
+        return self._jobs.get(self._current.renames.get_present(name))
 
     def _counts_after(self, name: str) -> EpochSeconds:
         """Return since when the cluster has had the job. Earlier occurrences were due only on a minority."""
@@ -181,7 +187,7 @@ class OpenWorkList(RunObserver):
         oldest = times[0].after if times else FOR_EVER
         recent = (row for row in rows if (row.skipped_until or row.key.scheduled_at or 0) > oldest)
         seen = list_known(recent, (*running, *(each.key for each in orphans)))
-        over = [each for each in orphans if name not in self._jobs or self._is_over(each, rows, running)]
+        over = [each for each in orphans if self._is_over(each, rows, running)]
         self.close(name, intersect(times, seen), over)
         after = (self._description.formed_at or 0) + SETTLING_TIME
         self._set_open(name, clip(self._open.get(name, ()), after))
@@ -189,6 +195,8 @@ class OpenWorkList(RunObserver):
     def _is_over(self, orphan: OrphanedRun, rows: Sequence[RunRecord], running: Sequence[RunKey]) -> bool:
         """Return True if an orphan needs no report: its daemon has spoken since, or its result or retry is known."""
         key, update = orphan.key, self._replica.get_last_update(orphan.node)
+        if (self._jobs.get(key.job) if orphan.has_failed else self.find_present(key.job)) is None:
+            return True
         # A later update no longer lists the work, or makes it an orphan of its own when its daemon falls silent.
         is_outdated = update is not None and update.sender.instance == orphan.instance and update.at > orphan.seen_at
         if is_outdated or orphan.instance == self._replica.sender().instance:
@@ -201,10 +209,11 @@ class OpenWorkList(RunObserver):
 
     def describe(self, name: str, until: EpochSeconds, found_by: float) -> OpenWork | None:
         """Return the job's open times up to ``until``, and its orphans from before the boot time ``found_by``."""
-        if (job := self._jobs.get(name)) is None or not (name in self._open or name in self._departures.orphans):
+        if (job := self.find_present(name)) is None or not (name in self._open or name in self._departures.orphans):
             return None
         times = subtract(intersect(self._open.get(name, ()), [TimeRange(0, until)]), self.list_held(name))
-        orphans = (each for each, at in self._departures.orphans.get(name, {}).items() if at <= found_by)
+        found = self._departures.orphans.get(name, {}).items()
+        orphans = (each for each, at in found if at <= found_by or each.instance.endswith(LEFT))
         work = OpenWork(name, identify_schedule(job), tuple(times), tuple(islice(orphans, ORPHANS_PER_QUESTION)))
         return work if work.times or work.orphans else None
 
@@ -232,12 +241,12 @@ class OpenWorkList(RunObserver):
         return self.tell(question, is_own=False)
 
     def _add(self, work: OpenWork) -> None:
-        if (job := self._jobs.get(work.job)) is not None and self._cluster.has_peers:
+        if (job := self.find_present(work.job)) is not None and self._cluster.has_peers:
             times = work.times if work.schedule == identify_schedule(job) else keep_single_times(work.times)
-            self._set_open(job.name, add_times(self._open.get(job.name, ()), times))
+            self._set_open(work.job, add_times(self._open.get(work.job, ()), times))
             for orphan in work.orphans:
                 self._departures.add(orphan, self._clock.now().boot)
-            self.update(job.name)
+            self.update(work.job)
 
     def tell(self, question: AskFates, *, is_own: bool) -> Fates:
         """Return what this node knows of the work in ``question``. ``is_own`` is set if this node asks itself.
@@ -246,7 +255,7 @@ class OpenWorkList(RunObserver):
         """
         jobs: dict[str, JobFates] = {}
         for work in question.work:
-            job = self._jobs.get(work.job)
+            job = self.find_present(work.job)
             # This node may have the same orphan from a later update of its daemon.
             left = {(each.key, each.has_failed) for each in self._departures.orphans.get(work.job, ())}
             known = (*self._known.get(work.job, ()), *list_known(self._replica.table.list_rows(work.job)))
@@ -259,9 +268,11 @@ class OpenWorkList(RunObserver):
         watched = TimeRange(self._due.since, self._due.through or 0)
         absent = self._departures.absences.items()
         absences = {node: each for node, each in absent if not self._has_unannounced_daemon(node)}
-        return Fates(self._replica.node, watched, absences, jobs)
+        return Fates(self._replica.node, watched, absences, jobs, adopts=True)
 
     def _is_in_contact(self, orphan: OrphanedRun) -> bool:
-        """Return True if the orphan's daemon sends updates again."""
+        """Return True if the orphan's daemon sends updates again, or has not left the run yet."""
         update = self._replica.get_update(orphan.node)
+        if update is not None and update.sender.instance + LEFT == orphan.instance:
+            return any(run.key == orphan.key for run in update.running)
         return update is not None and update.sender.instance == orphan.instance

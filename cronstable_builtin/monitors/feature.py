@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.features import SnapshotFields, feature_hook
@@ -10,7 +12,10 @@ from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.monitors.different_jobs import DifferentJobs
+from cronstable_builtin.monitors.failing_reloads import FailingReloads
 from cronstable_builtin.monitors.lateness import LatenessWatch
+from cronstable_builtin.monitors.node_count import NodeCount
+from cronstable_builtin.monitors.notices import Notices, Watch
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
 from cronstable_builtin.monitors.silent_nodes import SilentNodes
 from cronstable_builtin.monitors.store_events import StoreEvents
@@ -57,15 +62,23 @@ class MonitorsFeature:
             reports=core.reports,
             clock=core.clock,
         )
-        self._different_jobs = DifferentJobs(
-            current=core.current,
-            cluster=core.cluster_manager,
-            state=core.state_client,
-            differences=view.differences,
-            statuses=view.status_exchange,
-            reports=core.reports,
-            clock=core.clock,
-        )
+        watches: list[Callable[[], Watch]] = [
+            lambda: DifferentJobs(core.current, view.differences),
+            lambda: FailingReloads(core.current, core.reloader),
+            lambda: NodeCount(core.current, core.state_client, view.shared_runs),
+        ]
+        self._notices = [
+            Notices(
+                make_watch=make_watch,
+                current=core.current,
+                cluster=core.cluster_manager,
+                state=core.state_client,
+                statuses=view.status_exchange,
+                reports=core.reports,
+                clock=core.clock,
+            )
+            for make_watch in watches
+        ]
         self._store_events = StoreEvents(
             current=core.current,
             state=core.state_client,
@@ -92,13 +105,13 @@ class MonitorsFeature:
     def list_phases(self) -> Phases:
         return Phases(
             service_loops=[self._stream_watch.run],
-            on_load=[self._store_events.load, self._silent_nodes.load, self._different_jobs.load],
+            on_load=[self._store_events.load, self._silent_nodes.load, *(each.load for each in self._notices)],
             scheduling_loops=[
                 self._lateness_watch.run,
                 self.pinned_jobs.run,
                 self._store_events.run,
                 self._silent_nodes.run,
-                self._different_jobs.run,
+                *(each.run for each in self._notices),
             ],
         )
 

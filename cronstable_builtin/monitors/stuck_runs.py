@@ -1,4 +1,4 @@
-"""Reports a run that has kept several occurrences of its job from starting."""
+"""Reports a run that cannot be ended, or that has kept several occurrences of its job from starting."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.reporting.alerts import Alerts
+from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import OVERLAP_SKIPS, DecisionRecord, Reason
 from cronstable.model.job import Job
+from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.system.bounded_dict import BoundedDict
 
@@ -41,11 +43,18 @@ class StuckRuns(RunObserver):
             # The row of this decision is not recorded yet.
             self._tasks.start_soon(self._check, job)
 
+    def on_stuck(self, job: Job, run: LiveRun) -> None:
+        if (stuck := JobRuns(running=((self._current.node, run),)).find_stuck()) is not None:
+            self._report(job, stuck)
+
     async def _check(self, job: Job) -> None:
         runs = self._cluster_runs.get_job(job)
         waits = [waiter.since for waiter in self._admissions.list_waiting(job.name) if waiter.queue is not None]
         stuck = runs.nodes.get(self._current.node, runs).find_stuck(waits)
         if stuck is not None and stuck.key.run_id not in self._reported:
-            self._reported[stuck.key.run_id] = None
-            self._log.warning("job %s: run %s is stuck: %s", job.name, stuck.key.run_id, stuck.skip_detail)
-            self._alerts.count_missed(job, stuck, 1)
+            self._report(job, stuck)
+
+    def _report(self, job: Job, stuck: RunRecord) -> None:
+        self._reported[stuck.key.run_id] = None
+        self._log.warning("job %s: run %s is stuck: %s", job.name, stuck.key.run_id, stuck.skip_detail)
+        self._alerts.count_missed(job, stuck, 1)

@@ -5,10 +5,11 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import re
 import socket
 import ssl
 from collections.abc import Callable, Generator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeGuard, TypeVar, cast
 from urllib.parse import quote, unquote_to_bytes, urlsplit
@@ -38,6 +39,7 @@ MAX_RESPONSE_BYTES: Final = 64 << 20
 """Maximum bytes read from a response. The largest real response, 10,000 decisions, has a few MiB."""
 MAX_TOKEN_BYTES: Final = 64 << 10
 """Maximum bytes read from a token file, which could be an endless device such as /dev/zero."""
+MAX_CERTIFICATE_BYTES: Final = 1 << 20
 MAX_PATH_BYTES: Final = 8_190
 """A node refuses a request whose path and query are longer."""
 READ_BYTES: Final = 256 << 10
@@ -92,8 +94,42 @@ class _TcpConnection(http.client.HTTPConnection):
             self.sock.setsockopt(*option)
 
 
-class _TlsConnection(http.client.HTTPSConnection, _TcpConnection):
-    pass
+class _TlsConnection(_TcpConnection):
+    """Accepts the server that has the certificate in the file ``pinned``, or one that a trusted CA has issued for it.
+
+    A node's own certificate rarely names its loopback address, and its CA may be private.
+    """
+
+    default_port = http.client.HTTPS_PORT
+
+    def __init__(self, host: str, port: int | None, timeout: Seconds, pinned: str | None) -> None:
+        super().__init__(host, port, timeout=timeout)
+        self._pinned = pinned
+
+    def connect(self) -> None:
+        if self._pinned is not None and (context := _trust_only(self._pinned)) is not None:
+            with suppress(ssl.SSLCertVerificationError):
+                self._connect_with(context)
+                return
+        self._connect_with(ssl.create_default_context())
+
+    def _connect_with(self, context: ssl.SSLContext) -> None:
+        # Python 3.13's strict mode rejects a private CA without a key identifier.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        super().connect()
+        self.sock = context.wrap_socket(self.sock, server_hostname=self.host)
+
+
+def _trust_only(path: str) -> ssl.SSLContext | None:
+    """Return a context that trusts a file's first certificate under any name, or None if that cannot be read."""
+    with suppress(OSError):
+        text = read_leniently(path, MAX_CERTIFICATE_BYTES)
+        if found := re.search("-----BEGIN CERTIFICATE-----[A-Za-z0-9+/= \t\r\n]+-----END CERTIFICATE-----", text):
+            context = ssl.create_default_context(cadata=found[0])
+            context.check_hostname = False
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            return context
+    return None
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -245,6 +281,8 @@ class NodeClient:
         if isinstance(error, TimeoutError):
             return ConnectionLost(f"{self.label} does not answer within {timeout:g} s")
         hint = "; is the daemon running?" if isinstance(error, ConnectionRefusedError | FileNotFoundError) else ""
+        if isinstance(error, ssl.SSLCertVerificationError):
+            hint = "; use --url with a name that the certificate has, and name a private CA in SSL_CERT_FILE"
         return ConnectionLost(f"{self.label} cannot be reached: {error or type(error).__name__}{hint}")
 
 
@@ -300,8 +338,11 @@ def _parse_data(data: str) -> EventData:
     return parsed if isinstance(parsed, dict) else {}
 
 
-def create_client(address: str, token: str | None = None) -> NodeClient:
-    """Create a client for an ``http://``, ``https://`` or ``unix://`` address, or raise ``ValueError``."""
+def create_client(address: str, token: str | None = None, certificate: str | None = None) -> NodeClient:
+    """Create a client for an ``http://``, ``https://`` or ``unix://`` address, or raise ``ValueError``.
+
+    ``certificate`` is the file from which the node takes its own certificate.
+    """
     url = urlsplit(address)
     if url.scheme == "unix" and url.path:
         return create_socket_client(url.path, token)
@@ -312,13 +353,11 @@ def create_client(address: str, token: str | None = None) -> NodeClient:
     def connect(timeout: Seconds) -> http.client.HTTPConnection:
         if url.scheme == "http":
             return _TcpConnection(host, port, timeout=timeout)
-        context = ssl.create_default_context()
-        # Python 3.13's strict mode rejects a private CA without a key identifier.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        return _TlsConnection(host, port, timeout=timeout, context=context)
+        return _TlsConnection(host, port, timeout, certificate)
 
     login = unquote_to_bytes(f"{url.username}:{url.password or ''}") if url.username else b""
-    return NodeClient(f"{url.scheme}://{url.netloc.rpartition('@')[2]}", connect, url.path.rstrip("/"), token, login)
+    place = url.netloc.rpartition("@")[2].replace("*", host)
+    return NodeClient(f"{url.scheme}://{place}", connect, url.path.rstrip("/"), token, login)
 
 
 def create_socket_client(path: str, token: str | None = None) -> NodeClient:

@@ -24,9 +24,16 @@ from cronstable.model.printable import format_count
 from cronstable_builtin.answers.audit import AuditJson
 from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson
 from cronstable_builtin.audit.rules.undone import list_counted
+from cronstable_builtin.audit.rules.versions import WORK_KEYS
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
 from cronstable_builtin.remote.diff_moves import explain_move
-from cronstable_builtin.remote.diff_renames import Successors, find_successors, read_old_schedule, to_mapping
+from cronstable_builtin.remote.diff_renames import (
+    Successors,
+    find_successors,
+    is_file_key,
+    read_old_schedule,
+    to_mapping,
+)
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, node_options
 from cronstable_builtin.remote.start_options import read_node_time
@@ -130,11 +137,15 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
 
 
 def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator[str]:
-    """Yield the pending retries that the edit would end, and the histories that it would hide."""
+    """Yield the pending retries that the edit would end, and the histories that it would hide or give to other work."""
     changed = {job.name for job, changes in difference.changed if any(_ends_retry(job, each) for each in changes)}
     # All commands follow a line of a crontab, but only the audit follows another rename.
     added, successors = {job.name for job in difference.added if not job.options.from_crontab}, difference.successors
     hidden = {*successors.ended, *(old for old, new in successors.renamed.items() if new in added)}
+    for old, new in successors.reused.items():
+        effect = f"{old} keeps its past and any active run, which {new} can overlap"
+        remedy = "rename it first, and reuse the name in a later edit, when the run has ended"
+        yield f"{old}: its work moves to {new}, but that is no rename while the name is in use; {effect}; {remedy}"
     for entry in entries:
         name = entry.get("name")
         if isinstance(retry := entry.get("retry"), dict) and (name in changed or name in difference.removed):
@@ -154,13 +165,15 @@ def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]
         return
     query: Query = [("job", name) for name in sorted(names)] if len(names) <= MAX_NAMES_ASKED else []
     account, counts = fetch_period(node, AuditJson, "/audit", [*query, ("since", AUDITED_SECONDS)]), Counter[str]()
+    period = f"--since {AUDITED_SECONDS // DAY}d"  # The present time would make each node's warning differ.
     for older in to_rows([account.get("older")]):
         account = fetch_period(node, AuditJson, "/audit", [*query, ("from", str(older.get("first")))])
+        period = f"--from {account.get('from')}"
     for entry in to_rows(account.get("jobs")):
         counts[str(entry.get("name"))] += entry.get("not_done") or 0
     for name in sorted(name for name in names if counts[name]):
-        work, since = format_count(counts[name], "occurrence"), account.get("from")
-        remedy = f"repair or dismiss that first; see `cronstable audit {shlex.quote(name)} --from {since}`"
+        work = format_count(counts[name], "occurrence")
+        remedy = f"repair or dismiss that first; see `cronstable audit {shlex.quote(name)} {period}`"
         yield f"{name}: the edit leaves {work} behind as not done; {remedy}"
 
 
@@ -222,9 +235,9 @@ def compare(
     removed = tuple(name for name in before if name not in names)
     other = running.get("job_set_id") != job_set_id and not (added or removed or changed)
     calendars = dict(_compare_calendars(to_mapping(running.get("calendars")), define_calendars(defined)))
-    return Difference(
-        added, removed, tuple(changed), not_compared, other, calendars, find_successors(before, wanted, key)
-    )
+    reworked = (job for job, changes in changed if any(each.path[0] in (*WORK_KEYS, job.runner) for each in changes))
+    successors = find_successors(before, wanted, reworked, key)
+    return Difference(added, removed, tuple(changed), not_compared, other, calendars, successors)
 
 
 def _compare_job(
@@ -269,7 +282,7 @@ def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[
 
 def _is_copied(change: KeyChange, old_source: str, new_source: str) -> bool:
     """Return True if a relative path differs only because the job's file is in another directory."""
-    if change.path[-1] not in ("fromFile", "env_file"):
+    if not is_file_key(change.path[-1]):
         return False
     old, new = (os.path.join(os.path.dirname(source), "") for source in (old_source, new_source))
     return str(change.old).startswith(old) and change.new == new + str(change.old).removeprefix(old)
@@ -343,7 +356,8 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
     if difference.other and difference.not_compared:
         click.echo("the job-set IDs differ: a hidden value such as a URL changes, or the names in an env_file do")
     elif difference.other:
-        click.echo("the job-set IDs differ: something outside the job definitions changes, such as env_file names")
+        examples = "env_file names, or the folder in which a runner's relative path begins"
+        click.echo(f"the job-set IDs differ: something outside the job definitions changes, such as {examples}")
     elif not difference:
         click.echo("no job would change; other sections, such as `web` and `cluster`, are not compared")
     if difference.not_compared:

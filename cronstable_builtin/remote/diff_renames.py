@@ -30,16 +30,23 @@ class Successors(Struct):
     """``renamed``: the new name of each job that gets another. ``ended``: the jobs that no new job continues.
 
     ``doubtful``: the jobs for which that depends on hidden values that could not be compared.
+    ``reused``: the job that gets the work of each changed job. That is no rename, because a name stays in use.
     """
 
     renamed: dict[str, str] = {}
     ended: list[str] = []
     doubtful: list[str] = []
+    reused: dict[str, str] = {}
 
 
 def to_mapping(value: Json) -> Mapping[str, Json]:
     """Return a JSON object, or an empty one for any other value."""
     return value if isinstance(value, dict) else {}
+
+
+def is_file_key(name: str) -> bool:
+    """Return True if the key names a file, whose path may have been written relative to the job's file."""
+    return name == "env_file" or name.endswith("File")
 
 
 def read_old_schedule(row: DefinitionJson) -> Schedule:
@@ -56,7 +63,9 @@ def read_old_schedule(row: DefinitionJson) -> Schedule:
         return Schedule.parse("@manual", job_name=name, zone=zone)
 
 
-def find_successors(before: Mapping[str, DefinitionJson], jobs: Sequence[Job], key: bytes | None) -> Successors:
+def find_successors(
+    before: Mapping[str, DefinitionJson], jobs: Sequence[Job], changed: Iterable[Job], key: bytes | None
+) -> Successors:
     """Return what becomes of the running jobs. ``key`` seals hidden values."""
     found, names = Successors(), {job.name for job in jobs}
     crontabs = {_name_file(job.source) for job in jobs if job.options.from_crontab}
@@ -64,7 +73,11 @@ def find_successors(before: Mapping[str, DefinitionJson], jobs: Sequence[Job], k
     lines = {name: before[name] for name, file in files.items() if file in crontabs or is_crontab(file)}
     _follow_lines(found, lines, jobs)
     gone = {name: row for name, row in before.items() if name not in names and name not in lines}
-    _follow_work(found, gone, [job for job in jobs if job.name not in before and not job.options.from_crontab], key)
+    added = [job for job in jobs if job.name not in before and not job.options.from_crontab]
+    _follow_work(found, gone, added, key)
+    if added and (edited := [job for job in changed if job.name not in lines]):
+        _follow_work(moves := Successors(), {job.name: before[job.name] for job in edited}, [*added, *edited], key)
+        found.reused = {old: new for old, new in moves.renamed.items() if old != new}
     return found
 
 
@@ -121,7 +134,7 @@ def _describe_work(keys: Mapping[str, Json], names: Iterable[str], folders: Sequ
     """Return the visible values of these keys. Paths lose the ``folders``, because ``diff`` may read a copy."""
 
     def shorten(name: str, value: Json) -> Json:
-        if isinstance(value, str) and name in ("fromFile", "env_file"):
+        if isinstance(value, str) and is_file_key(name):
             return value.removeprefix(next(filter(value.startswith, folders), ""))
         return {each: shorten(each, below) for each, below in value.items()} if isinstance(value, dict) else value
 

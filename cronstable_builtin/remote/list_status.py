@@ -65,7 +65,7 @@ _STATES: Final = {
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
 _TROUBLE: Final[tuple[HealthName, ...]] = ("stuck", "failing", "missed", "undone", "retrying", "blocked")
 """The values of a job's health that need a person."""
-_WORDS: Final = {"undone": "not done"}
+_WORDS: Final = {"undone": "not done", "failing": "failed"}
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 """The columns of ``status`` that move below their row first on a narrow terminal."""
 _STATUS_OPTIONAL: Final = ("TOOK", "EXIT")
@@ -133,7 +133,7 @@ def status_command(
     interval: float,
     as_json: bool,
 ) -> None:
-    """Show the status of the jobs of a running node, failing jobs first.
+    """Show the status of the jobs of a running node, failed jobs first.
 
     \b
     cronstable status --url http://node-a:8080
@@ -225,18 +225,21 @@ def _select_node(entry: JobJson, part: NodeRunsJson) -> _JobRow:
     waiting = [each for each in to_rows(entry.get("waiting")) if each.get("node") == node]
     row: _JobRow = {**entry, "running": False, "running_on": [], "queued": False, **part, "waiting": waiting}
     row.pop("undone", None)
-    if to_object(entry.get("retry")).get("node") != node:
+    if to_object(row.get("retry")).get("node") != node:
         row.pop("retry", None)
     if to_object(entry.get("incident")).get("node") != node:
         row.pop("incident", None)
         row.pop("health", None)
+    is_listed = any(each.get("node") == node for each in to_rows(to_object(entry.get("undone")).get("series")))
+    if is_listed and _STATES.get(_get_state(row)) != BAD:
+        row["health"] = "undone"
     return row
 
 
 def _name_nodes(entry: _JobRow) -> str:
-    """Return the nodes on which a job is running or waiting, or else the node of its last run."""
+    """Return the nodes on which a job is running or waiting, or else the node of the run that is shown."""
     runs = entry.get("running_on") or entry.get("waiting") or ()
-    nodes = [run.get("node") for run in runs] or [(entry.get("last_run") or entry).get("node")]
+    nodes = [run.get("node") for run in runs] or [_get_shown_run(entry).get("node") or entry.get("node")]
     return sanitize(", ".join(sorted({node or "" for node in nodes})))
 
 
@@ -361,9 +364,7 @@ def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
 
 def _describe_undone(entry: JobJson) -> Iterator[str]:
     for undone in to_rows([entry.get("undone")]):
-        first = next((each.get("first") for each in to_rows(undone.get("series"))), None)
-        since = format_time(first, choose_shown_zone(entry))
-        yield f"{undone.get('count')} not done, see `cronstable audit --since {since}`"
+        yield f"{undone.get('count')} to repair"
 
 
 def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
@@ -383,17 +384,26 @@ def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
         notes.append(retry)
     if (waiting := to_rows(entry.get("waiting", []))) and entry.get("health") != "stuck":
         notes.append(format_waiting(waiting, now))
-    elif run.get("skip_detail") and run.get("outcome") == "success":
-        notes.append(f"confirmed by {run.get('started_by')}: {run['skip_detail']}")
+    else:
+        notes += _describe_cause(entry, run)
+    return "; ".join(notes)
+
+
+def _describe_cause(entry: JobJson, run: RunJson) -> Iterator[str]:
+    """Yield why the shown run has ended or was skipped. After a pause or a rename, yield the oldest cause to repair."""
+    if run.get("skip_detail") and run.get("outcome") == "success":
+        yield f"confirmed by {run.get('started_by')}: {run['skip_detail']}"
     elif run.get("skip_detail") and run.get("skip_reason") != "paused":
-        notes.append(explain_reason(run.get("skip_reason"), run["skip_detail"]))
+        yield explain_reason(run.get("skip_reason"), run["skip_detail"])
+    elif entry.get("undone") and (not run or (run.get("skip_reason") == "paused" and not entry.get("paused"))):
+        oldest = to_rows(to_object(entry["undone"]).get("series"))[:1]
+        yield from filter(None, (each.get("text") for each in oldest))
     elif run.get("skip_reason"):
         count = run.get("skipped_count")
         several = f"{count} occurrences: " if isinstance(count, int) and count > 1 else ""
-        notes.append(several + explain_skip(run["skip_reason"], None))
+        yield several + explain_skip(run["skip_reason"], None)
     elif run.get("outcome") == "failure" and run.get("fail_reason"):
-        notes.append(explain_end(run))
-    return "; ".join(notes)
+        yield explain_end(run)
 
 
 def _count_jobs(summary: SummaryJson) -> str:

@@ -81,20 +81,26 @@ def select_node(*, url: str | None, socket: str | None, config: str | None, toke
             raise click.UsageError(f"which node? --url http://HOST:PORT, --socket PATH, -c CONFIG, or {URL_VARIABLE}")
     source = token_file or os.environ.get(TOKEN_FILE_VARIABLE) or ""
     token = read_token(source) if source else os.environ.get(TOKEN_VARIABLE) or None
+    certificate = None
     if socket is None and url is None:
-        url, configured = _read_web_section(config or DEFAULT_CONFIG)
+        url, configured, certificate = _read_web_section(config or DEFAULT_CONFIG)
         if token is None and configured is not None:
             token, source = read_token(configured), configured
     try:
-        client = create_client(url, token) if url is not None else create_socket_client(str(socket), token)
+        client = create_socket_client(str(socket), token) if url is None else create_client(url, token, certificate)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     return replace(client, token_source=source or TOKEN_VARIABLE)
 
 
-def _read_web_section(path: str) -> tuple[str, str | None]:
-    """Return a configuration's first address, and the file of its first token that has the scope ``control``."""
-    web = require_config(path).sections.get("web", {})
+def _read_web_section(path: str) -> tuple[str, str | None, str | None]:
+    """Return a configuration's first address, and the files of its first ``control`` token and of its certificate."""
+    from cronstable.cli.loading import load_section
+
+    config = load_section(path, "web").config
+    if config is None or "web" not in config.sections:
+        config = require_config(path)  # Its findings may say why.
+    web = config.sections.get("web", {})
     listen = web.get("listen")
     first = listen[0] if isinstance(listen, list) and listen else listen
     if not isinstance(first, str):
@@ -103,7 +109,8 @@ def _read_web_section(path: str) -> tuple[str, str | None]:
     labelled = (row for row in tokens if isinstance(row, dict) and "control" in str(row.get("scopes")))
     rows = (row for row in (web.get("authToken"), *labelled) if isinstance(row, dict))
     files = (row.get("fromFile") for row in rows if not row.get("value"))
-    return first, next((file for file in files if isinstance(file, str) and file), None)
+    certificate = str(tls["cert"]) if isinstance(tls := web.get("tls"), dict) and tls.get("cert") else None
+    return first, next((file for file in files if isinstance(file, str) and file), None), certificate
 
 
 def is_pattern(node: NodeClient, text: str) -> bool:

@@ -16,16 +16,18 @@ _QUERIES: Final[Mapping[Literal["overlaps", "repeats"], str]] = {"overlaps": "on
 """The query parameter that causes each kind of refusal, by the field that marks it."""
 
 
-def start_with_consent(post: Callable[[dict[str, str]], StartedJson], *, yes: bool) -> StartedJson:
+def start_with_consent(post: Callable[[dict[str, str]], StartedJson], *, yes: bool, once: bool = False) -> StartedJson:
     """Return the response to a start. ``post`` sends the request with the given query.
 
     A user at a terminal is asked before an overlap or a repeat, unless ``yes`` is set. Anyone else gets a warning.
+    With ``once``, a repeat is always refused.
     """
     query = dict.fromkeys(_QUERIES.values(), "refuse") if not yes and can_ask() else {}
+    always = {"onRepeat": query.pop("onRepeat", "refuse")} if once else {}
     answered: list[str] = []
     while True:
         try:
-            response = post(query)
+            response = post(query | always)
         except ErrorResponse as error:
             if not (names := [name for field, name in _QUERIES.items() if error.document.get(field) and name in query]):
                 raise

@@ -22,11 +22,7 @@ MAX_TIMES_NAMED: Final = 10
 def list_effects(node: NodeClient, patterns: Sequence[str], pause: PauseStateJson) -> Iterator[str]:
     """Yield the notes on a ``pause`` of the jobs that match the ``patterns``."""
     entries = {str(row.get("name")): row for row in node.get_rows(JobJson, "/jobs")}
-    parents, children = dict[str, list[str]](), dict[str, list[str]]()
-    for name, row in entries.items():
-        for parent in row.get("parents") or ():
-            parents.setdefault(name, []).append(parent)
-            children.setdefault(parent, []).append(name)
+    parents, children = _link_jobs(entries)
     globs = [each for each in patterns if each not in entries]
     paused = [name for name in entries if name in patterns or any(fnmatchcase(name, each) for each in globs)]
     affected = _follow(paused, children)
@@ -34,14 +30,28 @@ def list_effects(node: NodeClient, patterns: Sequence[str], pause: PauseStateJso
         yield f"the pause also affects the jobs that come after {'it' if len(paused) == 1 else 'them'}: {others}"
     length = (read_time(pause.get("until")) or 0) - (read_time(pause.get("since")) or 0)
     soon = [name for name in affected if _may_be_due(entries[name], length)]
-    needing_each = set(_follow(_select_run_all(node, _follow(soon, parents)), children))
+    keys = dict(_fetch_keys(node, _follow(soon, parents)))
+    needing_each = set(_follow((name for name in keys if keys[name].get("onMissed") == OnMissed.RUN_ALL), children))
     due = {name: None for name in soon if name in needing_each}
     firsts = [name for name in due if due.keys().isdisjoint(parents.get(name, ()))]
     for name in firsts[:MAX_JOBS_NAMED]:
-        yield from _warn_of_skips(node, name, pause, is_paused=name in paused, has_children=name in children)
+        if keys.get(name, {}).get("onPaused") == "repair":
+            yield f"the skipped times of {name} are to repair after the pause; then use `cronstable rerun --to-repair`"
+        else:
+            yield from _warn_of_skips(node, name, pause, is_paused=name in paused, has_children=name in children)
     if len(firsts) > MAX_JOBS_NAMED:
         more = format_count(len(firsts) - MAX_JOBS_NAMED, "more job")
         yield f"warning: the same goes for up to {more}; `cronstable audit` will list their times as left out"
+
+
+def _link_jobs(entries: Mapping[str, JobJson]) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
+    """Return the parents and the children of each job that has some."""
+    parents, children = dict[str, list[str]](), dict[str, list[str]]()
+    for name, row in entries.items():
+        for parent in row.get("parents") or ():
+            parents.setdefault(name, []).append(parent)
+            children.setdefault(parent, []).append(name)
+    return parents, children
 
 
 def _follow(names: Iterable[str], links: Mapping[str, Sequence[str]]) -> list[str]:
@@ -53,12 +63,11 @@ def _follow(names: Iterable[str], links: Mapping[str, Sequence[str]]) -> list[st
     return list(found)
 
 
-def _select_run_all(node: NodeClient, names: Sequence[str]) -> Iterator[str]:
+def _fetch_keys(node: NodeClient, names: Sequence[str]) -> Iterator[tuple[str, Mapping[str, object]]]:
     is_few = len(names) <= MAX_JOBS_NAMED
     for path in [build_job_path(name, "/definition") for name in names] if is_few else ["/definitions"]:
         for row in to_rows(node.get(DefinitionsJson, path).get("jobs")):
-            if to_object(row.get("keys")).get("onMissed") == OnMissed.RUN_ALL:
-                yield str(row.get("name"))
+            yield str(row.get("name")), to_object(row.get("keys"))
 
 
 def _may_be_due(entry: JobJson, within: float) -> bool:

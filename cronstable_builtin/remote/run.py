@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from contextlib import closing
+from datetime import UTC
 
 import click
 
@@ -12,7 +13,7 @@ from cronstable.cli.terminal import convert_times, format_duration, format_time,
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
 from cronstable.system.clock import SystemIds
-from cronstable_builtin.answers.actions import StartedJson
+from cronstable_builtin.answers.actions import RerunsJson, StartedJson
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunRowJson
@@ -30,6 +31,7 @@ from cronstable_builtin.remote.client import (
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options
 from cronstable_builtin.remote.overlap import can_ask, start_with_consent
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
+from cronstable_builtin.remote.repair.rerun_plans import format_batch, post_batch
 from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 from cronstable_builtin.remote.why_not_due import fetch_not_due_reason, format_not_due
@@ -41,6 +43,7 @@ from cronstable_builtin.remote.why_not_due import fetch_not_due_reason, format_n
 @param_options
 @click.option("--scheduled-at", "when", metavar="T", help="Run the job for this scheduled time.")
 @click.option("--force", is_flag=True, help="Start even into a full pool or beside a retry, and accept any T.")
+@click.option("--repair", is_flag=True, help="Refuse a T that has succeeded, wait, and rerun the blocked children.")
 @click.option("--wait", is_flag=True, help="Wait for the run to finish and print its outcome.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the run's record.")
@@ -51,6 +54,7 @@ def run_command(
     sources: dict[str, str],
     when: str | None,
     force: bool,
+    repair: bool,
     wait: bool,
     yes: bool,
     as_json: bool,
@@ -74,6 +78,8 @@ def run_command(
     Exit code: 0 if the job started, 1 if the request fails, 2 for wrong usage. With --wait, it is also 1 if the run
     does not succeed or the node loses track of it.
     """
+    if repair and when is None:
+        raise click.UsageError("--repair needs the time of the occurrence in --scheduled-at")
     moment = None if when is None else parse_moment(when)
     ask = not yes and can_ask()
     needs_entry = params or sources or moment is not None or ask
@@ -101,16 +107,32 @@ def run_command(
                 raise NodeError(f"{sanitize(error.message)} (--force)") from None
             raise
 
-    response = start_with_consent(start, yes=yes)
+    response = start_with_consent(start, yes=yes, once=repair)
     run_id = response.get("run_id")
-    if not wait:
+    if not (wait or repair):
         _print_result(response, as_json, f"{started}{f', run {run_id}' if run_id else ''}")
         return 0
     if not isinstance(run_id, str):
         raise NodeError(f"{node.label} started {job!r} but returned no run ID")
     if not as_json:
         click.echo(f"{started}, run {run_id}; waiting for it to finish", err=True)
-    run = _wait_for_run(node, job, run_id)
+    code = _show_end(job, _wait_for_run(node, job, run_id), as_json=as_json)
+    if repair and not code:
+        _rerun_children(node, job, body["scheduledAt"])
+    return code
+
+
+def _rerun_children(node: NodeClient, job: str, at: Json) -> None:
+    """Rerun the descendants of an occurrence that are not done."""
+    plan = node.post(RerunsJson, build_job_path(job, "/rerun"), {"scheduledAt": at, "dryRun": True})
+    rows = (row for row in to_rows(plan.get("occurrences"))[1:] if row.get("standing") == "not_done")
+    wanted: list[Json] = [{"job": row.get("job"), "scheduledAt": row.get("scheduled_at")} for row in rows]
+    if wanted:
+        click.echo(format_batch(post_batch(node, wanted), "rerunning", UTC), err=True)
+
+
+def _show_end(job: str, run: RunRowJson, *, as_json: bool) -> int:
+    """Print how a run has ended, and return the exit code."""
     outcome, reason = run.get("outcome"), run.get("fail_reason")
     detail = f": {explain_failure(str(reason))}" if reason and reason != outcome else ""
     took = f" in {duration}" if (duration := format_duration(run.get("duration"))) else ""

@@ -42,8 +42,9 @@ def _explain_omission(plan: RerunPlan) -> str | None:
     label = format_scheduled_at(root.scheduled_at)
     if root.status is OccurrenceStatus.SUCCESS and plan.needs_force:
         return f"{label} has succeeded"
-    if root.standing is Standing.LEFT_OUT:
-        return f"{label} needs no repair: {root.text}"
+    is_needed = plan.refusal is None and any(each.standing is Standing.NOT_DONE for each in plan.reruns)
+    if root.standing is Standing.LEFT_OUT and not is_needed:
+        return f"{label} was {root.text}"
     if root.status is OccurrenceStatus.INTERRUPTED or plan.needs_force:
         return f"{label} may have succeeded; check its work, and repair this job alone"
     return plan.refusal

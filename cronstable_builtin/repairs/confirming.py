@@ -60,8 +60,9 @@ class Confirming:
             started = await self._start_children(row, series.first, by, has_children=bool(children))
             reruns = started or ()
             if left := [name for name in children if all(each.job != name for each in reruns)]:
-                cause = "the leader has not answered" if started is None else "they were not skipped for it"
+                cause = "the leader has not answered" if started is None else "they may have run or were left out"
                 warnings.append(f"not started, because {cause}: {', '.join(left[:NAMED_JOBS])}; see `cronstable audit`")
+            self._undone.note_accepted(reruns)
             await self._undone.read([job.name], series.first)
             self._alerts.end_incident(job, row)
         return Done(dismissed=(series,), blocked=children, reruns=reruns, message="; ".join(warnings) or None)

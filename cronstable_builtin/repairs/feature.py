@@ -10,6 +10,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.repairs.confirming import Confirming
+from cronstable_builtin.repairs.dismiss_commands import DismissCommands
 from cronstable_builtin.repairs.endings import Endings
 from cronstable_builtin.repairs.late_successes import LateSuccesses
 from cronstable_builtin.repairs.repairs import Repairs
@@ -46,7 +47,7 @@ class RepairsFeature:
             occurrences=core.occurrence_lookup,
             endings=endings,
             runs=view.shared_runs,
-            undone=audit.undone_list,
+            host=core.daemon_host,
             standings=standings,
             status_exchange=view.status_exchange,
             calls=view.leader_calls,
@@ -93,7 +94,7 @@ class RepairsFeature:
             clock=core.clock,
             log=core.log,
         )
-        self.confirming = Confirming(
+        confirming = Confirming(
             current=core.current,
             dismissing=audit.dismissing,
             journal=core.journal,
@@ -104,6 +105,14 @@ class RepairsFeature:
             alerts=core.alerts,
             ids=core.ids,
             clock=core.clock,
+        )
+        self.dismiss_commands = DismissCommands(
+            current=core.current,
+            dismissing=audit.dismissing,
+            confirming=confirming,
+            runs=view.shared_runs,
+            messenger=view.messenger,
+            handlers=view.request_handlers,
         )
 
     @feature_hook

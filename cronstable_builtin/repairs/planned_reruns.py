@@ -8,7 +8,7 @@ from dataclasses import replace
 from msgspec import Struct
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.model.account import DISMISSED, JobHistory, Series, Standing, has_joined_later
+from cronstable.model.account import DISMISSED, NO_HISTORY, JobHistory, Series, Standing, has_joined_later
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
@@ -36,6 +36,13 @@ class PlannedRerun(Struct, frozen=True):
         if self.rerun.status is OccurrenceStatus.INTERRUPTED:
             return not self.job.options.rerun_unfinished
         return self.rerun.status is OccurrenceStatus.UNKNOWN
+
+    @property
+    def may_have_started(self) -> bool:
+        """True if it was due, and no row says whether it has started, as after a restore of the store."""
+        if self.series is None or self.rerun.standing is None:
+            return False
+        return self.series.may_have_run and self.series.cause not in (INTERRUPTED, NO_HISTORY)
 
     @property
     def key(self) -> ParentOccurrence:
@@ -119,6 +126,7 @@ def split_spared(
         is_given_up = has_own_dismissal or (each.is_dismissed and not root.is_dismissed)
         is_blocked = status is OccurrenceStatus.SKIPPED and not without_result.isdisjoint(own)
         may_have_run = each.has_joined_later or (status is OccurrenceStatus.INTERRUPTED and each.is_in_doubt)
+        may_have_run |= each.may_have_started and not force
         if is_given_up or is_blocked or (may_have_run and not repeats_all):
             without_result.add(each.key)
         follows = repeats_successes or any(parent in repeated and parent[0] not in required for parent in own)
@@ -145,7 +153,7 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
         left = [each for each in planned[1:] if each.rerun.status is not OccurrenceStatus.SUCCESS]
         if left:
             return f"{root.label} has succeeded, but {left[0].label} has not; name that job, or force the rerun"
-        return f"{root.label} has succeeded; name a job and a time that failed, or force the rerun"
+        return f"{root.label} has succeeded; --force would do it twice, and `cronstable audit` lists what is not done"
     if not root.is_in_doubt:
         return None
     remedy = "check its work; then confirm it (dismiss --succeeded), or force the rerun (--force)"
@@ -157,3 +165,16 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
         "name a job and a time that failed, or force the rerun; if the run that failed was manual, use `cronstable run`"
     )
     return f"{root.label} has no known result, so it may have succeeded; {remedy}"
+
+
+def explain_blocked(root: PlannedRerun, rules: JobRules) -> str | None:
+    """Return the refusal for a child that would only be skipped again, because an ancestor is not done."""
+    cause = root.series.blocked_by if root.series and root.rerun.status is OccurrenceStatus.SKIPPED else None
+    if (
+        cause is None
+        or cause.standing is not Standing.NOT_DONE
+        or cause.job not in rules.list_required([root.job.name])
+    ):
+        return None
+    ancestor = f"{cause.job} for {format_scheduled_at(cause.first)}"
+    return f"{root.label} comes after {ancestor}, which is not done; `cronstable audit --to-repair` has the repair"

@@ -19,10 +19,8 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.retry.lookup import RetryLookup
 from cronstable.engine.retry.retries import Retries
-from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.rules.records import decode_run, encode_run
-from cronstable.model.account import JobHistory
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
@@ -32,7 +30,8 @@ from cronstable.model.results import find_interrupted, find_result, is_done, sta
 from cronstable.model.runs import RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import Refused, StartRun
-from cronstable_builtin.audit.undone import UndoneList
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.judging import make_judge
 from cronstable_builtin.cluster_view.statuses.leader_calls import ANSWER_TIMEOUT, LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_builtin.repairs.endings import Endings, explain_skip
@@ -45,10 +44,10 @@ from cronstable_builtin.repairs.rules.repairs import (
     add_series,
     explain_dismissed,
     explain_interrupted,
+    explain_no_repair,
     explain_repeat,
     explain_retrying,
     list_warnings,
-    point_to_rerun,
     sum_up_work,
 )
 from cronstable_builtin.repairs.standings import Standings
@@ -86,7 +85,7 @@ class Repairs(RunObserver, RetryAdviser):
     _occurrences: OccurrenceReader
     _endings: Endings
     _runs: ClusterRuns
-    _undone: UndoneList
+    _host: Host
     _standings: Standings
     _status_exchange: StatusExchange
     _calls: LeaderCalls
@@ -109,13 +108,13 @@ class Repairs(RunObserver, RetryAdviser):
         checked = await self._check(attempt, command)
         if isinstance(checked, Refused) or checked.at is not None or attempt.params:
             return checked
-        job, now = attempt.job, int(self._clock.now().wall)
-        advice = point_to_rerun(self._undone.list_own(job.name), self._build_history(job), now)
+        entry = make_judge(self._host.snapshot()).advise_next(attempt.job)
+        advice = None if entry is None else explain_no_repair(entry)
         return Checked(None, "; ".join(filter(None, (checked.warning, advice))) or None)
 
     async def _check(self, attempt: Attempt, command: StartRun) -> Checked | Refused:
         job, run_id, at = attempt.job, attempt.run_id or "", attempt.requested_for
-        if not (read_retry_policy(job.options.raw).allows(1) or (at is not None and job.schedule.timed)):
+        if not (job.options.retry.allows(1) or (at is not None and job.schedule.timed)):
             return Checked(at)
         request = AskHold(job.name, run_id, at, attempt.params, tuple(sorted(command.params)), takes_time=at is None)
         self._hold(job, request)
@@ -174,7 +173,7 @@ class Repairs(RunObserver, RetryAdviser):
         """Return False if the shared runs show that the leader has no work of the job, and it need not be asked."""
         runs, coverage = self._runs.get_job(job), self._runs.get_coverage()
         is_waiting = any(job.name in each.waiting or job.name in each.retries for each in self._runs.list_members())
-        has_failed = runs.last is not None and runs.last.failing and read_retry_policy(job.options.raw).allows(1)
+        has_failed = runs.last is not None and runs.last.failing and job.options.retry.allows(1)
         is_scheduled = any(run.key.trigger is not Trigger.MANUAL for _, run in runs.running)
         return found.has_retry or is_waiting or has_failed or is_scheduled or coverage.note is not None
 
@@ -263,14 +262,6 @@ class Repairs(RunObserver, RetryAdviser):
             lacks_other_nodes=self._scopes.is_elected(job) and self._runs.get_coverage().source == "none",
             interrupted=None if interrupted is None else interrupted.key.run_id,
         )
-
-    def _build_history(self, job: Job) -> JobHistory:
-        """Return the recent rows of a job and of the parents that it requires."""
-        required = (name for scope in self._current.config.rules.scopes.get(job.name, ()) for name in scope.required)
-        parents = [
-            JobHistory(each, self._get_runs(each).history) for each in map(self._current.jobs.get, required) if each
-        ]
-        return JobHistory(job, self._get_runs(job).history, parents=parents)
 
     def _get_runs(self, job: Job) -> JobRuns:
         return self._runs.get_job(job, None if self._scopes.get(job).all_runs else self._current.node)

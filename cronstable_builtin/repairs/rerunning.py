@@ -22,7 +22,6 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.retry.retries import Retries
-from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
@@ -40,6 +39,7 @@ from cronstable_builtin.repairs.planned_reruns import (
     PlannedRerun,
     add_standing,
     choose_status,
+    explain_blocked,
     explain_refusal,
     list_roots,
     mark_if_newer,
@@ -220,14 +220,15 @@ class Rerunning:
         """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
         reruns, spared = tuple(each.rerun for each in planned), tuple(each.rerun for each in left)
         if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(planned, force=force)) is None:
-            return RerunPlan(reruns, self._check_gate(planned[0].job), spared=spared)
+            blocked = None if force else explain_blocked(planned[0], self._current.config.rules)
+            return RerunPlan(reruns, self._check_gate(planned[0].job) or blocked, spared=spared)
         if self._claims.needs_claim(planned[0].job) and self._claims.is_in_open_gap(*planned[0].key):
             return RerunPlan(reruns, _TOO_EARLY, is_temporary=True, spared=spared)
         return RerunPlan(reruns, refusal, needs_force=explain_refusal(planned, force=True) is None, spared=spared)
 
     def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd, series: Series | None) -> Rerun:
         """Return the attempt that would repeat an occurrence. A pending retry is that attempt."""
-        work, attempt = name_occurrence(job.name, at), read_retry_policy(job.options.raw).begin_round(ending.attempt)
+        work, attempt = name_occurrence(job.name, at), job.options.retry.begin_round(ending.attempt)
         if self._repairs.is_running(work):
             return Rerun(job.name, at, attempt, OccurrenceStatus.PENDING, "a manual run for that time is running")
         if (waiting := self._retries.find_waiting(work)) is not None:

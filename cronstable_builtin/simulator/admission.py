@@ -16,6 +16,7 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, DecisionRing, Verdict
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.renames import Renames
 from cronstable.model.runs import RunKey
 from cronstable_builtin.simulator.engine import FiberWakeup, Steps, follow
 from cronstable_builtin.simulator.node import DaemonProcess
@@ -38,6 +39,7 @@ class SimAdmissionContext:
     ) -> None:
         self.jobs: Mapping[str, Job] = world.jobs
         self.rules: JobRules = world.setup.rules
+        self.renames = Renames()
         self._decisions = decisions
         self._runs = runs
         self._record = record

@@ -17,7 +17,6 @@ from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.occurrences.due import BACKWARD_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable.engine.retry.reservations import Reservations
 from cronstable.engine.retry.rules import sequence as retry
-from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.sequence import GateAnswer, Relaunch, RetryEvent, RetrySequence
 from cronstable.engine.runs.launcher import HeldClaim
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE, Enqueue, QueueFull, Replace, SkipOverlap, decide_overlap
@@ -219,7 +218,7 @@ class SimScheduler:
         key = attempt.make_key(attempt.run_id or self._rng.token(8))
         run = _ActiveRun(job, key, self._process.now().wall, ahead, queued)
         self._runs.setdefault(job.name, []).append(run)
-        self._step_retries(job.name, retry.Admitted(key, read_retry_policy(job.options.raw)))
+        self._step_retries(job.name, retry.Admitted(key, job.options.retry))
         self._admissions.on_admitted(job, key)
         self._process.start(self._run(run, attempt, decision, claim))
         return decision

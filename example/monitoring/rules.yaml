@@ -11,7 +11,10 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           description: The daemon is down or unreachable. In a cluster, other nodes take over its jobs.
       - alert: CronstableJobFailed
-        expr: sum by (cluster, namespace, service, job, job_name) (increase(cronstable_job_permanent_failures_total[15m])) > 0
+        # The health lasts until the repair. The counter also shows a failure that has ended between two scrapes.
+        expr: |
+          sum by (cluster, namespace, service, job, job_name) (increase(cronstable_job_permanent_failures_total[15m])) > 0
+          or max by (cluster, namespace, service, job, job_name) (cronstable_job_health{health="failing"})
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job_name }} failed permanently"
@@ -37,12 +40,21 @@ groups:
         annotations:
           summary: "{{ $labels.job_name }} has work that is not done"
           description: An earlier occurrence needs `cronstable rerun` or `cronstable dismiss`. `cronstable audit` lists it.
+      - alert: CronstableJobToRepair
+        # It covers what no other rule does: a blocked job, or one that is being retried for a newer time.
+        expr: |
+          max by (cluster, namespace, service, job, job_name) (cronstable_job_to_repair) > 0
+          unless max by (cluster, namespace, service, job, job_name) (cronstable_job_health{health=~"failing|missed|undone|stuck"})
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job_name }} has {{ $value }} to repair"
+          description: "`cronstable audit --to-repair` has the causes. Then run `cronstable rerun --to-repair`."
       - alert: CronstableJobStuck
         expr: max by (cluster, namespace, service, job, job_name) (cronstable_job_health{health="stuck"})
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job_name }} is stuck"
-          description: A run lasts far longer than usual, and later ones cannot start. `cronstable cancel JOB` ends it.
+          description: A run holds back later ones, or has outlived its timeout. Try `cronstable cancel JOB`.
       - alert: CronstableStateStoreDown
         expr: cronstable_state_available == 0
         for: 2m

@@ -52,9 +52,13 @@ tests:
       - {series: 'cronstable_job_permanent_failures_total{instance="a",job_name="pay"}', values: 30+0x5 31+0x5}
       - {series: 'cronstable_job_health{instance="a",job_name="export",health="missed"}', values: 1+0x10}
       - {series: 'cronstable_job_health{instance="b",job_name="export",health="missed"}', values: 1+0x10}
+      - {series: 'cronstable_job_health{instance="a",job_name="night",health="failing"}', values: 1+0x10}
       - {series: 'cronstable_job_health{instance="a",job_name="bill",health="undone"}', values: 1+0x10}
       - {series: 'cronstable_job_health{instance="a",job_name="backup",health="stuck"}', values: 1+0x10}
       - {series: 'cronstable_job_health{instance="b",job_name="backup",health="stuck"}', values: 1+0x10}
+      - {series: 'cronstable_job_to_repair{instance="a",job_name="bill"}', values: 2+0x10}
+      - {series: 'cronstable_job_to_repair{instance="a",job_name="child"}', values: 1+0x10}
+      - {series: 'cronstable_job_to_repair{instance="a",job_name="fine"}', values: 0+0x10}
       - {series: 'cronstable_state_available{instance="a"}', values: 0+0x10}
       - {series: 'cronstable_log_store_failing{instance="a"}', values: 1+0x10}
     promql_expr_test:
@@ -62,8 +66,10 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="CronstableJobFailed",job_name="pay"}', value: 1}
+          - {labels: '{alertname="CronstableJobFailed",job_name="night"}', value: 1}
           - {labels: '{alertname="CronstableJobMissed",job_name="export"}', value: 1}
           - {labels: '{alertname="CronstableJobUndone",job_name="bill"}', value: 1}
+          - {labels: '{alertname="CronstableJobToRepair",job_name="child"}', value: 1}
           - {labels: '{alertname="CronstableJobStuck",job_name="backup"}', value: 1}
           - {labels: '{alertname="CronstableStateStoreDown"}', value: 1}
           - {labels: '{alertname="CronstableLogStoreFails"}', value: 1}

@@ -63,7 +63,7 @@ def test_opening_a_store_loads_none_of_the_daemons_values(imported_by: ImportedB
     """A losing call of ``cronstable once`` mostly imports. So the stores import ``Host`` only for type checkers."""
     stores = ", ".join(f"cronstable_{name}.state" for name in ("fs", "postgres", "redis", "etcd"))
     loaded = imported_by("-c", f"import cronstable_once.command, {stores}")
-    assert "cronstable.config.state_section" in loaded
+    assert "cronstable.config.one_section" in loaded
     assert not loaded & {"cronstable.plugin.contract.host", "cronstable.model.runs", "cronstable.engine"}
 
 

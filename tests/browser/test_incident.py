@@ -66,7 +66,7 @@ def test_urgent_jobs_come_first_with_their_reasons_in_words(troubled, open_page)
     page.locator("#views a").nth(1).click()
     incident = page.locator('[data-name="x-exit"]')
     expect(incident.locator(".error-line")).to_have_text("disk full")
-    expect(incident).to_contain_text("2 times in a row since")
+    expect(incident).to_contain_text("2 runs in a row since")
 
 
 def test_no_click_starts_a_job_without_confirmation(troubled, open_page):
@@ -149,7 +149,7 @@ def test_an_interrupted_occurrence_is_repeated_only_by_force(daemons, open_page,
     node.start()
     node.wait_for("jobs/charge", lambda found: found and "undone" in found)
     page = open_page(node.url)
-    undone, dialog = page.get_by_role("group", name="Not done"), page.get_by_role("dialog")
+    undone, dialog = page.get_by_role("group", name="To repair"), page.get_by_role("dialog")
     expect(undone).to_contain_text("It may have succeeded")
     undone.get_by_role("button", name="Rerun").click()
     expect(dialog).to_contain_text("It may already have succeeded.")
@@ -175,16 +175,16 @@ def test_a_person_can_close_each_kind_of_incident(daemons, open_page, page_error
     page = open_page(f"{node.url}#/incidents")
     expect(page.locator(".group h2")).to_have_text("4 jobs: exit 3")
     page.get_by_role("button", name="Rerun all").click()
-    expect(page.get_by_role("dialog")).to_contain_text(re.compile("Rerun 3 jobs.*Left out:manual"))
+    expect(page.get_by_role("dialog")).to_contain_text(re.compile("Rerun 3 occurrences.*Left out:manual"))
     confirm(page, "Cancel")
     page.get_by_role("button", name="Details of held").click()
     expect(page.locator("[data-name=held]")).to_contain_text("onlyIfLastSucceeded")
     for name, button, title, left in [
-        ("held", "Close the incident", "Dismiss the incident", 3),
-        ("manual", "Dismiss", "Dismiss the incident", 2),
+        ("held", "Release the job", "Dismiss the failure", 3),
+        ("manual", "Dismiss", "Dismiss the failure", 2),
         ("finished", "Done by hand", "Has finished succeeded", 1),
         ("given-up", "Dismiss", "Dismiss 1 occurrence", 1),
-        ("given-up", "Dismiss", "Dismiss the incident", 0),
+        ("given-up", "Dismiss", "Dismiss the failure", 0),
     ]:
         page.locator(f"[data-name={name}]").get_by_role("button", name=button).click()
         page.get_by_role("dialog", name=title).get_by_role("textbox").fill("checked")
@@ -242,7 +242,7 @@ def test_every_node_explains_the_failure_of_a_dead_leader(daemons, open_page, pa
         node.wait_for("cluster", lambda view: view["leader"] in ("node-b", "node-c"))
         view = node.get("cluster")
         page = open_page(node.url)
-        page.get_by_role("link", name="Incidents").click()  # click 1
+        page.get_by_role("link", name="To repair").click()  # click 1
         incident = page.locator('[data-name="ledger"]')
         expect(incident).to_contain_text(re.compile("ledger failed exit 3ORA-01653Once, at .* on node-a"))
         expect(page.locator("#lead")).to_have_text(

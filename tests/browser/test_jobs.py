@@ -21,6 +21,11 @@ MANY = """(entry, count) => {
     window.fetch = (url, options) =>
         new URL(url).pathname === "/jobs" ? Promise.resolve(new Response(JSON.stringify(list))) : ask(url, options);
 }"""
+HOLD_LOGS = """() => {
+    const [ask, released] = [window.fetch, new Promise((resolve) => (window.releaseLogs = resolve))];
+    window.fetch = (url, options) =>
+        new URL(url).pathname.endsWith("/logs") ? released.then(() => ask(url, options)) : ask(url, options);
+}"""
 
 
 def rows(page: Page) -> Any:
@@ -266,17 +271,22 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     node = daemons({"name": "one|two", **bad}, {"name": "bad", **bad}, {"name": "good"}, name="incident")
     node.wait_until_ready()
     page = open_page(f"{node.url}#/incidents", permissions=["clipboard-read", "clipboard-write"])
-    expect(page.get_by_text("No failing jobs.")).to_be_visible()
+    expect(page.get_by_text("Nothing to repair.")).to_be_visible()
     page.get_by_role("link", name="Jobs").click()
     for name in ("one|two", "bad", "good"):
         row(page, name).get_by_role("button", name="Run").click()
         confirm(page)
         expect(row(page, name)).to_contain_text("ago")
-    page.get_by_role("link", name="Incidents").click()
+    page.evaluate(HOLD_LOGS)
+    page.get_by_role("link", name="To repair").click()
     expect(page.locator("#main .big")).to_have_text(re.compile(r"^2 to repair: 2 jobs fail \(exit 3\) since .*UTC$"))
     incidents = page.locator("#main .decisions li")
     expect(incidents).to_have_count(2)
     expect(incidents.first).to_contain_text("bad failed exit 3")  # the newest first
+    # The output shows that both have one error, so they become a group.
+    page.evaluate("releaseLogs()")
+    expect(page.locator("#main .group h2")).to_have_text("2 jobs: exit 3")
+    expect(page.locator("#main .incidents .name")).to_have_text(["bad", "one|two"])
     tail = page.locator("#main .lines .line")
     expect(tail).to_have_count(2)
     expect(tail.first).to_contain_text("`tick` | pipe")
@@ -293,7 +303,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     expect(page.locator("#main .decisions li")).to_have_count(1)
     page.locator("#drawer").get_by_role("button", name="Run now").first.click()
     confirm(page)
-    expect(page.get_by_text("No failing jobs.")).to_be_visible()
+    expect(page.get_by_text("Nothing to repair.")).to_be_visible()
 
 
 def test_an_incident_is_reported_even_if_its_details_fail_to_load(
@@ -307,7 +317,7 @@ def test_an_incident_is_reported_even_if_its_details_fail_to_load(
     confirm(page)
     expect(row(page, "bad")).to_contain_text("ago")
     page.route("**/jobs/bad/logs*", lambda route: route.fulfill(status=404, json={"error": "no such run"}))
-    page.get_by_role("link", name="Incidents").click()
+    page.get_by_role("link", name="To repair").click()
     expect(page.locator("#main .big")).to_have_text(re.compile(r"^1 to repair: bad fails \(exit 3\) since "))
     expect(page.locator(".incidents")).to_contain_text("Output is missing: no such run.")
 

@@ -65,3 +65,19 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     assert page.evaluate(CHECKS) == []
     page.goto(f"{restarted.url}#/cluster")
     expect(page.locator(".transitions li", has_text="lost")).to_contain_text("2 occurrences missed: no leader could")
+
+
+def test_the_card_of_a_missed_job_sends_the_repair_that_the_node_names(restarted, open_page, mock_response):
+    missed = find_downtime(restarted.get("jobs/tick/runs?limit=1000"))
+    repair = {"action": "rerun", "job": "parent", "from": "2026-01-02T03:00:00+00:00"}
+    job = restarted.get("jobs/tick") | {"health": "missed", "incident": missed, "to_repair": 1}
+    job |= {"next_repair": {"node": None, "repair": repair}}
+    page = open_page("about:blank")
+    for path, answer in {"jobs": [job], "jobs/tick": job, "jobs/parent": job}.items():
+        mock_response(page, path, answer)
+    page.route("**/rerun", lambda route: route.fulfill(json={"occurrences": [], "refusal": "not now"}))
+    page.goto(f"{restarted.url}#/incidents")
+    with page.expect_request("**/jobs/parent/rerun") as sent:
+        page.locator('[data-name="tick"]').get_by_role("button", name="Rerun").click()
+    assert sent.value.post_data_json == {"dryRun": True, "scheduledAt": repair["from"]}
+    expect(page.get_by_text("parent: not now")).to_be_visible()

@@ -92,7 +92,7 @@ def nights(tmp_path_factory, free_ports):
 def test_the_first_screen_shows_friday_and_two_clicks_repair_it(nights, open_page, chain, size):
     nights.play(chain)
     page = open_page(nights.follower.url, size=size)
-    friday = page.get_by_role("group", name="Not done").locator(".series", has_text=f"{chain}-invoice")
+    friday = page.get_by_role("group", name="To repair").locator(".series", has_text=f"{chain}-invoice")
     expect(friday).to_contain_text(f"{nights.label}Failed: exit 3. Blocks {chain}-charge, {chain}-mail.")
     expect(friday).to_be_in_viewport(ratio=1)
     friday.get_by_role("button", name="Rerun").click()
@@ -104,7 +104,7 @@ def test_the_first_screen_shows_friday_and_two_clicks_repair_it(nights, open_pag
     expect(friday).to_have_count(0)
     expect(page.locator("#incident-count")).to_have_text("3")
     expect(page.locator("[data-filter=undone]")).to_have_text(re.compile(r"to repair\s*3"))
-    expect(page.get_by_role("group", name="Not done").get_by_role("heading")).to_have_text("3 occurrences are owed")
+    expect(page.get_by_role("group", name="To repair").get_by_role("heading")).to_have_text("3 to repair")
     expect(page.locator('[data-filter="undone"] b')).to_have_text("3")
     page.goto(f"{nights.follower.url}#/timeline")
     expect(nights.find_cell(page, f"{chain}-mail")).to_have_class("fate f-repaired")
@@ -131,7 +131,7 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
         node.start()
         node.wait_for("jobs/a-mail", lambda job: job and job.get("undone"))
         page = open_page(node.url)
-        series = page.get_by_role("group", name="Not done").locator(".series")
+        series = page.get_by_role("group", name="To repair").locator(".series")
         expect(series.get_by_role("button")).to_contain_text(["It succeeded…", "Rerun", "Dismiss…"])
         expect(series.locator(".primary")).to_have_count(0)
         series.get_by_role("button", name="It succeeded").click()
@@ -145,6 +145,33 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
         page.locator('[data-job="z-charge"] .f-repaired').click()
         expect(page.get_by_role("group", name="This occurrence")).to_contain_text("confirmed by anonymous")
         assert ((tmp_path / "done").read_text().split(), injected(page)) == (["charge", "mail"], [None, 0])
+        page.close()  # It would outlive its node.
+
+
+def test_done_by_hand_confirms_the_child_and_never_its_parent(tmp_path_factory, free_ports, tmp_path, open_page):
+    night = (datetime.now(UTC) - timedelta(hours=12)).replace(second=0, microsecond=0)
+    jobs = [
+        {"name": "invoice", "command": "true", "onMissed": "run-all"},
+        {"name": "charge", "command": "false", "after": "invoice"},
+        {"name": "mail", "command": "true", "after": "charge"},
+    ]
+    with running_daemons(tmp_path_factory, free_ports) as start:
+        node = start(*(job | {"schedule": f"{night:%M %H} * * *"} for job in jobs), state={"path": f"{tmp_path}/state"})
+        node.wait_until_ready()
+        node.request("POST", "jobs/invoice/rerun", {"force": True})
+        node.wait_for("jobs/mail", lambda job: job and job.get("undone"))
+        page = open_page(f"{node.url}#/timeline")
+        series = page.get_by_role("group", name="This occurrence").locator(".series")
+        page.locator('[data-job="mail"] .f-blocked').click()
+        expect(series).to_contain_text("It needs a rerun of charge.")
+        expect(series.get_by_role("button")).to_have_text(["Rerun", "Dismiss…"])
+        page.keyboard.press("Escape")
+        page.locator('[data-job="charge"] .f-failed').click()
+        series.get_by_role("button", name="Done by hand").click()
+        page.get_by_label("What you have checked").fill("the payments")
+        confirm(page, "It succeeded")
+        node.wait_for("audit", lambda audit: audit["done"] == 3)
+        assert [step for step in STEPS if "the payments" in json.dumps(node.get(f"jobs/{step}/runs"))] == ["charge"]
         page.close()  # It would outlive its node.
 
 

@@ -117,7 +117,7 @@ def test_a_remembered_user_repairs_ten_failures_in_four_taps_and_then_a_selectio
     follower, folder, link = outage
     page = open_tab(sign_in(follower.url, remember=True), link)  # tap 1
     expect(page.locator("#drawer .content")).to_contain_text("503 Service Unavailable")
-    page.get_by_role("button", name="Show all incidents").tap()  # tap 2
+    page.get_by_role("button", name="Show all to repair").tap()  # tap 2
     expect(page.locator(".group h2")).to_have_text(["10 jobs: exit 3"])
     expect(page.locator("[data-name=export] .error-line")).to_contain_text("<b>Unauthorized</b>")
     assert page.evaluate(OVERFLOWING) == []
@@ -127,7 +127,7 @@ def test_a_remembered_user_repairs_ten_failures_in_four_taps_and_then_a_selectio
     page.get_by_role("button", name="Rerun these").tap()  # tap 3
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("listitem")).to_have_count(10)
-    expect(dialog).to_contain_text("sync-at, then totals")
+    expect(dialog).to_contain_text("sync-at for")
     assert not list(folder.glob("sync-*"))
     dialog.get_by_role("button", name="Rerun").tap()  # tap 4
     expect(page.locator("#incident-count")).to_have_text("2")

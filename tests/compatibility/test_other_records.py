@@ -1,4 +1,4 @@
-"""Opens the records of ``cronstable once``, the reserve, the bucket of logs and the versions of jobs.
+"""Opens the records of ``cronstable once``, the reserve, the bucket of logs, the versions of jobs and a notice.
 
 ``test_unfinished_work.py`` opens everything else that the releases have stored. Never edit ``data/``.
 """
@@ -19,7 +19,7 @@ from tests.compatibility.stores import STORES, load_files
 from tests.daemons import Fleet
 
 
-@pytest.fixture(params=[pytest.param("release_2_4", marks=pytest.mark.release), "release_2_5"])
+@pytest.fixture(params=[*(pytest.param(f"release_2_{n}", marks=pytest.mark.release) for n in (4, 5)), "release_2_6"])
 def data(request):
     return Path(__file__).with_name(request.param) / "data"
 
@@ -106,7 +106,7 @@ def test_a_daemon_uploads_the_log_in_the_spool(released):
     run_daemon("single", Fleet(at=released["ended"] + 1), scenario)
 
 
-@pytest.mark.parametrize(("data", "name"), [("release_2_5", "edits")], indirect=["data"])
+@pytest.mark.parametrize(("data", "name"), [("release_2_5", "edits"), ("release_2_6", "edits")], indirect=["data"])
 def test_the_audit_keeps_the_work_of_edited_jobs_and_a_confirmation(released):
     def summarise(audit):
         counts = {job["name"]: count(job) for job in audit["jobs"]}
@@ -119,3 +119,53 @@ def test_the_audit_keeps_the_work_of_edited_jobs_and_a_confirmation(released):
     assert count(released["audit"]) == {"done": 1, "not_done": 3}
     run_daemon("single", fleet := Fleet(at=released["ended"] + 1), scenario)
     assert fleet.starts == []
+
+
+@pytest.fixture
+def deployment(memory_path, free_ports):
+    """The recording of a cluster of 2.6 in which node-b has missed the job ``added``, and its store."""
+    recording = read_recording(Path(__file__).with_name("release_2_6") / "data", "missed-deployment")
+    with open_store("directory", memory_path, free_ports) as store:
+        store.load(recording["contents"])
+        yield recording, store
+
+
+class FailingFleet(Fleet):
+    def script(self, process):
+        process.exit_code = int(process.job == "flaky")
+
+
+def test_a_told_difference_gets_its_end_and_a_retry_is_no_further_failure(deployment):
+    released, store = deployment
+    store.write_config(released["config"])
+    fleet = FailingFleet(at=released["due"] + 570)
+
+    async def scenario(node):
+        await anyio.sleep(75)
+        assert [start.attempt for start in fleet.starts if start.job == "flaky"] == [0, 1]
+        assert [(each.event, each.node) for each in fleet.messages] == [("job_set_recovery", "node-b")]
+        await anyio.sleep(30)
+        assert [each.record.key.scheduled_at for each in fleet.messages[1:]] == [released["due"] + 660]
+
+    run_daemon("directory", fleet, scenario)
+    run_state_command("check")
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+def test_only_its_own_record_keeps_a_stale_node_from_undoing_the_deployment(deployment, has_record):
+    released, store = deployment
+    if not has_record:
+        shutil.rmtree("store/state/default/records/roster%2Fversions%2Fnode-b")
+    store.sections["cluster"]["nodeName"] = "node-b"
+    store.write_config(released["old_config"])
+
+    async def scenario(node):
+        await anyio.sleep(100)
+        store.write_config(released["config"])
+        await node.reload()
+        await anyio.sleep(15)
+        audit = await ask(node, "/audit", {"from": released["due"]})
+        (added,) = (count(job) for job in audit["jobs"] if job["name"] == "added")
+        assert added == ({"done": 1, "not_done": 1} if has_record else {"done": 1})
+
+    run_daemon("directory", Fleet(at=released["due"] + 570), scenario)

@@ -1,4 +1,4 @@
-"""The API still gives the answers of 2.5, and the commands still read them."""
+"""The API still gives the answers of each release since 2.5, and the commands still read them."""
 
 import json
 import re
@@ -11,11 +11,29 @@ from cronstable.testing.clock import run_virtual
 from cronstable_builtin.remote.client import NodeClient
 from tests.compatibility.release_2_5.answers import play
 
-RECORDED = [*map(json.loads, (Path(__file__).parent / "release_2_5/answers.jsonl").read_text().splitlines())]
-ADDED = ("added_at", "joined_at", "owed", "to_repair")
+ADDED = ("added_at", "joined_at", "next_repair", "owed", "to_repair")
 """The fields that later releases have added."""
+NODE_RETRY = r" nodes \d+ retry "
+"""An added field whose name older fields have too."""
+CORRECTED = {
+    # Both nodes have a waiting retry, but 2.6 saw only the first. Its /summary?node=b was right.
+    "/summary 200 to_repair": "2",
+    "/jobs/retries 200 to_repair": None,
+    "/jobs?words=true 200 2 to_repair": None,
+}
+"""The right value of each wrong result of a release. None stands for a field that must be absent."""
 VARYING = ("version", "run_id", "last_contact", "expiry", "identity")
 """The fields of which only the type must stay."""
+
+
+@pytest.fixture(scope="module", params=["release_2_5", "release_2_6"])
+def recorded(request):
+    return [*map(json.loads, (Path(__file__).parent / request.param / "answers.jsonl").read_text().splitlines())]
+
+
+@pytest.fixture(scope="module")
+def played():
+    return run_virtual(play)
 
 
 def flatten(value, place):
@@ -27,12 +45,15 @@ def flatten(value, place):
         yield place, type(value) if place.endswith(VARYING) else re.sub(r"\b[0-9a-f]{16}\b", "ID", json.dumps(value))
 
 
-def test_the_same_story_gets_the_same_answers():
+def test_the_same_story_gets_the_same_answers(recorded, played):
     old, new = (
         dict(pair for each in answers for pair in flatten({each["status"]: each["body"]}, each["path"]))
-        for answers in (RECORDED, run_virtual(play))
+        for answers in (recorded, played)
     )
+    old = {place: right for place, value in old.items() if (right := CORRECTED.get(place, value)) is not None}
+    assert {place: new.get(place) for place in CORRECTED} == CORRECTED
     added = {place for place in new if place.startswith("/openapi") or {*place.split()} & {*ADDED}} - old.keys()
+    added |= {place for place in new if re.search(NODE_RETRY, place)} - old.keys()
     assert {place: value for place, value in new.items() if place not in added} == old
 
 
@@ -42,12 +63,12 @@ def add_unknown(value):
 
 
 @pytest.fixture
-def type_in(monkeypatch, capsys):
+def type_in(recorded, monkeypatch, capsys):
     """A function that runs a command against the recorded answers, and returns its output."""
 
     def exchange(self, method, path, *_, **__):
         wanted = (method, path.partition("?")[0])
-        found = next(each for each in RECORDED if (each["method"], each["path"].partition("?")[0]) == wanted)
+        found = next(each for each in recorded if (each["method"], each["path"].partition("?")[0]) == wanted)
         return found["status"], json.dumps(add_unknown(found["body"])).encode()
 
     def type_in(line):

@@ -30,7 +30,7 @@ RETRY_DELAY = 60
 PARAMS = (("CITY", "Zürich"),)
 
 
-@pytest.fixture(params=["release_2_2", "release_2_3", "release_2_4", "release_2_5"])
+@pytest.fixture(params=["release_2_2", "release_2_3", "release_2_4", "release_2_5", "release_2_6"])
 def data(request):
     return Path(__file__).with_name(request.param) / "data"
 

@@ -58,6 +58,8 @@ def test_people_see_where_it_ran_and_no_secret(daemon, targets, tmp_path):
     assert (row["handle"].startswith("db2/"), row["handle"].endswith(place)) == (True, True)
     assert row["handle"] in read_logs(daemon, "backup")
     assert row["handle"] in daemon.wait_until(lambda: alert.exists() and alert.read_text(), "the alert")
+    (stdout,) = db2.runs.glob("*/stdout")
+    daemon.wait_until(lambda: "hunter2" not in stdout.read_text(), "the removal of the output")
 
 
 def test_the_next_daemon_records_the_true_end_or_that_the_host_died_too(daemon, targets):
@@ -97,9 +99,9 @@ def test_a_job_with_retries_runs_once_through_a_long_silence(daemon, targets):
     assert (db1.find("sleep 700"), db2.count_logins()) == ([], 0)
 
 
-def test_a_cancel_says_if_a_process_of_another_user_is_left(daemon, targets):
+def test_a_cancelled_run_stays_active_while_a_process_of_another_user_is_left(daemon, targets):
     # This stands in for sudo. Only the target's own processes see its /run.
-    targets.add("db1", prelude="install -m 4755 -o 2802 /usr/bin/setpriv /run/switch")
+    db1 = targets.add("db1", prelude="install -m 4755 -o 2802 /usr/bin/setpriv /run/switch")
     commands = {
         "own": "echo working; sleep 700",
         "other": "/run/switch --reuid 2802 sh -c 'echo working; sleep 700'; :",
@@ -108,5 +110,9 @@ def test_a_cancel_says_if_a_process_of_another_user_is_left(daemon, targets):
     daemon.wait_for_log("working", 2)
     for name in commands:
         daemon.request("POST", f"/jobs/{name}/cancel")
-        (row,) = wait_for_rows(daemon, name, "cancelled")
-        assert ("may still be going" in row["fail_reason"]) == (name == "other")
+    wait_for_rows(daemon, "own", "cancelled")
+    daemon.wait_for_log("stuck")
+    assert daemon.fetch_job("other")["running"]
+    for process in db1.find("sleep 700"):
+        process.kill()
+    assert "may still be going" not in wait_for_rows(daemon, "other", "cancelled")[0]["fail_reason"]

@@ -57,7 +57,7 @@ def test_a_new_user_sets_up_three_nodes_and_renews_a_certificate(shell, chat, fr
     assert not list(tmp_path.glob("node-*/**/ca.key"))
     reader.follow("Check", 1)
     assert "0 not done" in shell.run("cronstable audit")
-    alerts = [f"Cron job 'alert-test' {news}" for news in ("is failing", "has recovered")]
+    alerts = [f"Cron job 'alert-test' {news}" for news in ("has failed", "has recovered")]
     wait_until(lambda: alerts[1] in chat.subjects, 60, "the recovery")
 
     assert "node-c.pem expires on" in reader.follow("Renew a certificate")

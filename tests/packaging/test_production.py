@@ -110,6 +110,6 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     assert reader.follow("Pause a job").count("confirmed by the leader") == 2
     assert len(reader.get("node-c", "/jobs/export/runs")["runs"]) == 6
 
-    assert chat.subjects == ["Cron job 'export' is failing", "Cron job 'export' has recovered"]
+    assert chat.subjects == ["Cron job 'export' has failed", "Cron job 'export' has recovered"]
     assert f"http://{leader}:8080/#/jobs/" in chat.texts[0], "an alert links to the node that sends it"
     assert not reader.unused

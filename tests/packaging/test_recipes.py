@@ -5,6 +5,7 @@ A directory stands in for PostgreSQL. No job falls due during a test, so a night
 
 import os
 import re
+import subprocess
 import tarfile
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -113,17 +114,24 @@ def test_the_backup_tolerates_warnings_and_keeps_no_partial_archive(open_recipe,
     os.utime(old, (0, 0))
     data.rename(tmp_path / "unmounted")
     recipe.fail_night("backup", recipe.last_night)
-    recipe.expect_messages("'backup' is failing")
+    recipe.expect_messages("'backup' has failed")
     assert recipe.list_outcomes("backup") == ["failure"] * 3 + ["success"]
     assert len(list(archives.iterdir())) == 2, "a failed night leaves nothing, and deletes nothing"
 
     (tmp_path / "unmounted").rename(data)
     assert "No such file or directory" in recipe.reader.follow("Repair a failed night")
-    recipe.expect_messages("'backup' is failing", "'backup' has recovered")
+    recipe.expect_messages("'backup' has failed", "'backup' has recovered")
     assert not old.exists()
     with tarfile.open(max(archives.iterdir())) as archive:
         assert archive.getnames()[-1].endswith("srv/data/orders")
     assert not recipe.reader.unused
+
+
+def test_the_backup_keeps_no_partial_archive_after_a_timeout(tmp_path):
+    page = (REPO / "docs/recipes/nightly-backup.md").read_text(encoding="utf-8")
+    script = re.search(r"command: \|\n((?: {6}.*\n)+)", page)[1].replace("/mnt/backup", str(tmp_path))
+    done = subprocess.run(["/bin/sh", "-c", 'tar() { touch "$2"; kill $$; }\n' + script], check=False)
+    assert (done.returncode, [*tmp_path.iterdir()]) == (143, [])
 
 
 def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path):
@@ -132,7 +140,7 @@ def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path)
 
     (tmp_path / "broken-make-invoices").touch()
     recipe.fail_night("invoice", recipe.night_before)
-    recipe.expect_messages("'invoice' is failing")
+    recipe.expect_messages("'invoice' has failed")
     assert recipe.list_outcomes("invoice").count("failure") == 4
     findings = recipe.reader.follow("Repair a failed night")
     assert f"cronstable rerun invoice --scheduled-at {recipe.night_before[:-1]}+00:00\n" in findings
@@ -140,7 +148,7 @@ def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path)
 
     (tmp_path / "broken-make-invoices").unlink()
     recipe.reader.follow("Repair a failed night", 1)
-    recipe.expect_messages("'invoice' is failing", "'invoice' has recovered")
+    recipe.expect_messages("'invoice' has failed", "'invoice' has recovered")
     assert "6 done" in shell.run("cronstable audit --since 7d")
     assert (tmp_path / "work").read_text().splitlines() == [
         f"{program} {night}"
@@ -169,7 +177,7 @@ def test_the_sync_alerts_once_and_recovers_with_any_run(open_recipe, shell, tmp_
 
     (tmp_path / "broken-sync-orders").unlink()
     assert "sync-orders is broken" in recipe.reader.follow("Repair a failed night")
-    recipe.expect_messages("'sync' is failing", "'sync' has recovered")
+    recipe.expect_messages("'sync' has failed", "'sync' has recovered")
     assert shell.run("cronstable audit --to-repair") == "0 to repair\n"
     assert not recipe.reader.unused
 
@@ -180,13 +188,14 @@ def test_the_audit_reports_a_failed_night_until_it_is_repaired(open_recipe, shel
 
     (tmp_path / "broken-export").touch()
     recipe.fail_night("export", recipe.night_before)
-    recipe.expect_messages("'export' is failing")
-    recipe.fail_night("morning-audit", recipe.last_night)
-    recipe.expect_messages("'export' is failing", "'morning-audit' failed")
+    recipe.expect_messages("'export' has failed")
+    shell.run("cronstable run morning-audit --wait")
+    wait_until(lambda: chat.subjects[1:] == ["1 to repair"], 60, "the list")
+    assert chat.texts[1].endswith("\n    cronstable rerun --to-repair")
     assert f"cronstable rerun export --scheduled-at {recipe.night_before[:-1]}+00:00\n" in chat.texts[1]
 
     (tmp_path / "broken-export").unlink()
     recipe.reader.follow("Repair a failed night")
-    assert recipe.list_outcomes("morning-audit") == ["success", "failure", "success"]
-    assert shell.run("cronstable audit --to-repair") == "0 to repair\n", "the failed audit is repaired too"
+    assert recipe.list_outcomes("morning-audit") == ["success", "success"]
+    assert shell.run("cronstable audit --to-repair") == "0 to repair\n"
     assert not recipe.reader.unused

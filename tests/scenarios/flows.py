@@ -1,7 +1,6 @@
 """Jobs with parents and pools, and daemons that run them."""
 
-from cronstable.api import template_variables
-from cronstable_builtin.web.documents.health import HealthJudge
+from cronstable.api import make_judge, template_variables
 from tests.daemons import DUE, REPORT, Fleet
 
 HOURLY = "0 * * * *"
@@ -56,7 +55,7 @@ class Site(Flow):
         found = set()
         for node in (node for node in self.nodes if node.is_running):
             await node.snapshot().cluster_runs.refresh(name)
-            found.add(HealthJudge(snapshot := node.snapshot(), None).judge(snapshot.jobs[name]).name)
+            found.add(make_judge(snapshot := node.snapshot(), None).judge(snapshot.jobs[name]).name)
         (health,) = found
         return health
 

@@ -18,6 +18,7 @@
 27:
   died_with_the_only_copy: 6
   handover_without_state: 1
+  one_is_unknown: 3
 31:
   died_with_the_only_copy: 5
   given_up_under_new_name: 2

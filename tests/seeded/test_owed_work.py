@@ -4,8 +4,11 @@ The truth is kept here, from the processes that ran and the commands that were t
 is renamed. These people type what the audit has just printed, so no plan can list their actions beforehand.
 """
 
+import json
 import random
+import re
 import shlex
+from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -16,7 +19,8 @@ from cronstable.leadership import LeaseTiming
 from tests.audits import to_seconds
 from tests.daemons import DUE, Fleet, virtual
 from tests.seeded.excused import choose_seeds
-from tests.terminal import type_in
+from tests.seeded.ledger import Ledger, draw_tasks
+from tests.terminal import fetch, type_in
 
 DAY, NIGHTS, RUN_TIME = 300, 3, 2
 """A night is due in the first 20 seconds of a day. People act from second 85 on, when it has settled."""
@@ -240,4 +244,136 @@ async def test_the_audit_passes_only_if_nothing_is_owed_and_its_repairs_repeat_n
             assert await story.check() == 0
         except BaseException:
             print("\n".join(story.log))
+            raise
+
+
+class Mornings:
+    """Drawn chains go through bad nights. Their configuration stays the same, so a ledger knows the exact list."""
+
+    DAY, NIGHTS = 600, 4
+
+    def __init__(self, seed):
+        self.rng, self.log, self.failure_rate = random.Random(seed), [], 0.0
+        self.tasks, self.checked_runs = draw_tasks(self.rng), 0
+        stores = {"election": "claims", "state": "shared"} if seed % 6 == 1 else {"state": "local"}
+        self.fleet = Fleet(*(each.to_job("*/10 * * * *") for each in self.tasks), at=DUE - 60, **stores)
+        self.fleet.timing, self.fleet.script = LeaseTiming.for_ttl(15), self.script
+        self.ledger = Ledger(self.tasks, [])
+
+    def script(self, process):
+        (task,) = (each for each in self.tasks if each.name == process.job)
+        assert self.ledger.judge(task, process.at) not in ("done", "unknown", "dismissed"), f"{task.name} is repeated"
+        assert not task.parent or self.ledger.judge(task.parent, process.at) == "done"
+        process.lasts, process.exit_code = RUN_TIME, int(self.rng.random() < self.failure_rate)
+        self.ledger.processes.append(process)
+
+    @property
+    def nodes(self):
+        return [each for each in self.fleet.nodes if each.is_running]
+
+    async def start_nodes(self):
+        for name in "ab" if self.fleet.election else "a":
+            if all(each.name != name for each in self.nodes):
+                await self.fleet.start(name, wait=1)
+
+    async def type(self, line):
+        result = await type_in(node := self.rng.choice(self.nodes), line)
+        self.log.append(f"$ {node.name}: {line}\n{result.text}")
+        return result.text
+
+    async def pass_night(self, second):
+        event, self.failure_rate = self.rng.choice(["none", "pause", "pause", "outage", "crash"]), 0.35
+        self.log.append(f"-- night {second}: {event}")
+        assert self.fleet.clock.now().wall < DUE + second - 20
+        await self.fleet.wait_until(second - 20)
+        self.ledger.nights.append(night := DUE + second)
+        if event == "pause":
+            task = self.rng.choice([each for each in self.tasks if not each.parent])
+            await self.type(f"pause {task.name} --for 40s")
+            self.ledger.paused.add((task, night))
+        elif event == "outage":
+            self.ledger.outages.add(night)
+            for node in self.nodes:
+                await node.stop()
+            await self.fleet.wait_until(second + 150)
+        elif event == "crash":
+            await self.fleet.wait_until(second + 1)
+            next(each for each in self.nodes if each.leads or not self.fleet.election).kill(with_jobs=True)
+        await self.start_nodes()
+        await anyio.sleep(80)
+
+    async def act(self):
+        """Repair or give up one entry of the list. A repair can fail again."""
+        if not (listed := self.ledger.list_all()):
+            return
+        task, night = self.rng.choice(listed)
+        target = f"{task.name} --scheduled-at {datetime.fromtimestamp(night, UTC).isoformat()}"
+        lines = [f"rerun {target}", f"rerun --to-repair {task.name}"]
+        line = self.rng.choice(lines if task.holds else [*lines, f"dismiss {target} --reason waived"])
+        await self.type(line)
+        if line.startswith("dismiss"):
+            self.ledger.dismissed.add((task, night))
+
+    async def check(self):
+        """Compare each reader of the list with the ledger."""
+        await anyio.sleep(40)
+        self.fleet.messages.clear()
+        await anyio.sleep(61)
+        listed = self.ledger.list_all()
+        counts = Counter(task.name for task, _ in listed)
+        for line in "audit --to-repair", "status", "rerun --to-repair --dry-run":
+            totals = re.findall(r"(\d+) to repair", await self.type(line)) or [0]
+            assert max(map(int, totals)) == len(listed), line
+        for node in self.nodes:
+            jobs = json.loads(await fetch(node, "/jobs"))
+            assert {each["name"]: each["to_repair"] for each in jobs if "to_repair" in each} == counts, "dashboard"
+            samples = re.findall(r'job_to_repair\{job_name="(\w+)"\} ([1-9]\d*)', await fetch(node, "/metrics"))
+            assert {name: int(value) for name, value in samples} == counts, "metrics"
+        self.check_reminders(listed)
+        self.check_check_ins(counts)
+
+    def check_reminders(self, listed):
+        """A blocked job has no alert of its own, but can keep that of an ancestor open."""
+        reminded = {each.job.name for each in self.fleet.messages if each.alert.kind == "reminder"}
+        own = {task.name for task, night in listed if self.ledger.judge(task, night) in ("failed", "unknown", "missed")}
+        assert own <= reminded <= {each.name for task, _ in listed for each in task.chain}, "reminders"
+
+    def check_check_ins(self, counts):
+        latest = {each.job: each for each in self.ledger.processes[self.checked_runs :]}
+        self.checked_runs = len(self.ledger.processes)
+        for name, run in latest.items():
+            url = [each for each in self.fleet.requests if f"//{name}." in each][-1]
+            assert ("/fail" in url) == bool(run.exit_code or run.killed_by or counts[name]), f"check-in of {name}"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", choose_seeds(range(5)))
+@virtual
+async def test_all_readers_agree_with_the_ledger_and_one_command_repairs_the_list(seed):
+    story = Mornings(seed)
+    ledger = story.ledger
+    async with story.fleet.running():
+        await story.start_nodes()
+        try:
+            for night in range(story.NIGHTS):
+                await story.pass_night(night * story.DAY)
+                await story.check()
+                if night < story.NIGHTS - 1:
+                    await story.act()
+                    await story.check()
+            story.failure_rate, paused = 0.0, story.rng.choice([None, story.tasks[0]])
+            if paused:
+                await story.type(f"pause {paused.name} --for 1h")
+            await story.type("rerun --to-repair")
+            for task, night in ledger.list_all():
+                assert paused in task.chain or ledger.waits_for_a_check(task, night), f"{task.name} is left"
+            started = len(ledger.processes)
+            await story.type("rerun --to-repair")
+            if paused:
+                await story.type(f"resume {paused.name}")
+            await story.check()
+            assert len(ledger.processes) == started
+        except BaseException:
+            fates = (f"{[ledger.judge(task, night) for night in ledger.nights]} {task}" for task in story.tasks)
+            print("\n".join([*story.log, *fates]))
             raise

@@ -1,5 +1,7 @@
 """Every judge that holds for the plan of a seed accepts its run."""
 
+import subprocess
+
 import pytest
 
 from tests.seeded.draw import draw_plan
@@ -27,3 +29,15 @@ def mark(seed):
 @pytest.mark.parametrize("seed", [mark(seed) for seed in choose_seeds(SEEDS_IN_CI)])
 def test_no_judge_finds_anything(seed):
     check_findings(seed, run_plan(draw_plan(seed))[1])
+
+
+@pytest.mark.slow
+def test_a_child_of_the_test_process_changes_no_timeline(caplog):
+    def read_log():
+        caplog.clear()
+        run_plan(draw_plan(16))
+        return [line for line in caplog.messages if line.startswith("job ") and "(run " in line]
+
+    alone = read_log()
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE):
+        assert read_log() == alone != []

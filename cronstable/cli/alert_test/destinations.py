@@ -35,6 +35,9 @@ _NODE_PROBLEMS: Final[Mapping[str, HealthEvent | None]] = {
     "state_store_failure": "state_store_recovery",
     "node_silence": "node_recovery",
     "job_set_difference": "job_set_recovery",
+    "node_count_low": "node_count_recovery",
+    "reload_failure": "reload_recovery",
+    "store_rollback": None,
     "leader_change": None,
 }
 """The events of nodes, with their ends."""

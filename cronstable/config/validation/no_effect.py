@@ -13,7 +13,6 @@ from cronstable.config.merge import Layer
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import (
-    RETRY_DEFAULTS,
     ClusterPolicy,
     ConcurrencyPolicy,
     Job,
@@ -64,8 +63,8 @@ def _captures_only_for_logs(options: JobOptions) -> bool:
 
 
 def _has_capped_delay(job: Job) -> bool:
-    retry = {**RETRY_DEFAULTS, **(_get(job.options, "onFailure", "retry") or {})}
-    return bool(retry["maximumRetries"] and retry["initialDelay"] > retry["maximumDelay"])
+    retry = job.options.retry
+    return retry.allows(1) and retry.initial > retry.longest
 
 
 def _ends_before_limit(job: Job) -> bool:
@@ -102,6 +101,18 @@ _CHECKS: Final = (
         lambda job: job.options.fails_when.produces_stderr and not job.options.capture_stderr,
         "while stderr is not captured",
         "set `captureStderr: true`",
+    ),
+    _Check(
+        "outputAsMessage",
+        lambda job: job.options.output_as_message and not job.options.capture_stdout,
+        "while stdout is not captured",
+        "set `captureStdout: true`",
+    ),
+    _Check(
+        "outputAsMessage",
+        lambda job: job.options.output_as_message and not _get(job.options, "onSuccess", "report"),
+        "without a reporter in `onSuccess`",
+        "add `onSuccess.report`",
     ),
     *(_Check(key, _captures_nothing, *_NO_OUTPUT) for key in ("saveLimit", "maxLineLength")),
     _Check("streamPrefix", lambda job: job.options.stream_prefix and _captures_nothing(job), *_NO_OUTPUT),
@@ -147,6 +158,14 @@ _CHECKS: Final = (
     _Check("sla.lateAfterSeconds", lambda job: not job.schedule.timed, *_NO_TIMES),
     _Check("except", lambda job: job.options.calendars and not job.schedule.timed, *_NO_TIMES),
     _Check("onMissed", lambda job: job.options.on_missed is not OnMissed.SKIP and not job.schedule.timed, *_NO_TIMES),
+    _Check(
+        "onPaused",
+        lambda job: (
+            job.options.repairs_paused and job.options.on_missed is not OnMissed.RUN_ALL and not job.options.rule_keys
+        ),
+        "without `onMissed: run-all`",
+        "add that key to the job, or remove this one",
+    ),
     _Check("onUnfinishedClaim", lambda job: job.options.rerun_unfinished and not job.schedule.timed, *_NO_TIMES),
     _Check(
         "atEachStart",

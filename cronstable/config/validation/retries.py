@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
 from cronstable.cron.calendar import Calendar
 from cronstable.cron.expression import Schedule
 from cronstable.model.finding import Problem, Severity
-from cronstable.model.job import RETRY_DEFAULTS, Json
+from cronstable.model.job import JobOptions
 
 _SAMPLED_INTERVALS: Final = 16
 _SAMPLED_FROM: Final = 1_767_225_599
@@ -18,20 +17,15 @@ _SUMMED_DELAYS: Final = 1000
 _PATH: Final = ("onFailure", "retry")
 
 
-def check_retries(name: str, schedule: Schedule, keys: Mapping[str, Json]) -> list[Problem]:
+def check_retries(name: str, schedule: Schedule, options: JobOptions) -> list[Problem]:
     """Return an advisory if at least half of the job's retry sequences cannot end before the next occurrence."""
-    hook = keys.get("onFailure")
-    retry = hook.get("retry") if isinstance(hook, dict) else None
-    if not isinstance(retry, dict) or not schedule.timed:
+    retry = options.retry
+    if not retry.allows(1) or not schedule.timed:
         return []
     times = schedule if schedule.terms else schedule.calendar
-    numbers: dict[str, Any] = {**RETRY_DEFAULTS, **retry}
-    if not all(isinstance(numbers[key], int | float) for key in RETRY_DEFAULTS):
-        return []
-    count = numbers["maximumRetries"]
-    policy = (numbers["initialDelay"], numbers["backoffMultiplier"], numbers["maximumDelay"])
+    count, policy = retry.maximum, (retry.initial, retry.multiplier, retry.longest)
     if count < 0:
-        permanent = keys.get("onPermanentFailure")
+        permanent = options.raw.get("onPermanentFailure")
         if not isinstance(permanent, dict) or not permanent.get("report") or _find_interval(times) is None:
             return []
         message = f"job `{name}`: unlimited retries end only at the next occurrence, so onPermanentFailure waits for it"

@@ -13,7 +13,7 @@ from cronstable.config.report_sections import describe_plugin_failure
 from cronstable.config.schema import fill_defaults
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.secrets import check_secrets
-from cronstable.model.finding import Problem
+from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, JobOptions, Json
 from cronstable.plugin.descriptors import RunnerBackend
 from cronstable.plugin.errors import InvalidSettings
@@ -42,6 +42,7 @@ def parse_runner(
     backend = provided.descriptor
     problems = [Problem((name,), f"the job also has `{other}`", hint="keep only one of them") for other in others]
     problems += _check_process_keys(backend, job, options)
+    problems += _check_ignored_keys(backend, job, options)
     problems += _check_options(backend, options)
     problems += check_secrets(section, builder.job_rule.props[name], (name,), builder.environ, builder.watched)
     problems += _check_config_files(name, section, builder)
@@ -87,6 +88,15 @@ def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json], options
         if isinstance(entry, dict) and "fromFile" in entry:
             hint = f"remove the entry, and provide the secret {_say_where_secrets_go(backend)}"
             yield Problem(("environment", i, "fromFile"), f"`{backend.name}` takes no secret variable", hint=hint)
+
+
+def _check_ignored_keys(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
+    for dotted, hint in backend.ignored_keys.items():
+        value: object = job
+        for key in (path := tuple(dotted.split("."))):
+            value = value.get(key) if isinstance(value, Mapping) else None
+        if value not in (None, []) and dotted not in options.overridden:
+            yield Problem(path, f"has no effect with `{backend.name}`", Severity.ADVISORY, hint=hint)
 
 
 def _say_where_secrets_go(backend: RunnerBackend) -> str:

@@ -72,6 +72,7 @@ def build_claims_driver(parts: Components) -> None:
 def build_dispatcher(parts: Components) -> None:
     """Build the dispatcher, and the watches on the run lists, which repeat interrupted runs through it."""
     parts.admissions.queue.elsewhere = UnclaimedRuns(
+        current=parts.current,
         tasks=parts.tasks,
         state=parts.state_client,
         scopes=parts.job_scopes,
@@ -98,6 +99,7 @@ def build_dispatcher(parts: Components) -> None:
         run_claims=parts.run_claims,
         scopes=parts.job_scopes,
         winners=parts.winners,
+        forgotten=parts.forgotten_period,
         gate=parts.gate,
         dispatcher=parts.dispatcher,
         retry_ends=parts.retry_ends,

@@ -25,9 +25,11 @@ from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
+from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.schedule.boot_markers import BootMarkers
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.line_records import LineRecords
@@ -69,7 +71,7 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
     parts.advisers = Advisers()
     parts.observers = Observers(parts.log)
     parts.deferred_ends = DeferredEnds(parts.clock)
-    parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends)
+    parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends, parts.current.renames)
     parts.log_stores = LogStores(
         tasks=parts.tasks,
         plugins=deps.plugins,
@@ -152,6 +154,13 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
     )
     parts.winners = Winners(parts.state_client, parts.daemon_id.token)
+    parts.forgotten_period = ForgottenPeriod(
+        state=parts.state_client,
+        cluster=parts.cluster_manager,
+        seen_writes=parts.daemon_host.seen_writes,
+        clock=parts.clock,
+    )
+    parts.runner_factories = RunnerFactories(tasks=parts.tasks, backends=deps.plugins.runners, host=parts.daemon_host)
     parts.slots = Slots(
         tasks=parts.tasks,
         current=parts.current,
@@ -160,6 +169,7 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
             find=parts.state_client.lease, current=parts.current, clock=parts.clock, ids=parts.ids, log=parts.log
         ),
         lists=parts.run_lists,
+        is_durable=parts.runner_factories.is_durable,
         active=parts.active_runs,
         observers=parts.observers,
         background=parts.background_tasks,

@@ -81,6 +81,7 @@ from cronstable.engine.schedule.scheduler import Scheduler
 from cronstable.engine.schedule.warm_up import WarmUp
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.line_records import LineRecords
@@ -142,6 +143,8 @@ class Components:
     # base.build_storage
     boot_markers: BootMarkers
     winners: Winners
+    forgotten_period: ForgottenPeriod
+    runner_factories: RunnerFactories
     slots: Slots
     counters: Counters
     manifests: Manifests
@@ -178,7 +181,6 @@ class Components:
     """The task group of the runs. The daemon enters it."""
     lease_guard: LeaseGuard
     output_sink: OutputSink
-    runner_factories: RunnerFactories
     lost_runs: LostRuns
     durable_runs: DurableRuns
     launcher: Launcher

@@ -65,7 +65,11 @@ def build_saved(parts: Components) -> SavedParts:
         claims=parts.local_claims, outbox_store=parts.outbox_store, cluster=parts.cluster_manager
     )
     earlier_starts = EarlierStarts(
-        claims=parts.local_claims, outbox_store=parts.outbox_store, history=parts.run_history, clock=parts.clock
+        claims=parts.local_claims,
+        outbox_store=parts.outbox_store,
+        history=parts.run_history,
+        forgotten=parts.forgotten_period,
+        clock=parts.clock,
     )
     saved_retries = SavedRetries(
         retry_log=retry_log,

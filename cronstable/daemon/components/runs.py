@@ -29,7 +29,6 @@ from cronstable.engine.runs.lost_runs import LostRuns
 from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.output_sink import OutputSink
 from cronstable.engine.runs.remote_run import RemoteRuns
-from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.system.wakeup import EventWakeup
 
 
@@ -134,12 +133,9 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         gate=parts.gate, cluster=parts.cluster_manager, active=parts.active_runs, clock=parts.clock, log=parts.log
     )
     parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.log_stores, parts.clock, deps.render_output)
-    parts.runner_factories = RunnerFactories(tasks=parts.tasks, backends=deps.plugins.runners, host=parts.daemon_host)
-    parts.lost_runs = LostRuns(tasks=parts.tasks, journal=parts.journal, clock=parts.clock)
     remote_runs = RemoteRuns(
         factories=parts.runner_factories,
         active=parts.active_runs,
-        lost=parts.lost_runs,
         host=parts.daemon_host,
         sink=parts.output_sink,
         secrets=parts.secrets,
@@ -165,6 +161,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         parts.log,
         deps.environ,
         deps.streams,
+        on_stuck=parts.active_runs.set_stuck,
     )
     runners = Runners(tools=run_tools, factories=parts.runner_factories, remote=remote_runs, durable=parts.durable_runs)
     parts.launcher = Launcher(
@@ -182,6 +179,15 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         ids=parts.ids,
         log=parts.log,
     )
+    parts.lost_runs = LostRuns(
+        tasks=parts.tasks,
+        current=parts.current,
+        remote=remote_runs,
+        launcher=parts.launcher,
+        journal=parts.journal,
+        is_stored=parts.outbox.is_stored,
+        clock=parts.clock,
+    )
 
 
 def build_recovery(parts: Components, deps: Dependencies) -> None:
@@ -189,6 +195,7 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
     parts.survivors = Survivors(
         current=parts.current,
         launcher=parts.launcher,
+        on_stuck=parts.active_runs.set_stuck,
         guard=parts.lease_guard,
         lists=parts.run_lists,
         table=deps.table,
@@ -240,6 +247,7 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
         log=parts.log,
     )
     parts.listed_runs = ListedRuns(
+        current=parts.current,
         manual_runs=parts.manual_runs,
         durable_runs=parts.durable_runs,
         launcher=parts.launcher,

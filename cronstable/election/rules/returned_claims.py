@@ -40,8 +40,8 @@ class ReturnedClaims(Struct, frozen=True):
             case _:
                 return ReturnedClaims((), self.fence, self.returned) if self.seen or self.unsettled else self
 
-    def make_term(self, grant: Grant | None) -> HeldTerm | None:
+    def make_term(self, grant: Grant | None, forgot_until: float | None = None) -> HeldTerm | None:
         """Return the term of ``grant`` with the run ids that it inherited."""
         if grant is None:
             return None
-        return HeldTerm(grant.fence, self.returned if self.fence == grant.fence else ())
+        return HeldTerm(grant.fence, self.returned if self.fence == grant.fence else (), forgot_until)

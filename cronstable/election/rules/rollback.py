@@ -9,6 +9,7 @@ import re
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, Held, LeaseRecord, Observation, Seen, Vacant
@@ -19,7 +20,7 @@ WARN_FOR: Final[Seconds] = 600.0
 """Seconds for which the cluster view shows the warning."""
 WARNING: Final = (
     "the store went back in time, as after a failover to a lagging replica or a restore: "
-    "occurrences that it forgot can start again, so check the runs of that time"
+    "occurrences that it forgot may have run, so check `cronstable audit --to-repair`"
 )
 
 _COUNTED_NONCE: Final = re.compile(r"[0-9a-f]+\.([0-9]{1,18})")
@@ -51,14 +52,15 @@ class Version(Struct, frozen=True):
 
 
 class RollbackWatch(Struct, frozen=True):
-    """The newest write that this process has seen.
-
-    ``older_since`` is the boot time since which reads show an older one. ``found_at`` is that of the last rollback.
-    """
+    """The newest write that this node has seen, and what it knows of a rollback. Times are boot times."""
 
     newest: Version | None = None
-    older_since: float | None = None
-    found_at: float | None = None
+    is_recalled: bool = False  # an earlier election saw `newest`, perhaps in another cluster's store
+    is_own: bool = False  # this election wrote `newest`
+    older_since: float | None = None  # since when reads show an older write
+    found_at: float | None = None  # the last rollback
+    is_settled: bool = True  # a leader has renewed its lease since then, so a restart need not find it again
+    forgot_until: float | None = None  # while it is not settled: the store may lack the claims up to this time
 
     def get_warning(self, boot: float) -> str | None:
         """Return the warning while the last rollback is recent."""
@@ -72,22 +74,39 @@ class RollbackWatch(Struct, frozen=True):
         """
         match observation:
             case Held(grant):
-                version = Version.of(grant)
+                return replace(self._advance(Version.of(grant), boot), is_own=True)
             case Seen(record) if record.holder.token:
                 version = Version.of(record)
             case Vacant(fence) if fence:
-                version = Version(fence)
+                # A vacancy has no count, so the last write of its term says more.
+                version = self.newest if self.newest is not None and self.newest.fence == fence else Version(fence)
             case Seen() | Vacant():
                 # The lease was deleted, or written by another program. Later fences need not continue the old ones.
-                return RollbackWatch(found_at=self.found_at)
+                return replace(self, newest=None, older_since=None)
             case _:
                 return self
-        if self.newest is None:
-            return RollbackWatch(version, found_at=self.found_at)
-        if version.precedes(self.newest) and not isinstance(observation, Held):
-            since = boot if self.older_since is None else self.older_since
-            if not renewing and boot < since + LAG_LIMIT:
-                return RollbackWatch(self.newest, since, self.found_at)
-            return RollbackWatch(version, found_at=boot)
-        went_back = self.older_since is not None and version.fence != self.newest.fence
-        return RollbackWatch(version, found_at=boot if went_back else self.found_at)
+        if self.newest is None or not version.precedes(self.newest):
+            return self._advance(version, boot)
+        since = boot if self.older_since is None else self.older_since
+        if self.is_recalled:
+            # The next write decides. It is a renewal if the node has joined another cluster.
+            return self._go_back(version, since, found_at=None)
+        if not renewing and boot < since + LAG_LIMIT:
+            return replace(self, older_since=since)
+        return self._go_back(version, since, found_at=boot)
+
+    def _advance(self, version: Version, boot: float) -> RollbackWatch:
+        """Return the state after a write that is not older than the newest."""
+        if version == self.newest:
+            return replace(self, older_since=None)
+        if self.newest is not None and (version.fence, version.token) == (self.newest.fence, self.newest.token):
+            return RollbackWatch(version, is_own=self.is_own, found_at=self.found_at)
+        if self.older_since is not None:
+            return self._go_back(version, self.older_since, found_at=boot)
+        found_at = boot if self.found_at is None and not self.is_settled else self.found_at
+        return RollbackWatch(version, found_at=found_at, is_settled=self.is_settled, forgot_until=self.forgot_until)
+
+    def _go_back(self, version: Version, since: float, *, found_at: float | None) -> RollbackWatch:
+        # The last leader knows its own claims. Any other node cannot tell how long the lost store was in use.
+        forgot_until = self.forgot_until if self.is_own else since
+        return RollbackWatch(version, found_at=found_at, is_settled=False, forgot_until=forgot_until)

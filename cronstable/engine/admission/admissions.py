@@ -58,7 +58,7 @@ class Admissions(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self.statuses = Statuses(self._claims.results)
-        self.queue = AdmissionQueue(self.statuses, self._find_hold, self._report_error)
+        self.queue = AdmissionQueue(self.statuses, self._find_hold, self._report_error, self._daemon.renames)
         self.logged = LoggedWaits(queue=self.queue, statuses=self.statuses, claims=self._claims, daemon=self._daemon)
         self.left_waiting: dict[ActiveAttempt, str] = {}
         """Why each attempt waited that the stop has taken out of the queue."""
@@ -214,6 +214,12 @@ class Admissions(RunObserver):
     def list_waiting(self, job: str) -> list[Waiter]:
         """Return the job's attempts in the queue. A retry is left out, because it belongs to its sequence."""
         return [each for each in self.queue.list_waiters(job) if each.request.trigger is not Trigger.RETRY]
+
+    def list_starting(self, job: str) -> list[EpochSeconds]:
+        """Return the job's scheduled times that are admitted or claimed, but have not started yet."""
+        admitted = (each.scheduled_at for each in self.queue.occupancy.list_admitted(job))
+        claimed = () if (log := self._claims.open_log) is None else log.list_unspawned(job)
+        return [*(at for at in admitted if at is not None), *claimed]
 
     def list_times(self, job: str) -> list[EpochSeconds]:
         """Return the scheduled times of the attempts that ``cancel`` would skip."""

@@ -19,6 +19,7 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Verdict
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.renames import Renames
 from cronstable.model.runs import RunKey
 
 
@@ -29,6 +30,8 @@ class AdmissionContext(Protocol):
     def jobs(self) -> Mapping[str, Job]: ...
     @property
     def rules(self) -> JobRules: ...
+    @property
+    def renames(self) -> Renames: ...
     def list_runs(self) -> Iterable[RunKey]: ...
     def list_job_runs(self, job: str) -> Iterable[RunKey]: ...
     @property
@@ -71,6 +74,10 @@ class DaemonAdmissionContext:
     def rules(self) -> JobRules:
         return self._current.config.rules
 
+    @property
+    def renames(self) -> Renames:
+        return self._current.renames
+
     def list_runs(self) -> Iterable[RunKey]:
         return (run.key for run in self._active.list_all())
 
@@ -85,7 +92,7 @@ class DaemonAdmissionContext:
         return None if self._pauses.check(job) is None else self._pauses.active[job.name].until
 
     def watch_pauses(self, on_change: Callable[[], None]) -> None:
-        self._pauses.watchers.append(on_change)
+        self._pauses.watch(on_change)
 
     def is_own(self, job: Job) -> bool:
         return not self._scopes.is_elected(job)

@@ -168,7 +168,7 @@ class ClaimsDriver:
         session = Session(
             self._current.node,
             token,
-            Handover(token, claims.ttl, self._tokens),
+            Handover(token, claims.ttl, self._tokens, self._current.renames),
             window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
             mode=CatchUpMode(str(settings.get("mode", "all"))),
             limit=limit if isinstance(limit, int) else 100,

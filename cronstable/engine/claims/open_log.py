@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from cronstable.engine.claims.rules.gaps import SCHEDULES
 from cronstable.engine.claims.rules.known_jobs import to_wall
-from cronstable.engine.claims.rules.metadata import WAIT, is_waiting
+from cronstable.engine.claims.rules.metadata import WAIT, is_waiting, read_forgotten
 from cronstable.engine.claims.rules.pause_metadata import is_confirmed
 from cronstable.engine.claims.rules.results import OccurrenceResult
-from cronstable.engine.claims.rules.run_tracker import describe_claim
+from cronstable.engine.claims.rules.run_tracker import describe_claim, is_from_before_rollback
 from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.sweep import CatchUpMode
 from cronstable.engine.claims.rules.types import Ledger, OccurrenceState, Start
@@ -86,6 +86,15 @@ class OpenLog(TermView):
         return self._ledger.floor
 
     @property
+    def forgot_until(self) -> EpochSeconds:
+        """The time up to which a rollback may have removed starts from the log and from the state store, or 0."""
+        return read_forgotten(self._ledger)
+
+    def may_repeat(self, run_id: str) -> bool:
+        """Return False if a rollback rules out the repeat of an interrupted run."""
+        return (claim := self._ledger.open.get(run_id)) is None or not is_from_before_rollback(self._ledger, claim)
+
+    @property
     def may_lack_records(self) -> bool:
         """True if the term found the log new or damaged."""
         return (term := self.session.state.term) is not None and bool(term.raise_floor)
@@ -125,6 +134,10 @@ class OpenLog(TermView):
         """Return True if the occurrence has an open claim without a known result."""
         runs = (run for run, claim in self._ledger.open.items() if (claim.job, claim.at) == (job, at))
         return not all(self._has_result(run) for run in runs)
+
+    def list_unspawned(self, job: str) -> list[EpochSeconds]:
+        """Return the job's scheduled times that this daemon has claimed, but has not started yet."""
+        return [claim.start.at for claim in self.session.state.pending if claim.start.job == job]
 
     def get_last_attempt(self, job: str, at: EpochSeconds) -> int:
         """Return the highest number of a claimed, skipped or waiting attempt of the occurrence, or -1."""

@@ -44,6 +44,8 @@ DEFAULT_RETENTION: Final[Seconds] = 604_800.0
 """How long an ended pause is kept if ``gcGraceSeconds`` is not set."""
 GROUP_STREAM: Final = "pauses"
 """The stream of the changes that have a pattern or several names."""
+SET_STREAM: Final = "pause-set"
+"""The stream of the latest pause set, in a store of one node. Its other streams lack the changes of other nodes."""
 CHANGES_KEPT: Final = 256
 """The most changes that are remembered for one job, and in ``GROUP_STREAM``."""
 MAX_JOB_RECORDS: Final = 100
@@ -73,12 +75,17 @@ class Pauses:
         self._told: set[float] = set()  # the orders of the pauses whose command is gone
         self._highest = 0.0
         self._restored = anyio.Event()
+        self._stored_set: PauseSet | None = None  # None until SET_STREAM has been read
         self.pause_set = PauseSet()
         """The changes that this node exchanges with the other nodes of its cluster."""
         self.active: Mapping[str, Pause] = MappingProxyType({})
         """The latest pause of each job that has not been resumed. It may have expired."""
-        self.watchers: list[Callable[[], None]] = []
+        self._watchers: list[Callable[[], None]] = []
         """The functions to call when ``active`` has changed."""
+
+    def watch(self, on_change: Callable[[], None]) -> None:
+        """Have ``on_change`` called whenever the active pauses change."""
+        self._watchers.append(on_change)
 
     @property
     def in_force(self) -> Mapping[str, Pause]:
@@ -125,6 +132,7 @@ class Pauses:
         jobs = self.select(change)
         if is_shared:
             self.pause_set = pause_set
+            self._store_set()
         if change.patterns or len(change.names) > 1:
             self._add_groups([change])
             self._state.write(WriteKind.PAUSE, GROUP_STREAM, to_builtins(change), keep=CHANGES_KEPT)
@@ -146,6 +154,7 @@ class Pauses:
         merged = pause_rules.merge(self.pause_set, pause_set, self._clock.now().wall)
         if merged != self.pause_set:
             self.pause_set = merged
+            self._store_set()
             self._update(())
             self._tell_of_lost_pauses()
 
@@ -275,7 +284,7 @@ class Pauses:
             else:
                 active[job] = Pause(job, last.until, last.note, last.since, last.by, last.channel)
         before, self.active = self.active, MappingProxyType(active)
-        for on_change in self.watchers if before != active else ():
+        for on_change in self._watchers if before != active else ():
             on_change()
 
     def _add_up(
@@ -326,6 +335,10 @@ class Pauses:
         if known is None:
             return None
         unread = 0 if await self._line_records.restore(generation) else 1
+        if not await self._restore_set(is_stored=SET_STREAM in known):
+            if not self._state.is_open:
+                return None
+            unread += 1
         names = {make_stream_name("paused", name): name for name in (*self._current.jobs, *self._current.lines.history)}
         for name in known:
             if name != GROUP_STREAM and name not in names:
@@ -344,6 +357,24 @@ class Pauses:
             self._update(())
         self._tell_of_lost_pauses()
         return unread
+
+    async def _restore_set(self, *, is_stored: bool) -> bool:
+        """Merge the pause set in this node's own store with the current one. Return False if it cannot be read."""
+        self._stored_set = None
+        if self._state.shared:
+            return True
+        if (records := await self._state.read(SET_STREAM) if is_stored else ()) is None:
+            return False
+        stored = (decode_as(PauseSet, records[-1].get("set")) if records else None) or PauseSet()
+        self._stored_set = stored
+        self.merge(stored)
+        self._store_set()
+        return True
+
+    def _store_set(self) -> None:
+        if self._stored_set is not None and self._stored_set != self.pause_set:
+            self._stored_set = self.pause_set
+            self._state.write(WriteKind.PAUSE, SET_STREAM, {"set": to_builtins(self.pause_set)}, keep=1)
 
     def _apply_stored(self, job: str, records: Sequence[Mapping[str, Json]]) -> None:
         changes = decode_changes(records)

@@ -14,6 +14,7 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, Cancellation
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
+from cronstable.model.renames import Renames
 from cronstable.model.runs import INTERRUPTED, LiveRun, Resources, RunKey
 
 LATE_START: Seconds = 0.9
@@ -59,10 +60,12 @@ class ActiveRun(Struct, eq=False):
 class ActiveRuns:
     """Answers queries about the active runs, and asks them to end. Only the launcher adds and removes runs."""
 
-    def __init__(self, observers: Observers, ends: DeferredEnds) -> None:
+    def __init__(self, observers: Observers, ends: DeferredEnds, renames: Renames) -> None:
+        self._renames = renames
         self._observers = observers
         self._runs: dict[str, list[ActiveRun]] = {}
         self._live_view: Mapping[str, tuple[LiveRun, ...]] | None = None
+        self._viewed_renames = renames.by_former
         self.ends = ends
         """Finished runs that are not recorded yet. Flush a job's ends before deciding anything about that job."""
 
@@ -94,6 +97,12 @@ class ActiveRuns:
             active.run, self._live_view = replace(active.as_live(), handle=handle), None
             self._observers.notify(RunObserver.on_confirmed, active.job, active.run)
 
+    def set_stuck(self, key: RunKey, now: float) -> None:
+        """Record that a run cannot be ended. Calls may be repeated."""
+        if (active := self.find(key.job, key.run_id)) is not None and active.as_live().stuck_since is None:
+            active.run, self._live_view = replace(active.as_live(), stuck_since=now), None
+            self._observers.notify(RunObserver.on_stuck, active.job, active.run)
+
     def set_usage(self, key: RunKey, usage: Resources) -> None:
         """Set the resources that a run has used so far. The last value goes into its record."""
         if (active := self.find(key.job, key.run_id)) is not None:
@@ -102,7 +111,9 @@ class ActiveRuns:
     # -- queries ------------------------------------------------------------------------------------------------------
 
     def list_runs(self, job: str) -> Sequence[ActiveRun]:
-        """Return the runs of ``job``, oldest first."""
+        """Return the runs of ``job``, also under its former names, oldest first."""
+        if former := self._renames.list_former(job):
+            return sorted((run for name in (*former, job) for run in self._runs.get(name, ())), key=lambda run: run.at)
         return self._runs.get(job, ())
 
     def list_all(self) -> list[ActiveRun]:
@@ -114,9 +125,10 @@ class ActiveRuns:
         return next((active for active in reversed(self.list_runs(job)) if active.key.run_id == run_id), None)
 
     def get_live_runs(self) -> Mapping[str, tuple[LiveRun, ...]]:
-        """Return the runs that have a process, by job. The same object is returned until they change."""
-        if self._live_view is None:
-            found = {n: tuple(run.run for run in runs if run.run is not None) for n, runs in self._runs.items()}
+        """Return the runs that have a process, by their job's present name. The object is reused until they change."""
+        if self._live_view is None or self._viewed_renames is not self._renames.by_former:
+            self._viewed_renames, names = self._renames.by_former, map(self._renames.get_present, self._runs)
+            found = {name: tuple(run.run for run in self.list_runs(name) if run.run is not None) for name in names}
             self._live_view = MappingProxyType({name: runs for name, runs in found.items() if runs})
         return self._live_view
 

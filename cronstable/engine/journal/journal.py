@@ -18,7 +18,7 @@ from cronstable.model.decision import RULE_SKIPS, SILENT_SKIPS, Decision, Decisi
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
-DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED}
+DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN}
 """The skips whose row keeps the ``detail`` of their evidence."""
 
 

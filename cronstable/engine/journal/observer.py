@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Concatenate, ParamSpec
 
+from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, DecisionRecord
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
@@ -38,10 +39,13 @@ class RunObserver(Observer):
     # -- while it runs
 
     def on_adopted(self, job: Job, run: LiveRun) -> None:
-        """Handle a run that another daemon started and that this one follows from now on."""
+        """Handle a run that this daemon follows from now on. Another has started it, or it ``was_lost``."""
 
     def on_confirmed(self, job: Job, run: LiveRun) -> None:
         """Handle a started or adopted run whose runner has named it in ``run.handle``."""
+
+    def on_stuck(self, job: Job, run: LiveRun) -> None:
+        """Handle a run that a timeout or a cancel cannot end. It stays active."""
 
     # -- at the end
 
@@ -70,6 +74,9 @@ class RunObserver(Observer):
 
     def on_gap(self) -> None:
         """Handle a change of this leader's ``OpenGaps.ready`` or ``OpenGaps.backlog``."""
+
+    def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
+        """Handle a period that the store has forgotten. This leader has recorded its occurrences as unknown."""
 
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         """Handle an outbox entry that another daemon has left. Acknowledge it with ``OutboxStore.remove``."""

@@ -98,7 +98,7 @@ class RunRequest(Struct, frozen=True):
         occurrence = Occurrence(key.job, occurrence_id, key.attempt, key.nominal_time)
         params = self.job.options.fill_params(key.params)
         params |= {name: self.variables[name] for name in self.job.options.secret_params}
-        return StartRequest(occurrence, self.variables, params, self.job.options)
+        return StartRequest(occurrence, self.variables, params, self.job.options, lambda: self.cancellation.requested)
 
 
 def build_variables(job: Job, key: RunKey, node: str, first_run_id: str | None, fence: int | None) -> dict[str, str]:

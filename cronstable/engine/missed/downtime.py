@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
+from cronstable.election.seen_writes import SeenWrites
 from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
@@ -25,12 +26,20 @@ from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
 from cronstable.engine.missed.saved_waits import SavedWaits
-from cronstable.engine.occurrences.due import DueQueue, Missed
-from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
+from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue, Missed
+from cronstable.engine.occurrences.ranges import (
+    KnownOccurrences,
+    TimeRange,
+    clip,
+    has_occurrence,
+    span,
+    subtract,
+)
 from cronstable.engine.scope import JobScopes, StreamChoice
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
-from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
+from cronstable.model.decision import ROLLED_BACK, SILENT_SKIPS, Reason, Verdict
 from cronstable.model.job import Job, OnMissed
 from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import Wakeup
@@ -51,6 +60,7 @@ class _StoredProgress(Struct, frozen=True):
     through: EpochSeconds | None  # the time up to which another daemon has decided, if the checkpoint shows that
     presence: Presence
     downtime: TimeRange | None  # the undecided gap before this daemon's start, if an occurrence falls into it
+    forgot_until: EpochSeconds = 0  # a rollback may have removed the starts up to this time
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -72,9 +82,11 @@ class Downtime:
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _waits: SavedWaits
+    _forgotten: ForgottenPeriod
     _checkpoints: Checkpoints
     _history_reader: HistoryReader
     _missed: MissedRuns
+    _seen_writes: SeenWrites
     _catch_up: CatchUp
     _woken: Wakeup
     _clock: Clock
@@ -306,6 +318,8 @@ class Downtime:
         if (checkpoint := await self._checkpoints.read(job)) is None:
             return False
         progress = self._find_progress(job, checkpoint, was_down=was_down)
+        if progress.downtime is not None or (checkpoint.backlog and not progress.is_held):
+            progress = replace(progress, forgot_until=await self._forgotten.read_end())
         past = await self._read_past(job, runs, progress)
         # A reload or an election may have happened during the reads.
         has_changed = self._gate.jobs.get(name) is not job or self._checkpoints.is_held(name) != progress.is_held
@@ -350,7 +364,7 @@ class Downtime:
         """Decide an unfinished catch-up, the downtime and the late gaps. The checkpoint is written once, at the end."""
         with self._checkpoints.adopt(job, progress.checkpoint, self._due.get_loaded_at(job.name)):
             if not progress.is_held:
-                past = self._continue(job, progress.checkpoint, past, progress.presence)
+                past = self._continue(job, past, progress)
             if progress.downtime is not None:
                 self._decide_downtime(job, progress.downtime, past, progress)
             self._decide_late(job, past, progress.presence, progress.through)
@@ -358,18 +372,21 @@ class Downtime:
         if job.name in self._checkpoints.backlog:
             self._catch_up.wake_soon()
 
-    def _continue(self, job: Job, found: Checkpoint, past: KnownOccurrences, presence: Presence) -> KnownOccurrences:
+    def _continue(self, job: Job, past: KnownOccurrences, progress: _StoredProgress) -> KnownOccurrences:
         """Take over the unfinished catch-up that an earlier owner has left in the checkpoint.
 
         Return ``past`` with the times of that catch-up added, so that they are not decided again.
         """
+        found, presence = progress.checkpoint, progress.presence
         left, now = found.list_unfinished(), self._clock.now().wall
         if not left:
             return past
         due = found.list_due(job, presence.absent_until) if job.name in self._due else ()
         backlog = [at for at in found.backlog if subtract([TimeRange.of(at)], past.known)]
         kept = [at for at in backlog if at in due]
-        self._checkpoints.set_backlog(job, kept)
+        self._checkpoints.set_backlog(job, [at for at in kept if at > progress.forgot_until])
+        doubtful = [TimeRange.of(at) for at in kept if at <= progress.forgot_until]
+        self._missed.skip(job, doubtful, Reason.FATE_UNKNOWN, ROLLED_BACK)
         self._checkpoints.record_dropped(job, (at for at in backlog if at not in kept))
         if found.gap is not None and job.name in self._due and found.is_for(job):
             gaps = clip(past.find_open(found.gap, is_proven=True), presence.absent_until)
@@ -383,6 +400,13 @@ class Downtime:
             past = replace(past, on_time=tuple(subtract(past.on_time, early)))
             through = through if through is not None and subtract([TimeRange.of(through)], early) else None
         holes, tail = (presence.keep_due(job, each) for each in past.split(gap, through, is_proven=presence.is_proven))
+        if until := progress.forgot_until:
+            both, holes, tail = [*holes, *tail], clip(holes, until), clip(tail, until)
+            self._missed.skip(job, subtract(both, [*holes, *tail]), Reason.FATE_UNKNOWN, ROLLED_BACK)
+        if not self._scopes.is_elected(job):
+            # No rollback shows if only the state was restored. This node's disk says when its downtime began.
+            down = clip(tail, self._seen_writes.up_until - int(REPLAY_LIMIT))
+            holes, tail = [*holes, *subtract(tail, down)], down
         self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, self._clock.now().wall)
         # A daemon was running at these times. It may have started them, and died before it stored their rows.
         self._missed.skip(job, holes, Reason.FATE_UNKNOWN)

@@ -8,6 +8,7 @@ from typing import Final
 from attrs import define
 from msgspec import Struct
 
+from cronstable.election.seen_writes import SeenWrites
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import CatchUpMode, Gap, GapKind, Leftover, is_exclusive
@@ -21,7 +22,7 @@ from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import Reason
+from cronstable.model.decision import NEW_CLUSTER, ROLLED_BACK, Reason
 from cronstable.model.job import Job
 
 FIRST_SECONDS: Final[Seconds] = 30.0
@@ -44,6 +45,11 @@ class JobGap(Struct, frozen=True):
     must_give_up: bool  # the backlog has been full for too long, so what does not fit is missed
 
 
+def is_rolled_back(gap: Gap, log: OpenLog) -> bool:
+    """Return True for the gap of the times that a rollback has removed from the log."""
+    return gap.kind is GapKind.UNKNOWN and 0 < gap.after < log.forgot_until
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class JobGaps:
     """The leader's decisions on which of a claimed job's unhandled times are certain enough to be caught up.
@@ -55,12 +61,18 @@ class JobGaps:
     _claims: LocalClaims
     _due: DueQueue
     _last_leader: LastLeader
+    _seen_writes: SeenWrites
     _history_reader: HistoryReader
     _missed: MissedRuns
     _clock: Clock
 
     def decide(self, found: JobGap) -> bool:
         """Give each occurrence a late run or a history row. Return False, and do neither, if the backlog is full."""
+        if is_rolled_back(found.gap, found.log):
+            # The state store may have gone back too, so it proves nothing about a time without a row.
+            times = [part for each in found.ranges for part in found.past.find_open(each, is_proven=True)]
+            self._missed.skip(found.job, times, Reason.FATE_UNKNOWN, ROLLED_BACK)
+            return True
         return self._decide_unknown(found) if found.gap.kind is GapKind.UNKNOWN else self._decide_unclaimed(found)
 
     async def decide_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
@@ -125,7 +137,11 @@ class JobGaps:
         if not found.has_shared_history:
             return None
         proofs = (found.through, self._last_leader.get_proof(max(self._list_foreign_starts(found), default=0)))
-        return min((at for at in proofs if at is not None), default=None)
+        proof = min((at for at in proofs if at is not None), default=None)
+        if proof is None or self._last_leader.has_stopped_since(self._seen_writes.up_until):
+            return proof
+        # The state store may be an old backup, which lacks the runs of the cluster that this node has seen.
+        return max(proof, self._seen_writes.up_until)
 
     def _list_foreign_starts(self, found: JobGap) -> list[EpochSeconds]:
         """Return the times up to the end of the gap at which another daemon has started the job on time."""
@@ -144,7 +160,7 @@ class JobGaps:
         if is_alone := not (found.gap.after or self._state.shared):
             # Other nodes have the rows of the older times.
             holes = clip(holes, max(self._find_load(found.log, found.job), int(found.gap.until - FIRST_SECONDS)))
-        self._missed.skip(found.job, holes, Reason.FATE_UNKNOWN, is_expected=is_alone)
+        self._missed.skip(found.job, holes, Reason.FATE_UNKNOWN, NEW_CLUSTER if is_alone else None)
 
     def _skip_unproven(self, found: JobGap, times: Sequence[TimeRange]) -> None:
         """Skip the later times, which may have started. The first seconds of a new cluster are not reported."""
@@ -153,7 +169,7 @@ class JobGaps:
         job, gap = found.job, found.gap
         is_old = has_occurrence(job.schedule, TimeRange(times[0].after, int(gap.until - FIRST_SECONDS)))
         is_new_cluster = not (is_old or self._list_foreign_starts(found) or gap.after)
-        self._missed.skip(job, times, Reason.FATE_UNKNOWN, is_expected=is_new_cluster)
+        self._missed.skip(job, times, Reason.FATE_UNKNOWN, NEW_CLUSTER if is_new_cluster else None)
 
     def _catch_up_or_skip(self, job: Job, gaps: Sequence[TimeRange], window: Window | None, must_give_up: bool) -> bool:
         """Apply ``onMissed`` or the ``window``. Return False if the backlog is full, unless the gap must give up."""

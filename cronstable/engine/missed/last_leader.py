@@ -63,6 +63,10 @@ class LastLeader:
             return None
         return before.since
 
+    def has_stopped_since(self, at: EpochSeconds) -> bool:
+        """Return True if the last leader stopped in order, at that time or later."""
+        return self._before is not None and self._before.stopped_at is not None and self._before.stopped_at >= at
+
     def begin_term(self) -> None:
         """Have ``announce`` replace the document again."""
         self._is_announced, self._before = False, None

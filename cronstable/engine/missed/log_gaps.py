@@ -17,10 +17,10 @@ from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import Gap, GapKind
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
-from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.missed.checkpoints import has_checkpoint
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
-from cronstable.engine.missed.job_gaps import JobGap, JobGaps
+from cronstable.engine.missed.job_gaps import JobGap, JobGaps, is_rolled_back
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.missed import MissedRuns
@@ -88,6 +88,7 @@ class LogGaps(RunObserver):
     _last_leader: LastLeader
     _history_reader: HistoryReader
     _missed: MissedRuns
+    _observers: Observers
     _woken: Wakeup
     _clock: Clock
     _log: logging.Logger
@@ -192,6 +193,8 @@ class LogGaps(RunObserver):
             return False
         await self._history.wait_stored(STORE_TIMEOUT if self._state.is_open else 0.0)
         if self._is_open(term, gap):
+            if is_rolled_back(gap, term.log):
+                self._observers.notify(RunObserver.on_rolled_back, gap.after, gap.until)
             self._open_gaps.close(gap)
         return True
 

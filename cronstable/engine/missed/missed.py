@@ -81,25 +81,25 @@ class MissedRuns(RunObserver):
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), policy.mode)
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
-        self._record(job, plan, reason, is_expected=False)
+        self._record(job, plan, reason, None)
         return True
 
-    def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_expected: bool = False) -> None:
+    def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, detail: str | None = None) -> None:
         """Record occurrences as skipped, whatever ``onMissed`` says.
 
-        With ``is_expected``, they are not reported as missed. That is for the first seconds of a new cluster.
+        With the detail ``NEW_CLUSTER``, they are not reported as missed.
         """
         if gaps:
             plan = plan_gap(job.schedule, gaps, self._catch_up.list_pauses(job), MissedPolicy(), 0.0, None)
-            self._record(job, plan, reason, is_expected=is_expected)
+            self._record(job, plan, reason, detail)
 
-    def _record(self, job: Job, plan: GapPlan, reason: Reason, *, is_expected: bool) -> None:
+    def _record(self, job: Job, plan: GapPlan, reason: Reason, detail: str | None) -> None:
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]
         rows += [(each, Reason.COALESCED) for each in plan.coalesced]
         for stretch, why in sorted(rows, key=lambda row: row[0].first):
-            detail = NEW_CLUSTER if is_expected and why is reason else None
-            row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why, detail)
-            (self._report if row.missed and not is_expected else self._note)(job, row)
+            text = detail if why is reason else None
+            row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why, text)
+            (self._report if row.missed and detail != NEW_CLUSTER else self._note)(job, row)
 
     async def wait_for_capacity(self) -> None:
         """Wait until the queue of a working state store has capacity for more rows."""

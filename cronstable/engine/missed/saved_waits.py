@@ -22,9 +22,10 @@ from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.model.attempt import Attempt, Cause
-from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import ROLLED_BACK, Decision, Reason, Verdict
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.system.concurrency import for_each
 
@@ -45,6 +46,7 @@ class SavedWaits:
     _claims: LocalClaims
     _admissions: Admissions
     _stored: StoredWaits
+    _forgotten: ForgottenPeriod
     _dispatcher: Dispatcher
     _due: DueQueue
     _snapshots: JobSetSnapshots
@@ -80,6 +82,7 @@ class SavedWaits:
         own = [each for each in documents or () if self._is_own(each)]
         rows: dict[str, Sequence[RunRecord]] = {}
         await for_each({wait.job: None for wait in (*older, *(each.wait for each in own))}, partial(self._read, rows))
+        forgot_until = await self._forgotten.read_end() if own else 0
         # The snapshot must lose those waits before one of them starts. Otherwise a crash could start it again.
         while older and not await self._snapshots.forget_waits():
             await self._clock.sleep(RETRY_DELAY)
@@ -90,7 +93,7 @@ class SavedWaits:
                 self._stored.adopt(document)
         for wait in {wait.key: wait for wait in (*older, *(each.wait for each in own))}.values():
             if not self._admissions.queue.has(wait.key):
-                self._resume(wait, rows[wait.job])
+                self._resume(wait, rows[wait.job], forgot_until)
         self._is_resumed = True
 
     def _is_own(self, document: WaitDocument) -> bool:
@@ -110,8 +113,11 @@ class SavedWaits:
             await self._clock.sleep(RETRY_DELAY)
         rows[name] = () if job is None else [row for row in found or () if self._history_reader.is_own(job, row)]
 
-    def _resume(self, wait: StoredWait, rows: Sequence[RunRecord]) -> None:
-        """Dispatch a waiting attempt again. Drop it if it has a row, and skip it if its job is gone or claimed."""
+    def _resume(self, wait: StoredWait, rows: Sequence[RunRecord], forgot_until: EpochSeconds) -> None:
+        """Dispatch a waiting attempt again, or drop it if it has a row.
+
+        Skip it if its job is gone or claimed, or if the store may have forgotten its start.
+        """
         job, now = self._gate.jobs.get(wait.job), self._clock.now().wall
         drop = partial(self._stored.drop, wait.key)
         # A fast clock may have skipped the time before it was due.
@@ -125,6 +131,11 @@ class SavedWaits:
             drop()
             return
         self._due.mark(job.name, TimeRange.of(wait.at))
+        if wait.at <= forgot_until:
+            skip = Decision(Verdict.SKIP, Reason.FATE_UNKNOWN, MappingProxyType({"detail": ROLLED_BACK}))
+            self._journal.record(job, wait.at, skip, rerun=wait.attempt)
+            drop()
+            return
         self._stored.keep(self._stored.get(wait.key) or wait)
         cause = Cause.RERUN if wait.attempt else Cause.MISSED if wait.is_late else Cause.DUE
         attempt = Attempt(job, cause, wait.at, wait.attempt, started_by=wait.by)

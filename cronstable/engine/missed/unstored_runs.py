@@ -15,7 +15,6 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.reporting.rules.alerts import parse_policy
 from cronstable.engine.retry.record_log import get_retry_stream
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import make_stream_name
@@ -93,7 +92,7 @@ class UnstoredRuns(RunObserver):
             "not taken its start; the next daemon may run it again, and perhaps earlier runs of this outage"
         )
         row = replace(record, outcome=Outcome.SKIPPED, fail_reason=None, skip_reason=UNSTORED, skip_detail=detail)
-        policy = parse_policy(job.options.raw) if job.options.has_alert else None
+        policy = job.options.alert
         if policy is not None and policy.reporters:
             report = Report("onFailure", job, row, alert=Alert("failing", 0, record.finished_at))
             self._reports.send_alert(report, dict(policy.reporters), lambda reporter: None)

@@ -94,10 +94,10 @@ class ClaimedRuns(RunObserver):
 
     def _adopt_all(self, log: OpenLog) -> frozenset[str]:
         """Adopt the durable runs that no other daemon still follows. Return the jobs that have to wait."""
-        boot, jobs, active = self._clock.now().boot, self._current.jobs, self._durable_runs.active
+        boot, active = self._clock.now().boot, self._durable_runs.active
         held = []
         for found, is_kept in log.list_adoptable():
-            if (job := jobs.get(found.key.job)) is None:
+            if (job := self._current.find_job(found.key.job)) is None:
                 continue
             is_local = self._runners.is_node_local(job)
             if is_local and log.is_in_live_note(found.key.run_id, boot):
@@ -113,7 +113,7 @@ class ClaimedRuns(RunObserver):
         recent = self._adopted_at.items()
         self._adopted_at = {run_id: at for run_id, at in recent if run_id in active and boot < at + HOLD_SECONDS}
         held += [active[run_id].request.job for run_id in self._adopted_at]
-        return frozenset(job.name for job in held if _depends_on_last_run(job))
+        return frozenset(self._current.renames.get_present(job.name) for job in held if _depends_on_last_run(job))
 
     def is_findable(self, run: DurableRun) -> bool:
         is_restarting = self._cluster.elects and self._cluster.view() is None

@@ -29,6 +29,7 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun, needs_repeat
+from cronstable.model.renames import restore_name
 from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RowKind, RunRecord
 from cronstable.plugin.errors import PluginError
 
@@ -106,6 +107,11 @@ class DurableRuns(RunObserver):
         """Name the place where other daemons find a new run. Each registry calls this when one of its runs starts."""
         self._registries[run_id] = registry
 
+    def change_registry(self, run_id: str, registry: Registry) -> None:
+        """Name another place where daemons find a run, if it is active."""
+        if (run := self.active.get(run_id)) is not None:
+            run.registry = registry
+
     async def track(self, request: RunRequest, start: Callable[[], Awaitable[RunRecord]]) -> RunRecord:
         """Execute a new run through ``start``. Return its record, or raise ``RunLeft`` if another daemon gets it."""
         run = DurableRun(request, self._registries.pop(request.key.run_id), is_starting=True)
@@ -116,6 +122,7 @@ class DurableRuns(RunObserver):
 
     def prepare_adoption(self, job: Job, found: OpenRun, registry: Registry) -> Adoption:
         """Return another daemon's run for the launcher to adopt. The store and the engine are asked about it later."""
+        job = restore_name(job, found.key.job)
         self._log.info("job %s: following run %s, which %s started", job.name, found.key.run_id, found.node)
         variables = build_variables(job, found.key, self._current.node, found.first_run_id, None)
         request = RunRequest(found.key, job, variables=variables, first_run_id=found.first_run_id)
@@ -148,7 +155,7 @@ class DurableRuns(RunObserver):
         except PluginError as error:
             self._log.error("job %s: run %s cannot be followed: %s", request.job.name, request.key.run_id, error)
             return None
-        record = await remote.resume(handle, started_at)
+        record = await remote.resume(handle, started_at, is_enforced=self._runners.enforces_timeout(request.job))
         # The run may be going on in another node's engine, so a failure would be a guess.
         is_presumed = record is not None and record.kind is RowKind.LOST
         return None if is_presumed and self._stays_with_node(request.job) else record
@@ -254,7 +261,7 @@ class DurableRuns(RunObserver):
         """
         if self._stays_with_node(run.request.job) or (run.is_instant and self._current.stopping):
             return False
-        job = self._current.jobs.get(run.request.job.name)
+        job = self._current.find_job(run.request.job.name)
         return job is not None and job.runner == run.request.job.runner
 
     def _stays_with_node(self, job: Job) -> bool:

@@ -11,6 +11,7 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
+from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.elsewhere import RunsElsewhere, Sighting
 from cronstable.engine.advisers import Advisers
@@ -55,6 +56,7 @@ class UnclaimedRuns(RunsElsewhere):
     """
 
     _tasks: TaskGroup
+    _current: Current
     _state: StateClient
     _scopes: JobScopes
     _lists: RunLists
@@ -90,13 +92,17 @@ class UnclaimedRuns(RunsElsewhere):
         if found is None and self._may_be_listed(job):
             found = await self._search_lists(job, before.first if isinstance(before, _Listed) else None)
         found = found or await self._ask_peers(job)
+        if found is None and before is not None:
+            await self._wait_for_adopted(job, before)
         self._looking.remove(job.name)
         self._admissions.show(job.name, found or Sighting())
 
     async def _ask_peers(self, job: Job) -> Sighting | None:
-        """Return a peer's run. The peer has just said that it is active, so ``Forbid`` need not wait."""
+        """Return a peer's run. ``Forbid`` waits only for one that is ``left``, because that may have ended."""
         if (run := await self._advisers.overlap.fetch(job)) is None:
             return None
+        if run.left:
+            return Sighting(run, TAKEOVER_WAIT)
         is_replaced = job.options.concurrency_policy is ConcurrencyPolicy.REPLACE
         return Sighting(run, job.options.kill_timeout + DEAD_AFTER if is_replaced else 0.0)
 
@@ -117,7 +123,8 @@ class UnclaimedRuns(RunsElsewhere):
         boot = self._clock.now().boot
         found = (_Listing(run, stored.version, boot) for stored in lists for run in stored.runs)
         scheduled = (each for each in found if each.run.key.scheduled_at is not None and not each.run.claimed)
-        return {each.run.key.job: each for each in scheduled if not self._listed.has_moved(each.run)}
+        get_present = self._current.renames.get_present
+        return {get_present(each.run.key.job): each for each in scheduled if not self._listed.has_moved(each.run)}
 
     async def _search_lists(self, job: Job, first: _Listing | None) -> Sighting | None:
         """Return a run that another daemon lists. It may have ended, so an occurrence waits for its takeover."""
@@ -128,11 +135,15 @@ class UnclaimedRuns(RunsElsewhere):
         if (listing := listings.get(job.name)) is not None:
             self._lists.request_scan()
             return _judge_listing(job, listing, first or listing)
-        if doubted is not None and (adopted := self._active.find(job.name, doubted.run.key.run_id)) is not None:
-            # This node has adopted the run. Its engine needs a moment to say whether it has already ended.
+        return None
+
+    async def _wait_for_adopted(self, job: Job, before: Sighting) -> None:
+        """If this node has adopted the awaited run, give its engine a moment to say whether it has ended."""
+        run = before.first.run if isinstance(before, _Listed) and before.first else before.run
+        adopted = None if run is None else self._active.find(job.name, run.key.run_id)
+        if adopted is not None and job.options.concurrency_policy is ConcurrencyPolicy.FORBID:
             with anyio.move_on_after(HOLD_SECONDS):
                 await adopted.wait_finished()
-        return None
 
 
 def _judge_listing(job: Job, listing: _Listing, first: _Listing) -> Sighting | None:

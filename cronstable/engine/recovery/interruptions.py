@@ -27,6 +27,7 @@ from cronstable.engine.state.winners import Winners, make_repeat_key, make_repor
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
 from cronstable.model.open_run import Fate, OpenRun, needs_repeat
+from cronstable.model.renames import restore_name
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 
@@ -200,7 +201,8 @@ class Interruptions:
         if (listed := await self._lists.find(run.key.run_id)) is not None:
             # The list may belong to a daemon that has adopted the run, and not to the one that is gone.
             run = replace(listed, daemon=run.daemon or listed.daemon)
-        job = self._current.jobs.get(run.key.job)
+        present = self._current.find_job(run.key.job)
+        job = present and restore_name(present, run.key.job)
         # The outbox is checked before the history. A row that leaves the outbox during the read has been stored.
         is_in_outbox = any(map(self._outbox_store.is_offered, list_row_keys(run.key.run_id)))
         is_left_to_log = self._is_left_to_log(job, run)
@@ -315,7 +317,9 @@ class Interruptions:
         return None if found.stored is None else await self._winners.win(found.id)
 
     def _report(self, job: Job, run: OpenRun, record: RunRecord) -> None:
-        self._observers.notify(RunObserver.on_interrupted, job, record, needs_repeat(job, run.key))
+        log = self._claims.open_log
+        will_repeat = needs_repeat(job, run.key) and (log is None or log.may_repeat(run.key.run_id))
+        self._observers.notify(RunObserver.on_interrupted, job, record, will_repeat)
 
     def _record(self, record: RunRecord) -> None:
         """Log an interruption, and add its row and its archived output to the history."""

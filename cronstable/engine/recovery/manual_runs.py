@@ -92,7 +92,7 @@ class ManualRuns(RunObserver):
         if not key.startswith(PREFIX) or key in self._entries or (run := decode_as(OpenRun, entry)) is None:
             return
         self._entries[key] = entry
-        if (job := self._current.jobs.get(run.key.job)) is None:
+        if (job := self._current.find_job(run.key.job)) is None:
             self._log.warning("job %s: run %s cannot be followed: no such job", run.key.job, run.key.run_id)
             self._remove(run.key.run_id)
         elif self._runners.is_durable(job):
@@ -106,7 +106,7 @@ class ManualRuns(RunObserver):
             return frozenset()
         boot, held = self._clock.now().boot, set[str]()
         for run in filter(None, (decode_as(OpenRun, entry) for entry in self._outbox_store.list_open(PREFIX))):
-            job = self._current.jobs.get(run.key.job)
+            job = self._current.find_job(run.key.job)
             if job is None or job.options.concurrency_policy not in EXCLUSIVE:
                 continue
             if PREFIX + run.key.run_id not in self._entries and not log.runs_elsewhere(job.name, boot):

@@ -17,6 +17,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.winners import Winners, make_repeat_key
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds
@@ -53,6 +54,7 @@ class Repeats(RunObserver):
     _run_claims: RunClaims
     _scopes: JobScopes
     _winners: Winners
+    _forgotten: ForgottenPeriod
     _gate: Gate
     _dispatcher: Dispatcher
     _retry_ends: RetryEnds
@@ -82,9 +84,13 @@ class Repeats(RunObserver):
             return RepeatState.ELSEWHERE
         if decision.verdict is not Verdict.RUN:
             return RepeatState.WAITING
+        # The store may have lost the end of the run, or its repeat.
+        is_doubtful = run.started_at is not None and int(run.started_at) <= await self._forgotten.read_end()
         if (is_first := await self._winners.win(make_repeat_key(run.key.run_id))) is None:
             return RepeatState.WAITING
-        if is_first:
+        if is_first and is_doubtful:
+            self._give_up(job, run, Decision(Verdict.SKIP, Reason.FATE_UNKNOWN))
+        elif is_first:
             self.start(job, run)
         return RepeatState.SETTLED
 

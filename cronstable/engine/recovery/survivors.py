@@ -18,7 +18,7 @@ from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.launcher import Adoption, Launcher, RunLeft
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.masking import Secrets
-from cronstable.engine.runs.process_group import GroupRunner
+from cronstable.engine.runs.process_group import GroupRunner, OnStuck
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor
 from cronstable.engine.state.run_lists import RunLists
@@ -61,8 +61,10 @@ class _PolledGroup:
 class _SurvivorRunner(GroupRunner):
     """A ``Runner`` for a process that has already started. Cancelling ``follow`` leaves the process running."""
 
-    def __init__(self, request: RunRequest, group: _PolledGroup, clock: Clock, log: logging.Logger) -> None:
-        super().__init__(request.job, request.key.run_id, clock, log)
+    def __init__(
+        self, request: RunRequest, group: _PolledGroup, clock: Clock, log: logging.Logger, on_stuck: OnStuck
+    ) -> None:
+        super().__init__(request, clock, log, on_stuck)
         self._group = group
 
     async def start(self, request: StartRequest) -> str:
@@ -82,6 +84,7 @@ class Survivors:
 
     _current: Current
     _launcher: Launcher
+    _on_stuck: OnStuck
     _guard: LeaseGuard
     _lists: RunLists
     _table: ProcessTable
@@ -132,7 +135,7 @@ class Survivors:
         """Poll an adopted process until it ends, and return the run's record. Raise ``RunLeft`` if it is left."""
         clock, run_id, limit = self._clock, request.key.run_id, request.job.options.execution_timeout
         group = _PolledGroup(self._table, process, clock)
-        runner = _SurvivorRunner(request, group, clock, self._log)
+        runner = _SurvivorRunner(request, group, clock, self._log, self._on_stuck)
         supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets, self._log)
         with self._following[run_id] as scope:
             await supervisor.follow("", None if limit is None else started_at + limit - clock.now().wall)

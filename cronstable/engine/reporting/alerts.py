@@ -1,4 +1,4 @@
-"""Implements ``alert``: one message when a job starts failing, reminders, and one message when it recovers.
+"""Implements ``alert``: one message when a job fails, reminders, and one message when it recovers.
 
 A node stores a message before it sends it, so that no other node sends it too. It then stores each delivery, so that a
 message which was lost with its node or refused by its receiver is sent again.
@@ -6,6 +6,7 @@ message which was lost with its node or refused by its receiver is sent again.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import count
@@ -22,35 +23,38 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.reporting.alert_output import add_output
 from cronstable.engine.reporting.incidents import PREFIX, Change, Incidents
 from cronstable.engine.reporting.inherited_pages import InheritedPages
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.rules.alerts import (
-    AlertPolicy,
     Incident,
     MissedRow,
     add_failure,
     add_missed,
     add_recovery,
     confirm,
-    count_failed,
     note_failed_time,
-    parse_policy,
     send_if_due,
 )
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
+from cronstable.model.account import Series, judge_row
 from cronstable.model.clock import Seconds, time_until_next_tick
-from cronstable.model.decision import Reason
+from cronstable.model.decision import ROLLED_BACK, STUCK, Reason
+from cronstable.model.health import judge_incident
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job
-from cronstable.model.job_state import CLOSING, covers, judge_job, select_deciding
+from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, select_deciding
 from cronstable.model.output import shorten_output
+from cronstable.model.policies import AlertPolicy
+from cronstable.model.repairs import Repair, RepairEntry
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RowKind, RunRecord, merge_rows
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
+from cronstable.plugin.judging import make_judge
 from cronstable.system.delivery_queue import DeliveryQueue
 
 CHECK_INTERVAL: Final[Seconds] = 60.0
@@ -58,6 +62,9 @@ CHECK_INTERVAL: Final[Seconds] = 60.0
 CHECKS_PER_READ: Final = 5
 """Every so many checks, a node reads all incidents again, because other nodes change them too."""
 UPDATE_TIMEOUT: Final[Seconds] = 120.0
+PARENT_TIMEOUT: Final[Seconds] = 10.0
+"""How long after a child's skip its alert may wait for the rows of its ancestors."""
+PARENT_INTERVAL: Final[Seconds] = 0.5
 QUEUE_LIMIT: Final = 50_000
 """The most updates that wait for the store. One outage can fail every job, with a few updates each."""
 SEARCHED_ROWS: Final = (20, 1000)
@@ -135,8 +142,10 @@ class Alerts(RunObserver):
                 return incident and await self._add_success(job, incident, record, policy)
             incident = note_failed_time(await self._open(job, incident, record.finished_at), record)
             is_spread = policy.after_failures > 1 and not self._state.shared and not is_every_node(job)
-            known = count_failed(self._gate.list_rows(job), record.finished_at) if is_spread else 0
-            return add_failure(incident, row, policy, self._now(), final=event == "onPermanentFailure", known=known)
+            rows = self._gate.list_rows(job) if is_spread else ()
+            known = count_failed([each for each in rows if each.finished_at <= record.finished_at])
+            is_final = event == "onPermanentFailure"
+            return add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
 
         self._submit(self._name_incident(job), change, record, job)
 
@@ -160,7 +169,7 @@ class Alerts(RunObserver):
             if self._find_hold(job) is None or (incident is not None and incident.is_failing):
                 return incident
             row, opened = encode_run(held, self._current.node), await self._open(job, incident, held.finished_at)
-            return add_failure(opened, row, policy, self._now(), final=True)
+            return add_failure(opened, row, job.options, policy, self._now(), final=True)
 
         self._submit(name, change)
 
@@ -258,7 +267,9 @@ class Alerts(RunObserver):
         return next((row for row in later if covers(row, incident.failed_time)), None)
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
-        self.count_missed(job, record, self._recent.count_new(record))
+        # One message tells of all the times that a rollback has removed.
+        if record.skip_detail != ROLLED_BACK or not self._reports.is_selected("store_rollback"):
+            self.count_missed(job, record, self._recent.count_new(record))
 
     def count_missed(self, job: Job, record: RunRecord, new: int) -> None:
         """Count ``new`` occurrences of a row as failures, if the job has ``alert.onMissed``."""
@@ -276,7 +287,7 @@ class Alerts(RunObserver):
             if self._missed.get(name) is rows:
                 del self._missed[name]
             incident = await self._open(job, incident, record.key.scheduled_at or record.finished_at)
-            return add_missed(incident, rows, policy, self._now())
+            return add_missed(incident, rows, job.options, policy, self._now())
 
         self._submit(name, change, record, job)
         self._missed[name] = rows
@@ -339,28 +350,92 @@ class Alerts(RunObserver):
             before, after = await self._incidents.update(name, change)
             if after is not None and after.messages and (before is None or before.transmission != after.transmission):
                 # A reload may have removed the job while it ran.
-                self._send(name, after, record or decode_run(after.job, after.run), self._gate.jobs.get(after.job, job))
+                await self._send(name, after, record, self._gate.jobs.get(after.job, job))
 
         # A later row of missed runs must not overtake this update.
         self._missed.pop(name, None)
         self._queue.submit(name, update)
 
-    def _send(self, name: str, incident: Incident, record: RunRecord | None, job: Job | None) -> None:
-        policy = self._find_policy(job)
+    async def _send(self, name: str, incident: Incident, latest: RunRecord | None, job: Job | None) -> None:
+        """Send the incident's present message. ``latest`` is the run that has just caused it, with its output."""
+        policy, record = self._find_policy(job), latest or decode_run(incident.job, incident.run)
         if job is None or policy is None or record is None or incident.kind is None:
             return
-        undone = self._advisers.undone.list_for_alert(job.name) if incident.waits_for_repair else ()
-        if incident.waits_for_repair and not undone:
+        listed = await self._list_to_repair(job, incident, latest)
+        if incident.waits_for_repair and not listed:
             return  # The incident is about to be closed, or this node has not read the history yet.
-        self._host.log.info("job %s: alert: %s (failures in a row: %d)", job.name, incident.kind, incident.streak)
-        alert = Alert(incident.kind, incident.streak, incident.since, incident.last_success_at, undone)
-        record = next((each.row for each in undone if each.row is not None), record)
+        self._host.log.info("job %s: alert: %s (failures in a row: %d)", job.name, incident.kind, incident.occurrences)
+        undone = listed if incident.waits_for_repair else ()
+        if undone:
+            record = _choose_row(listed, record, takes_first=True)
+        elif record.skip_reason != STUCK and (latest is None or latest.outcome is not Outcome.FAILURE):
+            record = _choose_row([each for each in listed if each.job == job.name], record, takes_first=False)
+        if not incident.is_open:
+            record = self._find_given_up(job, incident) or record
+        elif record is not latest:
+            record = await add_output(self._host, record)
+        alert = Alert(
+            incident.kind,
+            incident.streak,
+            incident.since,
+            incident.last_success_at,
+            undone,
+            to_repair=self._advise(listed),
+            repair=await self._advise_skip(job, record) if incident.is_failing else None,
+            retries=incident.retries,
+        )
         self._reports.send_alert(
             # Receivers close a paging incident at a success, so an open incident sends none.
             Report("onFailure" if incident.is_open else "onSuccess", job, record, alert=alert),
             {reporter: policy.reporters.get(reporter) for reporter in incident.undelivered},
             lambda reporter: self._submit(name, _if_present(lambda latest: confirm(latest, incident, reporter))),
         )
+
+    async def _list_to_repair(self, job: Job, incident: Incident, latest: RunRecord | None) -> tuple[Series, ...]:
+        """Return the occurrences that a message lists. The list in memory may lack a run that has just failed."""
+        undone = self._advisers.undone
+        if not (incident.waits_for_repair or incident.kind == "reminder"):
+            return ()
+        if incident.is_failing and latest is not None and undone.is_tracked(job.name):
+            return await undone.read_for_alert(job.name, latest.key.nominal_time or int(latest.finished_at))
+        return undone.list_for_alert(job.name)
+
+    def _advise(self, listed: Sequence[Series]) -> tuple[RepairEntry, ...]:
+        if not listed:
+            return ()
+        judge, jobs = make_judge(self._host.snapshot()), self._gate.configured
+        known = ((jobs[each.job], each) for each in listed if each.job in jobs)
+        return tuple(judge.advise(job, self._current.node if is_every_node(job) else None, each) for job, each in known)
+
+    async def _advise_skip(self, job: Job, row: RunRecord) -> Repair | None:
+        """Return the repair of times that have not started. It may be that of an ancestor."""
+        undone = self._advisers.undone
+        if row.outcome is not Outcome.SKIPPED or row.skip_reason == STUCK or (newest := judge_incident(row)) is None:
+            return None
+        series = judge_row(row) if undone.is_counted(job.name) else newest
+        if ancestors := self._current.config.rules.list_required([job.name]):
+            await self._wait_for_rows(ancestors, series.first, row.finished_at)
+            await undone.read(ancestors, series.first)
+        return next((each.repair for each in self._advise([series])), None)
+
+    async def _wait_for_rows(self, names: Sequence[str], at: int, since: float) -> None:
+        """Wait until these jobs have rows up to the time ``at``. The gaps of one outage are recorded in any order."""
+        with anyio.move_on_after(PARENT_TIMEOUT - abs(self._now() - since)):
+            for job in filter(None, map(self._gate.jobs.get, names)):
+                due = job.schedule.prev_before(at + 1) or 0
+                while not self._current.stopping and self._find_newest_time(job) < due:
+                    await self._host.clock.sleep(PARENT_INTERVAL)
+
+    def _find_newest_time(self, job: Job) -> int:
+        return max((judge_row(row).last for row in self._gate.list_rows(job)), default=0)
+
+    def _find_given_up(self, job: Job, incident: Incident) -> RunRecord | None:
+        """Return the latest dismissal of work that an incident has waited for."""
+        if not self._advisers.undone.is_tracked(job.name):
+            return None
+        names = (job.name, *self._current.config.rules.list_blocked(job.name))
+        rows = (row for name in names for row in self._dismissals.get(name, ()) if row.finished_at >= incident.since)
+        return max(rows, key=lambda row: (row.key.job == job.name, row.finished_at), default=None)
 
     async def _find_last_success(self, job: Job, before: float) -> float | None:
         for limit in SEARCHED_ROWS:
@@ -375,9 +450,9 @@ class Alerts(RunObserver):
 
     def _find_policy(self, job: Job | None) -> AlertPolicy | None:
         """A job in a chain with ``run-all`` alerts at its first failure, whatever its ``afterFailures``."""
-        if job is None or not job.options.has_alert or (policy := parse_policy(job.options.raw)) is None:
+        if job is None or (policy := job.options.alert) is None:
             return None
-        return replace(policy, after_failures=1) if self._advisers.undone.is_tracked(job.name) else policy
+        return dataclasses.replace(policy, after_failures=1) if self._advisers.undone.is_tracked(job.name) else policy
 
     def _name_incident(self, job: Job) -> str:
         if is_every_node(job):
@@ -388,6 +463,16 @@ class Alerts(RunObserver):
 
     def _now(self) -> float:
         return self._host.clock.now().wall
+
+
+def _choose_row(listed: Sequence[Series], own: RunRecord, *, takes_first: bool) -> RunRecord:
+    """Return the row that a message is about. The incident's ``own`` may have been repaired or dismissed.
+
+    A failure comes before other rows, because it has the error.
+    """
+    rows = [each.row for each in listed if each.row is not None]
+    rows = [row for row in rows if row.outcome is Outcome.FAILURE] or rows
+    return rows[0] if rows and (takes_first or all(row.key != own.key for row in rows)) else own
 
 
 def _find_only_node(job: Job) -> str | None:

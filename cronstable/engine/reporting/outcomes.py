@@ -24,10 +24,11 @@ from cronstable.engine.state.rules import result_entries as entries
 from cronstable.engine.state.rules.result_entries import ALERT, REPORT, Recipient
 from cronstable.engine.state.winners import Winners, make_reported_key
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.cluster_runs import describe_unended
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
 from cronstable.model.job import Job, Json
 from cronstable.model.open_run import is_repeated_from_memory, needs_repeat
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.bounded_dict import BoundedDict
 from cronstable.system.shared_read import SharedRead
@@ -101,8 +102,17 @@ class Outcomes(RunObserver):
         self._publish(job, record, ("onPermanentFailure",))
 
     def report_error(self, job: Job, record: RunRecord) -> None:
-        """Report an internal error at the end of a run. This avoids the outbox, which may be what has failed."""
+        """Report a problem that is not the result of a run. This avoids the outbox, which may be what has failed."""
         self._observers.notify(RunObserver.on_report, Report("onFailure", job, record, self._current.hostname))
+
+    def on_stuck(self, job: Job, run: LiveRun) -> None:
+        """Report the run as a failure, unless ``alert.onMissed`` covers it. It may never have a result to report."""
+        if job.options.alert is None or not job.options.alert.on_missed:
+            started, now, reason = run.started_at, self._clock.now().wall, f"stuck: {describe_unended(run)}"
+            record = RunRecord(run.key, Outcome.UNKNOWN, None, started, now, now - started, reason)
+            self.report_error(job, record)
+            # The alert must not wait for the retries, because none can start.
+            self._alerts.on_report(Report("onPermanentFailure", job, record, self._current.hostname))
 
     def on_interrupted(self, job: Job, record: RunRecord, will_rerun: bool) -> None:
         if self.take(record.key.run_id):

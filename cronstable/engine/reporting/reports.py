@@ -52,6 +52,7 @@ from cronstable.plugin.contract.notifier import (
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
+from cronstable.plugin.report_text import is_silent
 from cronstable.plugin.secret import SecretSource
 from cronstable.system.resource_limits import is_out_of_files, is_resource_limit
 
@@ -182,7 +183,7 @@ class Reports(RunObserver):
 
     def on_report(self, report: Report) -> None:
         """Queue a report for the reporters that the job configures for its event."""
-        if sections := _get_sections(report.job, report.event):
+        if (sections := _get_sections(report.job, report.event)) and not is_silent(report):
             self.send_to(report, sections)
         if report.event == "onSuccess":
             self.close_incidents(report, self.pages.close(report.record))
@@ -197,7 +198,7 @@ class Reports(RunObserver):
             return
         for key, section in self._list_pagers(success.job, events).items():
             # The message of `onSuccess` closes the incident too.
-            if key not in self._list_pagers(success.job, ["onSuccess"]):
+            if is_silent(success) or key not in self._list_pagers(success.job, ["onSuccess"]):
                 report, now = replace(success, record=discard_output(success.record)), self._clock.now().boot
                 entry = _QueuedMessage(report, (success.job.name, key[0], None), lambda: None, now, is_closing=True)
                 self._enqueue(self._open_target(key[0], section), entry)

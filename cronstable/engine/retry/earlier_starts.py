@@ -8,10 +8,14 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import Final
 
+from attrs import define
+
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.rules.records import PlannedAttempt
+from cronstable.engine.scope import is_every_node
+from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules.result_entries import ROW, is_row_of, unpack
 from cronstable.model.clock import Clock, Seconds
@@ -31,17 +35,20 @@ class Trace(Enum):
     UNREADABLE = auto()
     """The store that could tell does not answer."""
     LOST = auto()
-    """The run's row may have been lost with its daemon, because the outbox in the log was full."""
+    """The run's row may have been lost in a rollback, or with its daemon while the outbox in the log was full."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class EarlierStarts:
     """The search for an attempt's run: among the open claims, then in the outbox, and then in the state store."""
 
-    def __init__(self, *, claims: LocalClaims, outbox_store: OutboxStore, history: RunHistory, clock: Clock) -> None:
-        self._claims = claims
-        self._outbox_store = outbox_store
-        self._history = history
-        self._clock = clock
+    _claims: LocalClaims
+    _outbox_store: OutboxStore
+    _history: RunHistory
+    _forgotten: ForgottenPeriod
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
         self._lost_until = 0
 
     def note_full_outbox(self) -> None:
@@ -65,14 +72,17 @@ class EarlierStarts:
         rows = (unpack(key, value) for key, value in logged.items() if is_row_of(name, key, value))
         return [row for row, _ in filter(None, rows)]
 
-    async def find(self, job: Job, planned: PlannedAttempt) -> Trace:
+    async def find(self, job: Job, planned: PlannedAttempt, *, is_adopted: bool) -> Trace:
         """Look for a start of an attempt that another daemon may have had.
 
         ``RetryLaunching`` asks right before it writes the "launched" record, and goes on only after ``Trace.NONE``.
         """
         name, at = job.name, planned.scheduled_at
+        # An operator may have made the daemon that held the attempt start it early.
+        earliest = int(planned.armed_at if is_adopted else planned.not_before)
         if at is None or not self._claims.needs_claim(job):
-            return Trace.NONE
+            was_elsewhere = is_adopted or not is_every_node(job)
+            return Trace.LOST if was_elsewhere and earliest <= await self._forgotten.read_end() else Trace.NONE
         if (log := await self._wait_for_log()) is None:
             return Trace.UNREADABLE if job.options.cluster_policy is ClusterPolicy.LEADER else Trace.NONE
         floor = log.floor
@@ -83,6 +93,8 @@ class EarlierStarts:
         unstored, stored = self.list_unstored(name), await self._history.read_latest(name)
         if any(row.key.run_id and planned.is_reached_by(row.key) for row in (*unstored, *(stored or ()))):
             return Trace.STARTED
+        if earliest <= log.forgot_until:
+            return Trace.LOST
         if planned.not_before > floor:
             return Trace.NONE
         if stored is None:

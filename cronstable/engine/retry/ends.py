@@ -11,6 +11,7 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.retry.rules.records import SettleReason
 from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable.system.bounded_dict import BoundedDict
@@ -59,12 +60,17 @@ class RetryEnds:
         self._log.info("job %s: retry %d will not be made (%s)", name, attempt, why)
 
     def abandon(self, name: str, scheduled_at: EpochSeconds | None, attempt: int, why: str) -> None:
-        """Log a warning, and add a ``cancelled`` row for an attempt."""
+        """Log a warning, and add a row for an attempt. It counts as cancelled, unless it may have started."""
         self._log.warning("job %s: retry %d is abandoned, %s", name, attempt, why)
         key, now = RunKey("", name, scheduled_at, attempt, Trigger.RETRY), self._clock.now().wall
-        self._journal.add_row(
-            RunRecord(key, Outcome.CANCELLED, None, None, now, None, f"the retry was abandoned: {why}")
-        )
+        text = f"the retry was abandoned: {why}"
+        if why == MAY_HAVE_STARTED:
+            row = RunRecord(
+                key, Outcome.SKIPPED, None, None, now, None, None, Reason.FATE_UNKNOWN.value, skip_detail=text
+            )
+        else:
+            row = RunRecord(key, Outcome.CANCELLED, None, None, now, None, text)
+        self._journal.add_row(row)
 
     def give_up(self, job: Job, failed: RunRecord) -> None:
         """Report a failure as permanent, unless this daemon has already done so."""

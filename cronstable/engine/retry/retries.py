@@ -14,7 +14,6 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.rules.decisions import CLOCK_TOLERANCE, ends_sequence, has_newer_occurrence
-from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.records import Pending
 from cronstable.engine.retry.rules.sequence import (
     Admitted,
@@ -108,7 +107,7 @@ class Retries(RunObserver):
 
         A manual run joins the existing one if it stands for the same work.
         """
-        policy, sequence = read_retry_policy(job.options.raw), self._sequences.get(job.name)
+        policy, sequence = job.options.retry, self._sequences.get(job.name)
         if sequence is None:
             if not policy.allows(1) or self._advisers.retries.has_retry(key.run_id):
                 # The common case: a job without retries needs no sequence.
@@ -126,7 +125,7 @@ class Retries(RunObserver):
 
     def on_adopted(self, job: Job, run: LiveRun) -> None:
         """Continue the retries of a remote run, unless a newer run has begun its own."""
-        if run.pid:
+        if run.pid or run.was_lost:
             return
         if (sequence := self._sequences.get(job.name)) is not None and self._is_newer(run.key, sequence):
             self._supersede(run.key, sequence)
@@ -295,7 +294,7 @@ class Retries(RunObserver):
         first = planned.make_first_key(name)
         is_in_doubt = record.claimed_from is None or not self._job_checks.is_owner(job)
         self._saved.adopt(job, record, is_stored=is_stored, is_in_doubt=is_in_doubt)
-        self._sequences.resume(job, failed, Resumed(first, read_retry_policy(job.options.raw), planned.attempt, delay))
+        self._sequences.resume(job, failed, Resumed(first, job.options.retry, planned.attempt, delay))
         if any(param in job.options.secret_params for param, _ in first.params):
             self._sequence_ending.end(name, EndReason.SECRETS_GONE)
         elif self._current.stopping:
@@ -306,9 +305,13 @@ class Retries(RunObserver):
     # -- the daemon's phases ------------------------------------------------------------------------------------------
 
     def drop_changed_jobs(self) -> None:
-        """Give up the retries of jobs that a reload removed, disabled or changed."""
+        """Give up the retries of jobs that a reload removed, disabled or changed.
+
+        A removal may be taken back before any run has failed, so ``plan`` decides in that case.
+        """
         for job in self._sequences.list_jobs():
-            if (change := self._job_checks.detect_change(job)) is not None:
+            change, has_failed = self._job_checks.detect_change(job), self._sequences.get_failure(job.name) is not None
+            if change is not None and (has_failed or change is not EndReason.JOB_REMOVED):
                 self._sequence_ending.end(job.name, change)
 
     def follow_leadership(self) -> None:

@@ -20,7 +20,7 @@ from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest
 from cronstable.engine.runs.helper_starts import HelperStarts
 from cronstable.engine.runs.masking import MaskedRelay, Secrets
 from cronstable.engine.runs.prepare import needs_lookups, prepare
-from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner
+from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Clock, Instant, Seconds
@@ -57,6 +57,7 @@ class RunTools(Struct, frozen=True):
     log: logging.Logger
     environ: Mapping[str, str]
     streams: Sequence[StandardStream]
+    on_stuck: OnStuck
     helper_starts: HelperStarts = field(default_factory=HelperStarts)
 
 
@@ -123,8 +124,7 @@ class CommandRunner(GroupRunner):
         before_spawn: Callable[[], None],
         on_started: Callable[[int, float], None],
     ) -> None:
-        super().__init__(request.job, request.key.run_id, tools.clock, tools.log)
-        self._request = request
+        super().__init__(request, tools.clock, tools.log, tools.on_stuck)
         self._tools = tools
         self._before_spawn = before_spawn
         self._on_started = on_started

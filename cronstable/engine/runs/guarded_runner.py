@@ -19,11 +19,14 @@ from cronstable.plugin.contract.runner import (
     RunnerUnavailable,
     StartRefused,
     StartRequest,
+    SupportsDiscard,
+    SupportsLiveness,
     WriteOutput,
 )
 
 START_TRIES: Final = 3
 CALL_TIMEOUT: Final[Seconds] = 5.0
+DISCARD_TIMEOUT: Final[Seconds] = 30.0
 RETRY_DELAY: Final[Seconds] = 2.0
 
 
@@ -32,6 +35,10 @@ def _describe(error: Exception) -> str:
     if isinstance(error, RunnerUnavailable | StartRefused):
         return str(error)
     return "no answer in time" if isinstance(error, TimeoutError) else type(error).__name__
+
+
+async def _drop_output(stream: str, data: bytes) -> None:
+    await anyio.lowlevel.checkpoint()
 
 
 class GuardedRunner:
@@ -44,7 +51,9 @@ class GuardedRunner:
         self._secrets = secrets
         self._tries = START_TRIES if idempotent else 1
         self._warned = False
+        self._late_end: RunEnd | None = None
         self.has_accepted_cancel = False
+        self.bytes_written = 0
 
     async def start(self, request: StartRequest) -> str:
         """Start the run. Repeat an unconfirmed start if that is safe, and finally look the run up."""
@@ -76,8 +85,13 @@ class GuardedRunner:
             new = data[written[stream] - position[stream] :]
             position[stream] += len(data)
             written[stream] += len(new)
+            self.bytes_written += len(new)
             await write(stream, new)
 
+        if self._late_end is not None:
+            with suppress(Exception):  # Only the output is still needed.
+                await self._runner.follow(handle, write_new)
+            return self._late_end
         while True:
             position.clear()
             try:
@@ -87,12 +101,35 @@ class GuardedRunner:
             except Exception as error:  # noqa: BLE001 - a plugin can raise anything
                 return RunEnd(1, f"the runner {self._run.job.runner} failed: {_describe(error)}")
 
-    async def follow_lost(self, handle: str, write: WriteOutput) -> RunEnd:
-        """Follow a lost run once more. An error says nothing about the run, so it stays lost."""
-        try:
-            return await self._runner.follow(handle, write)
-        except Exception:  # noqa: BLE001 - a plugin can raise anything
-            return RunEnd(1, lost=True)
+    async def has_result(self, handle: str) -> bool:
+        """Return True if the engine has the end of a lost run. The runner may wait for that end."""
+        with suppress(Exception):  # A plugin can raise anything.
+            if not (end := await self._runner.follow(handle, _drop_output)).lost:
+                self._late_end = end
+        return self._late_end is not None
+
+    @property
+    def supports_liveness(self) -> bool:
+        """Whether ``is_run_alive`` can have an answer."""
+        return isinstance(self._runner, SupportsLiveness)
+
+    async def is_run_alive(self, handle: str) -> bool | None:
+        """Ask the engine once whether the run still works. Return None if it does not say."""
+        if handle and isinstance(self._runner, SupportsLiveness):
+            with anyio.move_on_after(CALL_TIMEOUT), suppress(Exception):  # A plugin can raise anything.
+                return await self._runner.is_run_alive(handle)
+        return None
+
+    @property
+    def supports_discard(self) -> bool:
+        """Whether ``discard_output`` does anything."""
+        return isinstance(self._runner, SupportsDiscard)
+
+    async def discard_output(self, handle: str) -> None:
+        """Tell the engine once that a run's output is no longer needed."""
+        if isinstance(self._runner, SupportsDiscard):
+            with anyio.move_on_after(DISCARD_TIMEOUT), suppress(Exception):  # A plugin can raise anything.
+                await self._runner.discard_output(handle)
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """Repeat the request until the engine accepts it."""

@@ -73,11 +73,14 @@ class Ending(Protocol):
 
 
 class Adoption(Struct, frozen=True):
-    """A run that another daemon started. ``follow`` waits for its end and returns its record."""
+    """A run that another daemon started, or that was lost.
+
+    ``follow`` waits for its end and returns its record, or None if the run already has a row.
+    """
 
     request: RunRequest
     run: LiveRun
-    follow: Callable[[], Awaitable[RunRecord]]
+    follow: Callable[[], Awaitable[RunRecord | None]]
 
 
 class Denied(Exception):
@@ -212,7 +215,7 @@ class Launcher:
     # -- adopted runs -------------------------------------------------------------------------------------------------
 
     def adopt(self, adoption: Adoption) -> None:
-        """Make another daemon's run active here at once, and follow it to its end."""
+        """Make a run that has already started active here at once, and follow it to its end."""
         request, run = adoption.request, adoption.run
         active = ActiveRun(
             request.job, run.key, run.started_at, request.first_run_id, request.cancellation, run, is_adopted=True

@@ -1,74 +1,132 @@
-"""Looks after runs that were recorded without a known end: repeats their cancellation, and asks for their results.
+"""Looks after remote runs once they have a row: adopts a lost run whose engine is back, and discards stored output.
 
 A late result corrects the row. It is not reported or retried.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import Final, TypeAlias
+from functools import partial
+from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 
+from cronstable.config.current import Current
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.runs.launcher import Adoption, Launcher
+from cronstable.engine.runs.remote_run import RemoteRun, RemoteRuns
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
-from cronstable.model.runs import Outcome, RowKind, RunKey, RunRecord
+from cronstable.model.runs import LiveRun, Outcome, RowKind, RunKey, RunRecord
 
 MAX_WAIT: Final[Seconds] = 86_400.0
 MAX_RUNS: Final = 1000
 """The most lost runs that are polled. A further one evicts the oldest."""
+STORE_TIMEOUT: Final[Seconds] = 300.0
+"""If a row is not stored within this time, the run's output stays in its engine."""
 FIRST_DELAY: Final[Seconds] = 1.0
 MAX_DELAY: Final[Seconds] = 60.0
 BACKOFF: Final = 1.1
 
-Recheck: TypeAlias = Callable[[], Awaitable[RunRecord | None]]
-"""Asks the engine again. Returns the run's real record, or None if it is still lost."""
+
+def _iter_delays() -> Iterator[Seconds]:
+    delay = FIRST_DELAY
+    while True:
+        yield delay
+        delay = min(delay * BACKOFF, MAX_DELAY)
 
 
+def _is_presumed(row: RunRecord) -> bool:
+    """Return True if a real result would replace the row. That of a cancel or a timeout stays."""
+    return row.kind in (RowKind.LOST, RowKind.INTERRUPTED)
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class LostRuns(RunObserver):
-    """The lost runs that this daemon has recorded. A shutdown cancels ``tasks`` and does not wait for them."""
+    """The runs that this daemon has recorded without a known end. A shutdown does not wait for them."""
 
-    def __init__(self, *, tasks: TaskGroup, journal: Journal, clock: Clock) -> None:
-        self._tasks = tasks
-        self._journal = journal
-        self._clock = clock
-        self._unrecorded: dict[str, Recheck] = {}
-        self._watched: dict[RunKey, anyio.CancelScope] = {}
+    _tasks: TaskGroup
+    _current: Current
+    _remote: RemoteRuns
+    _launcher: Launcher
+    _journal: Journal
+    _is_stored: Callable[[RunRecord], bool]
+    _clock: Clock
 
-    def add(self, run_id: str, recheck: Recheck) -> None:
-        """Note an active run that is lost. It is polled only if this daemon records it."""
-        self._unrecorded[run_id] = recheck
-
-    def keep_cancelling(self, cancel: Callable[[], Awaitable[None]]) -> None:
-        """Await ``cancel`` in the background. It returns once the engine has accepted the request."""
-        self._tasks.start_soon(self._cancel, cancel)
-
-    async def _cancel(self, cancel: Callable[[], Awaitable[None]]) -> None:
-        with anyio.move_on_after(MAX_WAIT):
-            await cancel()
+    def __attrs_post_init__(self) -> None:
+        self._polled: dict[RunKey, anyio.CancelScope] = {}
+        self._adopted: dict[RunKey, anyio.CancelScope] = {}
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
-        recheck = self._unrecorded.pop(key.run_id, None)
-        if recheck is None or record is None or record.kind not in (RowKind.LOST, RowKind.INTERRUPTED):
-            return
-        if len(self._watched) >= MAX_RUNS:
-            self._watched.pop(next(iter(self._watched))).cancel()
-        scope = self._watched[key] = anyio.CancelScope(deadline=anyio.current_time() + MAX_WAIT)
-        self._tasks.start_soon(self._watch, replace(record, stdout=None, stderr=None, raw_output=()), recheck, scope)
+        if (run := self._remote.take(key.run_id)) is not None and run.handle and record is not None:
+            self._look_after(run, record, anyio.current_time() + MAX_WAIT)
 
-    async def _watch(self, lost: RunRecord, recheck: Recheck, scope: anyio.CancelScope) -> None:
-        with scope:
-            record, delay = None, FIRST_DELAY
-            while record is None:
+    def leave_all(self) -> None:
+        """Stop following the adopted runs, because the daemon is stopping."""
+        for scope in self._adopted.values():
+            scope.cancel()
+
+    def _look_after(self, run: RemoteRun, record: RunRecord, deadline: float) -> None:
+        row = replace(record, stdout=None, stderr=None, raw_output=())
+        if run.is_lost:
+            if len(self._polled) >= MAX_RUNS:
+                self._polled.pop(next(iter(self._polled))).cancel()
+            scope = self._polled[row.key] = anyio.CancelScope(deadline=deadline)
+            self._tasks.start_soon(self._poll, run, row, scope)
+        elif run.runner.supports_discard:
+            self._tasks.start_soon(self._discard_output, run, row)
+
+    async def _discard_output(self, run: RemoteRun, row: RunRecord) -> None:
+        with anyio.move_on_after(STORE_TIMEOUT):
+            while not self._is_stored(row):
+                await self._clock.sleep(FIRST_DELAY)
+            await run.runner.discard_output(run.handle)
+
+    async def _poll(self, run: RemoteRun, row: RunRecord, scope: anyio.CancelScope) -> None:
+        """Adopt the run as soon as its engine says that it lives, or has a result that corrects its row."""
+        wants_result = _is_presumed(row) and not run.request.cancellation.requested
+
+        async def wait_for_life() -> None:
+            for delay in _iter_delays():
                 await self._clock.sleep(delay)
-                record, delay = await recheck(), min(delay * BACKOFF, MAX_DELAY)
-            if record.outcome is Outcome.FAILURE:
-                # Failures in a row are counted by their times, so a second time would count this run twice.
-                record = replace(record, finished_at=lost.finished_at, duration=lost.duration)
-            if not record.interrupted:
-                self._journal.correct_row(replace(record, handle=lost.handle))
-        self._watched.pop(lost.key, None)
+                if is_alive := await run.runner.is_run_alive(run.handle):
+                    questions.cancel_scope.cancel()
+                elif is_alive is False and not wants_result:
+                    return
+
+        async def wait_for_result() -> None:
+            for delay in _iter_delays():
+                await self._clock.sleep(delay)
+                if await run.has_result():
+                    questions.cancel_scope.cancel()
+
+        with scope:
+            async with anyio.create_task_group() as questions:
+                questions.start_soon(run.repeat_cancel)
+                if run.runner.supports_liveness:
+                    questions.start_soon(wait_for_life)
+                if wants_result:
+                    questions.start_soon(wait_for_result)
+        self._polled.pop(row.key, None)
+        if questions.cancel_scope.cancel_called and not (scope.cancel_called or self._current.stopping):
+            self._adopted[row.key] = anyio.CancelScope()
+            live = LiveRun(row.key, 0, run.started.wall, run.handle, was_lost=True)
+            self._launcher.adopt(Adoption(run.request, live, partial(self._follow, run, row, scope.deadline)))
+
+    async def _follow(self, run: RemoteRun, row: RunRecord, deadline: float) -> None:
+        with self._adopted[row.key]:
+            record = await run.follow()
+            if _is_presumed(row) and not (run.is_lost or _is_presumed(record)):
+                if record.outcome is Outcome.FAILURE:
+                    # Failures in a row are counted by their times, so a second time would count this run twice.
+                    record = replace(record, finished_at=row.finished_at, duration=row.duration)
+                elif record.outcome is Outcome.CANCELLED:
+                    record = replace(record, cancelled_by=run.request.cancellation.by)
+                row = replace(record, handle=row.handle, param_values=row.param_values)
+                self._journal.correct_row(row)
+            self._look_after(run, row, deadline)
+        del self._adopted[row.key]

@@ -4,21 +4,26 @@ from __future__ import annotations
 
 import logging
 import signal
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Final, Protocol, TypeAlias
 
 import anyio
 
+from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.supervisor import MAX_SLEEP
 from cronstable.model.clock import Clock, Instant, Seconds
-from cronstable.model.job import Job
+from cronstable.model.runs import RunKey
 from cronstable.plugin.contract.runner import Occurrence
 from cronstable.process.process_tree import ProcessTree, kill, terminate, wait_until_gone
 
 SIGKILL_TIMEOUT: Final[Seconds] = 5.0
-"""How long processes may survive SIGKILL before a warning is logged."""
+"""How long processes may survive SIGKILL before their run is stuck."""
 STUCK_INTERVAL: Final[Seconds] = 1.0
 """How often such processes are looked for after the warning."""
 MAX_SHOWN_PIDS: Final = 10
+
+OnStuck: TypeAlias = Callable[[RunKey, float], None]
+"""Receives a run that cannot be ended, and the wall time."""
 
 
 class Group(Protocol):
@@ -32,9 +37,11 @@ class Group(Protocol):
 class GroupRunner:
     """The part of a ``Runner`` that commands share with the processes that are adopted from an earlier daemon."""
 
-    def __init__(self, job: Job, run_id: str, clock: Clock, log: logging.Logger) -> None:
-        self._job = job
-        self._run_id = run_id
+    def __init__(self, request: RunRequest, clock: Clock, log: logging.Logger, on_stuck: OnStuck) -> None:
+        self._request = request
+        self._job = request.job
+        self._run_id = request.key.run_id
+        self._on_stuck = on_stuck
         self._clock = clock
         self._log = log
         self._kill_at: float | None = None
@@ -106,6 +113,7 @@ class GroupRunner:
             SIGKILL_TIMEOUT,
             ", ".join(map(str, (await tree.search() or [])[:MAX_SHOWN_PIDS])) or "unknown",
         )
+        self._on_stuck(self._request.key, self._clock.now().wall)
         while await tree.search() != []:
             tree.send(signal.SIGKILL)
             await self._clock.sleep(STUCK_INTERVAL)

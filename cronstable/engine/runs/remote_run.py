@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 import anyio
@@ -12,10 +11,9 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.capture import LineBatch, LineSink
-from cronstable.engine.journal.request import Cancellation, RunRequest
-from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, GuardedRunner
-from cronstable.engine.runs.lost_runs import LostRuns
+from cronstable.engine.journal.capture import LineSink
+from cronstable.engine.journal.request import START_TIMEOUT, RunRequest
+from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, RETRY_DELAY, GuardedRunner
 from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.prepare import read_secret_variables
 from cronstable.engine.runs.rules.outcome import describe_timeout
@@ -36,7 +34,11 @@ from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
 
 END_TIMEOUT: Final[Seconds] = REPLACE_GRACE + 1
-"""The wait for a cancelled run after its grace period. A replacing run gives up earlier, so the two do not overlap."""
+"""How long an engine may be silent after a run's grace period. A replacing run gives up earlier."""
+STUCK_SILENCE: Final[Seconds] = 300.0
+"""The same once the run is known to have outlived its grace period."""
+STUCK_INTERVAL: Final[Seconds] = 10.0
+"""How often the engine is asked about such a run."""
 
 
 def _interrupt(cause: str | None) -> RunVerdict:
@@ -78,52 +80,35 @@ class _FindingRunner:
             await self._runner.cancel(self._handle, grace)
 
 
-class _LostRunner:
-    """A ``Runner`` that asks once more for the result of a lost run, without retries."""
-
-    def __init__(self, runner: GuardedRunner) -> None:
-        self.start, self.follow, self.cancel, self.find = runner.start, runner.follow_lost, runner.cancel, runner.find
-
-
-class _NoSink:
-    """Drops lines. The live output of a recorded run is closed, and each recheck would repeat it."""
-
-    def write(self, batch: LineBatch) -> None:
-        pass
-
-    def draw(self, run_id: str, stream: str, text: str | None, at: float) -> None:
-        pass
-
-    async def ready(self, run_id: str) -> None:
-        pass
-
-
 @define(eq=False, repr=False, slots=False)
 class RemoteRun:
-    """One run in an engine. Call either ``start`` or ``resume``, once. ``on_handle`` receives the run's handle."""
+    """One run in an engine. Call either ``start`` or ``resume``, once."""
 
-    _runner: GuardedRunner
-    _request: RunRequest
+    runner: GuardedRunner
+    request: RunRequest
+    _active: ActiveRuns
     _host: Host
     _sink: LineSink
     _secrets: Secrets
-    _lost: LostRuns
-    _on_handle: Callable[[str], None]
     _is_interrupted_if_unknown: bool
 
     def __attrs_post_init__(self) -> None:
-        self._handle = ""
+        self.handle = ""
+        self.started = self._host.clock.now()
+        self.is_lost = False
+        """Whether the run was given up without a known end."""
+        self._timeout_from = self.started.boot
         self._has_timed_out = False
 
     def _set_handle(self, handle: str) -> None:
-        self._handle = handle
-        self._on_handle(handle)
+        self.handle = handle
+        self._active.set_handle(self.request.key, handle)
 
     async def start(self) -> RunRecord:
         """Start the run and return its record."""
-        request, started = self._request, self._host.clock.now()
+        request = self.request
         try:
-            handle = await self._runner.start(request.to_start_request())
+            handle = await self.runner.start(request.to_start_request())
         except (StartRefused, RunnerUnavailable) as error:
             now = self._host.clock.now().wall
             reason = await self._secrets.open(request).apply_to_error(str(error))
@@ -133,55 +118,93 @@ class RemoteRun:
                 result = _interrupt(reason)
             return RunRecord(request.key, result.outcome, result.exit_code, None, now, None, result.reason)
         self._set_handle(handle)
-        return await self._supervise(self._runner, handle, started, self._compute_time_left(started))
+        self._timeout_from = self._host.clock.now().boot
+        return await self._supervise(self.runner, self._compute_time_left(0.0))
 
-    async def resume(self, handle: str | None, started_at: float) -> RunRecord | None:
-        """Follow a run that another daemon started. Return its record, or None if the engine does not know it."""
+    async def resume(self, handle: str | None, started_at: float, *, is_enforced: bool) -> RunRecord | None:
+        """Follow a run that another daemon started. Return its record, or None if the engine does not know it.
+
+        ``is_enforced``: the engine enforces the timeout. It counts from the end of the start, which only it knows.
+        """
         now = self._host.clock.now()
-        started = Instant(started_at, now.boot - max(0.0, now.wall - started_at))
-        # The run may have ended in time while nobody followed it, so the engine gets a moment to say so.
-        left = self._compute_time_left(started, CALL_TIMEOUT)
+        self.started = Instant(started_at, now.boot - max(0.0, now.wall - started_at))
+        self._timeout_from = self.started.boot + (START_TIMEOUT if is_enforced else 0.0)
         if handle is not None:
             self._set_handle(handle)
-            return await self._supervise(self._runner, handle, started, left)
-        finder = _FindingRunner(self._runner, self._request.to_start_request().occurrence, self._set_handle)
-        record = await self._supervise(finder, "", started, left)
+            return await self.follow()
+        finder = _FindingRunner(self.runner, self.request.to_start_request().occurrence, self._set_handle)
+        record = await self._supervise(finder, self._compute_time_left())
         return None if finder.is_unknown and record.outcome is not Outcome.CANCELLED else record
 
-    def _compute_time_left(self, started: Instant, at_least: Seconds = 0.0) -> Seconds | None:
-        limit = self._request.job.options.execution_timeout
-        return None if limit is None else max(at_least, started.boot + limit - self._host.clock.now().boot)
+    async def follow(self) -> RunRecord:
+        """Follow an adopted run whose handle is known, and return its record."""
+        return await self._supervise(self.runner, self._compute_time_left())
 
-    async def _supervise(self, runner: Runner, handle: str, started: Instant, left: Seconds | None) -> RunRecord:
-        request = self._request
-        host, job, cancellation = self._host, request.job, request.cancellation
-        supervisor = RunSupervisor(runner, request, host.clock, self._sink, self._secrets, host.log, END_TIMEOUT)
-        end = await supervisor.follow(handle, left)
-        self._has_timed_out = supervisor.timed_out
-        must_end = cancellation.requested or self._has_timed_out
-        if must_end and (end is None or end.lost) and self._handle and not self._runner.has_accepted_cancel:
-            self._lost.keep_cancelling(partial(self._runner.cancel, self._handle, job.options.kill_timeout))
-        if cancellation.requested and not self._is_timeout(end):
+    def _compute_time_left(self, at_least: Seconds = CALL_TIMEOUT) -> Seconds | None:
+        """The run may have ended in time while no daemon followed it, so the engine gets a moment to say so."""
+        limit = self.request.job.options.execution_timeout
+        return None if limit is None else max(at_least, self._timeout_from + limit - self._host.clock.now().boot)
+
+    async def _supervise(self, runner: Runner, left: Seconds | None) -> RunRecord:
+        request, clock, log = self.request, self._host.clock, self._host.log
+        supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets, log, self._wait_for_silence)
+        end = await supervisor.follow(self.handle, left)
+        self._has_timed_out |= supervisor.timed_out
+        self.is_lost = end is None or end.lost
+        if request.cancellation.requested and not self._is_timeout(end):
             result = self._judge_cancelled(end)
         elif end is None or end.lost:
             result = self._judge_unknown(end)
-            if self._handle:
-                self._lost.add(request.key.run_id, partial(self._recheck, started))
         else:
             result = self._judge(supervisor, end)
-        record = supervisor.make_record(result, started)
+        record = supervisor.make_record(result, self.started)
         return record if end is None or end.duration is None else dataclasses.replace(record, duration=end.duration)
+
+    async def _wait_for_silence(self) -> None:
+        """Return once nothing shows any more that a run lives after its grace period. Until then, it is stuck."""
+        clock, written = self._host.clock, self.runner.bytes_written
+        stuck_at, delay = anyio.current_time() + END_TIMEOUT, RETRY_DELAY / 2
+        with anyio.move_on_after(END_TIMEOUT) as silence:
+            while True:
+                await clock.sleep(delay)
+                is_alive = await self.runner.is_run_alive(self.handle)
+                has_output, written = self.runner.bytes_written > written, self.runner.bytes_written
+                if is_alive or has_output:
+                    silence.deadline, delay = anyio.current_time() + STUCK_SILENCE, STUCK_INTERVAL
+                    # A run that has ended may still have output to send.
+                    if is_alive is not False and anyio.current_time() >= stuck_at:
+                        self._active.set_stuck(self.request.key, clock.now().wall)
+
+    # -- a lost run ---------------------------------------------------------------------------------------------------
+
+    async def repeat_cancel(self) -> None:
+        """If the run has to end, ask for that until the engine accepts."""
+        if (self.request.cancellation.requested or self._has_timed_out) and not self.runner.has_accepted_cancel:
+            await self.runner.cancel(self.handle, self.request.job.options.kill_timeout)
+
+    async def has_result(self) -> bool:
+        """Return True if the engine has the run's end. A run that makes the runner wait is ended at its timeout."""
+        is_limited = self._is_interrupted_if_unknown and not (self._has_timed_out or self.runner.supports_liveness)
+        with anyio.move_on_after(self._compute_time_left() if is_limited else None):
+            return await self.runner.has_result(self.handle)
+        self._has_timed_out = True
+        await self.repeat_cancel()
+        return False
+
+    # -- the verdict --------------------------------------------------------------------------------------------------
 
     @property
     def _limit(self) -> Seconds:
-        return self._request.job.options.execution_timeout or 0
+        return self.request.job.options.execution_timeout or 0
 
     def _is_timeout(self, end: RunEnd | None) -> bool:
         """Return True if the timeout has expired, unless the engine says that the run had ended before."""
+        if end is not None and end.timed_out and not self.request.cancellation.requested:
+            return True
         return self._has_timed_out and (end is None or end.duration is None or end.duration > self._limit)
 
     def _add_doubt(self, reason: str) -> str:
-        return f"{reason}; {self._request.job.runner} did not confirm the end, so the run may still be going"
+        return f"{reason}; {self.request.job.runner} did not confirm the end, so the run may still be going"
 
     def _judge(self, supervisor: RunSupervisor, end: RunEnd) -> RunVerdict:
         if self._is_timeout(end):
@@ -189,7 +212,7 @@ class RemoteRun:
         return _interrupt(end.failure) if end.interrupted else supervisor.judge(end)
 
     def _judge_cancelled(self, end: RunEnd | None) -> RunVerdict:
-        key, reason = self._request.key, self._request.cancellation.reason
+        key, reason = self.request.key, self.request.cancellation.reason
         if end is None or end.lost:
             reason = self._add_doubt(reason)
             if not is_interruption(reason):
@@ -206,16 +229,6 @@ class RemoteRun:
         is_interrupted = self._is_interrupted_if_unknown or (end is not None and end.interrupted)
         return _interrupt(failure.reason) if is_interrupted else failure
 
-    async def _recheck(self, started: Instant) -> RunRecord | None:
-        """Return the real record of a lost run, or None if it is still lost."""
-        host, request = self._host, replace(self._request, cancellation=Cancellation())
-        supervisor = RunSupervisor(_LostRunner(self._runner), request, host.clock, _NoSink(), self._secrets, host.log)
-        # A run that was only cut off is still going, so its timeout applies.
-        left = self._compute_time_left(started, CALL_TIMEOUT) if self._is_interrupted_if_unknown else None
-        end = await supervisor.follow(self._handle, left)
-        self._has_timed_out |= supervisor.timed_out
-        return None if end is None or end.lost else supervisor.make_record(self._judge(supervisor, end), started)
-
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RemoteRuns:
@@ -223,10 +236,16 @@ class RemoteRuns:
 
     _factories: RunnerFactories
     _active: ActiveRuns
-    _lost: LostRuns
     _host: Host
     _sink: LineSink
     _secrets: Secrets
+
+    def __attrs_post_init__(self) -> None:
+        self._runs: dict[str, RemoteRun] = {}
+
+    def take(self, run_id: str) -> RemoteRun | None:
+        """Return a run that is no longer active, and forget it."""
+        return self._runs.pop(run_id, None)
 
     async def prepare_start(self, request: RunRequest) -> RemoteRun:
         """Do what ``prepare`` does, and read the job's secret files. Raise ``SpawnFailed`` if one is unusable.
@@ -246,6 +265,7 @@ class RemoteRuns:
         request = replace(request, variables={**dict(job.options.environment), **request.variables})
         is_idempotent = self._factories.is_idempotent(job)
         guarded = GuardedRunner(runner, request, self._host, self._secrets, idempotent=is_idempotent)
-        on_handle = partial(self._active.set_handle, request.key)
         interrupts = self._factories.is_interrupted_if_unknown(job)
-        return RemoteRun(guarded, request, self._host, self._sink, self._secrets, self._lost, on_handle, interrupts)
+        run = RemoteRun(guarded, request, self._active, self._host, self._sink, self._secrets, interrupts)
+        self._runs[request.key.run_id] = run
+        return run

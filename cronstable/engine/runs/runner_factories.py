@@ -51,6 +51,10 @@ class RunnerFactories:
         """Return True if a run of the job without a known result counts as interrupted, and not as failed."""
         return job.runner is not None and self._backends[job.runner].descriptor.interrupted_if_unknown
 
+    def enforces_timeout(self, job: Job) -> bool:
+        """Return True if the job's engine ends a run at its ``executionTimeout``."""
+        return job.runner is not None and self._backends[job.runner].descriptor.enforces_timeout
+
     def takes_secret_variables(self, job: Job) -> bool:
         """Return True if the job's runner may get the variables that come ``fromFile``."""
         return job.runner is not None and self._backends[job.runner].descriptor.secret_variables

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import logging
-import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -43,8 +42,8 @@ class RunVerdict(Struct, frozen=True):
 class RunSupervisor:
     """Supervises one run of any runner.
 
-    ``end_timeout`` limits the wait for a cancelled run after its grace period. ``cancel_nowait`` is a form of the
-    runner's ``cancel`` that needs no task, if it has one.
+    ``wait_for_silence`` is awaited after the grace period of a cancelled run. If it returns, the run is given up.
+    ``cancel_nowait`` is a form of the runner's ``cancel`` that needs no task, if it has one.
     """
 
     _runner: Runner
@@ -53,7 +52,7 @@ class RunSupervisor:
     _sink: LineSink
     _secrets: Secrets
     _log: logging.Logger
-    _end_timeout: Seconds = math.inf
+    _wait_for_silence: Callable[[], Awaitable[None]] = anyio.sleep_forever
     _cancel_nowait: Callable[[Seconds], None] | None = None
 
     def __attrs_post_init__(self) -> None:
@@ -152,11 +151,14 @@ class RunSupervisor:
         kill_at = self._clock.now().boot + grace
         if self._kill_at is None or kill_at < self._kill_at:
             self._kill_at = kill_at
-            tasks.start_soon(self._cancel, tasks.cancel_scope, handle, grace)
+            tasks.start_soon(self._runner.cancel, handle, grace)
+            tasks.start_soon(self._give_up_if_silent, tasks.cancel_scope, grace)
 
-    async def _cancel(self, following: anyio.CancelScope, handle: str, grace: Seconds) -> None:
-        following.deadline = anyio.current_time() + grace + self._end_timeout
-        await self._runner.cancel(handle, grace)
+    async def _give_up_if_silent(self, following: anyio.CancelScope, grace: Seconds) -> None:
+        with anyio.move_on_after(grace):
+            await anyio.sleep_forever()
+        await self._wait_for_silence()
+        following.cancel()
 
     # -- output -------------------------------------------------------------------------------------------------------
 

@@ -113,6 +113,7 @@ class StateClient:
         self.info: StoreInfo | None = None
         self.error: str | None = None
         self.generation = 0
+        self.opened_at = 0.0  # the boot time at which the store was last opened or reopened
 
     # -- status -------------------------------------------------------------------------------------------------------
 
@@ -554,7 +555,7 @@ class StateClient:
             self._log.info("state: %s at %s, %s", info.backend, info.location, info.topology)
             self._warned.clear()
         self._healthy = False
-        self.info, self.error = info, None
+        self.info, self.error, self.opened_at = info, None, self._clock.now().boot
         self._failed = anyio.Event()
         self._store = store
         self._has_batches = isinstance(store, HasBatches)

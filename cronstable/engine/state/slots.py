@@ -6,7 +6,7 @@ A slot is acquired before a run is spawned, renewed while runs are active, and r
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Final, assert_never
@@ -55,6 +55,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.lease import Grant, Observation, Seen
+from cronstable.model.renames import restore_name
 from cronstable.model.runs import RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import SlotView
 from cronstable.system.background_tasks import BackgroundTasks
@@ -87,6 +88,7 @@ class Slots(RunObserver):
     _state: StateClient
     _leases: StoreLeases
     _lists: RunLists
+    _is_durable: Callable[[Job], bool]
     _active: ActiveRuns
     _observers: Observers
     _background: BackgroundTasks
@@ -136,7 +138,8 @@ class Slots(RunObserver):
         """
         with self._entering.setdefault(key.run_id, anyio.CancelScope()):
             try:
-                return None if self._current.stopping else await self._enter(job, key)
+                if not self._current.stopping:
+                    return await self._check_former_slots(job, key) or await self._enter(job, key)
             except anyio.get_cancelled_exc_class():
                 self._background.start(partial(self._clean_up, job.name))
                 raise
@@ -144,9 +147,35 @@ class Slots(RunObserver):
                 del self._entering[key.run_id]
         return None
 
+    async def _check_former_slots(self, job: Job, key: RunKey) -> Decision | None:
+        """Acquire and release the slot of each former name under which another daemon lists a run."""
+        if not (names := self._current.renames.list_former(job.name)):
+            return None
+        listed = {run.key.job for each in await self._other_lists.get() or () for run in each.runs}
+        for name in sorted(listed.intersection(names)):
+            if refusal := await self._enter(restore_name(job, name), key):
+                return refusal
+            self.leave(key.run_id, has_run=False)
+        return None
+
+    async def _find_durable_run(self, job: Job, key: RunKey) -> Occupied | None:
+        """Return the slot's holder if a durable run forbids a manual start. That run goes on if the holder has died.
+
+        An occurrence needs no such check, because it waits for the takeover of the run.
+        """
+        is_forbidden = key.trigger is Trigger.MANUAL and job.options.concurrency_policy is ConcurrencyPolicy.FORBID
+        if not (is_forbidden and self._is_durable(job)):
+            return None
+        if not isinstance(found := await self._leases.observe(_get_lease_name(job.name)), Seen):
+            return None
+        if not any(run.key.job == job.name for each in await self._other_lists.get() or () for run in each.runs):
+            return None
+        self._lists.request_scan()
+        return Occupied(found.record.holder.name)
+
     async def _enter(self, job: Job, key: RunKey) -> Decision | None:
         async with self._get_lock(job.name):
-            entry = await self._acquire(job, _choose_wait_policy(job, key))
+            entry = await self._find_durable_run(job, key) or await self._acquire(job, _choose_wait_policy(job, key))
             if isinstance(entry, Occupied):
                 return self._refuse(job, entry)
             if isinstance(entry, HolderUnknown):
@@ -313,7 +342,7 @@ class Slots(RunObserver):
             return
         self._cancelled_fences[name] = fence
         self._log.info("job %s: ended, %s wants to run it", name, by)
-        for run in self._active.get_live_runs().get(name, ()):
+        for run in self._active.get_live_runs().get(self._current.renames.get_present(name), ()):
             if self._job_by_run.get(run.key.run_id) == name:
                 self._active.end(name, run.key.run_id, f"replaced by a run on {by}")
 

@@ -173,6 +173,12 @@ class HostSnapshot:
     """A message for each place that takes no output now, by its name, such as ``stdout`` or ``stderr``."""
     run_logs: RunLogs | None = None
     """Access to the output of runs on all nodes."""
+    blocked_jobs: Mapping[str, Mapping[str | None, Sequence[Series]]] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
+    """Like ``undone``, for other jobs: the newest time that was blocked or failed under a former name."""
+    min_nodes: int = 0
+    """The value of ``notify.minNodes``, or 0."""
 
 
 class Host(Protocol):

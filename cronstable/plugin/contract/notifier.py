@@ -70,6 +70,11 @@ HealthEvent: TypeAlias = Literal[
     "node_recovery",
     "job_set_difference",
     "job_set_recovery",
+    "node_count_low",
+    "node_count_recovery",
+    "reload_failure",
+    "reload_recovery",
+    "store_rollback",
 ]
 
 

@@ -35,12 +35,14 @@ class StartRequest:
     ``params`` holds the value of each of the job's parameters. They are in ``variables`` too. They come from callers,
     so pass them on as data, and never put them into a command or a template.
     ``options`` has the job's other keys. With them, an engine can enforce ``executionTimeout`` while no daemon does.
+    ``is_cancelled()`` returns True once the run has been cancelled. A slow start can then raise ``StartRefused``.
     """
 
     occurrence: Occurrence
     variables: Mapping[str, str] = field(default_factory=dict, repr=False)
     params: Mapping[str, str] = field(default_factory=dict, repr=False)
     options: JobOptions = field(default_factory=lambda: JobOptions(capture_stdout=True), compare=False, repr=False)
+    is_cancelled: Callable[[], bool] = field(default=bool, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +58,7 @@ class RunEnd:
     ``missing_output`` says why output may be missing. It becomes the log's last line, and does not fail the run.
     ``interrupted`` is True if the run may have done all, some or none of its work, and ``failure`` says why. The run
     then alerts like a failure, but is not retried. ``onUnfinishedClaim`` applies to it.
+    ``timed_out`` is True if the engine itself has ended the run at its ``executionTimeout``.
     """
 
     exit_code: int = 0
@@ -65,6 +68,7 @@ class RunEnd:
     duration: Seconds | None = field(default=None, compare=False)
     missing_output: str | None = None
     interrupted: bool = False
+    timed_out: bool = False
 
 
 class StartRefused(Exception):
@@ -83,7 +87,10 @@ class Runner(Protocol):
     """
 
     async def start(self, request: StartRequest) -> str:
-        """Hand a run to the engine and return its handle, or raise ``StartRefused``. The host waits 30 s."""
+        """Hand a run to the engine and return its handle, or raise ``StartRefused``. The host waits 30 s.
+
+        ``executionTimeout`` counts from the return of this call.
+        """
 
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
         """Write the run's output from its beginning, and return when it has ended. An unknown handle is a failure.
@@ -112,4 +119,27 @@ class SupportsWarmUp(Protocol):
         The host calls this up to a minute before the job is due. It waits 5 s and ignores errors.
         The run gets a new ``Runner``, so store the client in the object that ``lifespan`` yields.
         A manual run has no warm-up, so ``start`` must be able to load the client too.
+        """
+
+
+@runtime_checkable
+class SupportsLiveness(Protocol):
+    """A ``Runner`` that can tell a run that will not end from an engine that is silent."""
+
+    async def is_run_alive(self, handle: str) -> bool:
+        """Return True if the engine says now that the run still works, and False if it has ended or is unknown.
+
+        The host waits 5 s. It asks during ``follow``, if a run outlasts the grace period of a timeout or a cancel. A
+        living run then stays active, and is reported as stuck. It also asks about a lost run, and adopts a living one.
+        """
+
+
+@runtime_checkable
+class SupportsDiscard(Protocol):
+    """A ``Runner`` whose engine keeps the output of ended runs."""
+
+    async def discard_output(self, handle: str) -> None:
+        """Remove the output of a run whose end has been recorded. Keep its result, because another daemon may ask.
+
+        The host calls this at most once, waits 30 s and ignores errors. A daemon that stops or dies may not call it.
         """

@@ -26,7 +26,9 @@ class Arrival(Struct, frozen=True):
 
 def find_arrival(known: Arrival | None, loaded: Mapping[str, JobVersion], loaded_at: float) -> Arrival:
     """Return since when a node has had the ``loaded`` jobs. A restart with the same jobs changes nothing."""
-    jobs = hashlib.blake2b(ascii(sorted(loaded.items())).encode("ascii"), digest_size=8).hexdigest()
+    # The hash is stored. A field that 2.6 lacks must not change it, or an upgrade would count as an edit.
+    text = ascii(sorted(loaded.items())).replace(", repairs_paused=False)", ")")
+    jobs = hashlib.blake2b(text.encode("ascii"), digest_size=8).hexdigest()
     return known if known is not None and known.jobs == jobs else Arrival(jobs, loaded_at, known is not None)
 
 

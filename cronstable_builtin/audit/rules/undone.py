@@ -5,11 +5,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing
+from cronstable.model.account import NO_HISTORY, RULED_OUT, JobHistory, Series, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job, OnMissed
@@ -39,6 +39,12 @@ def may_leave_undone(row: RunRecord) -> bool:
     return row.kind not in _HARMLESS or row.skip_reason == Reason.NOT_ADMITTED
 
 
+def is_blocked_from_outside(series: Series, jobs: Container[str]) -> bool:
+    """Return True if a rule has skipped the series, and not for a result of one of the ``jobs``."""
+    root = series.blocked_by
+    return series.cause in RULED_OUT and (root is None or root.job not in jobs or root.cause in RULED_OUT)
+
+
 def list_touched(job: Job, known: Iterable[Series], since: EpochSeconds) -> list[Series]:
     """Return the known series that rows for the times from ``since`` on can change or continue."""
     before = job.schedule.prev_before(since) or since
@@ -57,10 +63,10 @@ def update_undone(history: JobHistory, known: Sequence[Series], since: EpochSeco
     after it are lacking, because its repair may be among them.
     """
     touched = list_touched(history.job, known, since)
-    if not (touched or any(map(may_leave_undone, history.rows))):
+    if not (touched or any(may_leave_undone(row) or row.skip_reason == Reason.PAUSED for row in history.rows)):
         return list(known)
     first = min([since, *(each.first for each in touched)])
-    found = _replace_all(recall(history, touched), active={}).judge(first, now)
+    found = replace_all(recall(history, touched), active={}).judge(first, now)
     settled = min([history.settled_until, *history.active])
     hole = max((each.last for each in found if each.cause == NO_HISTORY and each.first < settled), default=0)
     undone = list(known[: len(known) - len(touched)])
@@ -95,12 +101,12 @@ def recall(history: JobHistory, known: Iterable[Series]) -> JobHistory:
         # Without its own row, a child's parents are not read. Its skip would then count as asked for.
         reason = Reason.MISSED_BY_RULE if _needs_parents(series) and series.last not in times else row.skip_reason
         rows.append(replace(row, key=key, skip_reason=reason, skipped_until=series.last, skipped_count=series.count))
-    return _replace_all(history, rows=rows)
+    return replace_all(history, rows=rows)
 
 
-def _replace_all(history: JobHistory, **changes: Any) -> JobHistory:
+def replace_all(history: JobHistory, **changes: Any) -> JobHistory:
     """Change a history and its former versions."""
-    return replace(history, former=history.former and _replace_all(history.former, **changes), **changes)
+    return replace(history, former=history.former and replace_all(history.former, **changes), **changes)
 
 
 def _needs_parents(series: Series) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import math
 from collections import Counter
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, tzinfo
@@ -53,11 +54,17 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
     former_name: str = ""
     line: tuple[str, str] | None = None
     rows_kept: int = 0
+    repairs_paused: bool = False
 
     @property
     def stored_name(self) -> str:
         """The name of the job's stream of rows."""
         return self.former_name or self.job
+
+    @property
+    def repairs_paused_after(self) -> float:
+        """The time after which the skips of a pause are to repair. So a new key revives no old pause."""
+        return self.since if self.repairs_paused else math.inf
 
     def make_job(self, calendars: Iterable[NamedCalendar], find_zone: Callable[[str], tzinfo | None]) -> Job:
         """Return a job without a command. It has no schedule if that cannot be read, or a calendar is gone."""
@@ -92,6 +99,7 @@ def _describe_job(job: Job, rules: JobRules, counted: Mapping[str, int], line_ke
         is_disabled=not job.options.enabled,
         line=(job.name, line_key) if line_key else None,
         rows_kept=counted.get(job.name, 0),
+        repairs_paused=job.name in counted and job.options.repairs_paused,
     )
 
 
@@ -152,6 +160,12 @@ def find_renames(gone: Mapping[str, Hashable], added: Mapping[str, Hashable]) ->
     return {name: by_work[work] for name, work in gone.items() if work and work in by_work and counts[work] == 2}
 
 
+def list_renames(versions: Iterable[JobVersion], names: Container[str]) -> dict[str, str]:
+    """Return the configured job that last had each name that is now unused."""
+    owners = {each.stored_name: each.job for each in sorted(versions, key=lambda each: each.until or math.inf)}
+    return {former: job for former, job in owners.items() if former not in names and job in names}
+
+
 def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
     if not renames:
         return version
@@ -206,6 +220,10 @@ class VersionIndex:
     def get_start(self, job: str) -> EpochSeconds | None:
         """Return since when the job has had its present version."""
         return self._present[job].since if job in self._present else None
+
+    def get_repairs_paused_after(self, job: str) -> float:
+        """Return that property of the job's present version."""
+        return self._present[job].repairs_paused_after if job in self._present else math.inf
 
     def find_untrimmed(self, job: str, rows: int) -> EpochSeconds | None:
         """Return since when a history with only so many ``rows`` cannot have been trimmed, if that is known."""

@@ -119,7 +119,7 @@ def combine(
     ended = {row.key.run_id for row in rows}
     # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
     by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
-    active = [pair for run_id, pair in by_id.items() if run_id not in ended]
+    active = [(node, run) for node, run in by_id.values() if run.was_lost or run.key.run_id not in ended]
     shown = drop_outranked(rows, active, per_node=per_node)
     deciding = select_deciding(shown)
     return JobRuns(

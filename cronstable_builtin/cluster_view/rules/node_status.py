@@ -23,13 +23,15 @@ ANNOUNCE_FOR: Final[Seconds] = 2 * POLL_INTERVAL + 1
 VALID_FOR: Final[Seconds] = 3 * POLL_INTERVAL + 1
 """How long a status counts after its last change."""
 MAX_LISTED: Final = 64
+DIFFERENT_JOBS: Final = "different-jobs"
+"""The topic whose notice has a key of its own, where nodes of 2.6 read it."""
 
 
-class DifferenceNotice(Struct, frozen=True, order=True):
-    """The last message that the cluster has sent about different jobs. Of two notices, the greater one counts."""
+class Notice(Struct, frozen=True, order=True):
+    """The last message that the cluster has sent about one topic. Of two notices, the greater one counts."""
 
     order: int = 0  # the wall time, but always above that of the notice before
-    is_open: bool = False  # it told of a difference, and not of its end
+    is_open: bool = False  # it told of a problem, and not of its end
     node: str = ""  # the end must name the same node, which identifies the incident in a paging service
 
 
@@ -52,7 +54,18 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     calls: dict[str, Any] = {}  # requests to the leader; those among ``asks`` wait for an answer
     answers: dict[str, Any] = {}  # to the calls of other nodes
     retries: dict[str, PendingRetry] = {}  # the earliest pending ones by job, if the nodes share no runs
-    notice: DifferenceNotice | None = None  # None if this node sends no such messages
+    notice: Notice | None = None  # about ``DIFFERENT_JOBS``
+    notices: dict[str, Notice] = {}  # about the other topics
+    symptoms: dict[str, str] = {}  # by topic: what this node sees now of a problem
+
+    def get_notice(self, topic: str) -> Notice | None:
+        """Return the last notice that this node knows, or None if it sends no messages about the topic."""
+        return self.notice if topic == DIFFERENT_JOBS else self.notices.get(topic)
+
+    @property
+    def has_problem(self) -> bool:
+        """True if a message may soon be due, so that the nodes must agree on its sender."""
+        return bool(self.symptoms) or any(each and each.is_open for each in (self.notice, *self.notices.values()))
 
 
 class ReceivedStatus(Struct, frozen=True):

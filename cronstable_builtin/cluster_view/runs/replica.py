@@ -31,7 +31,7 @@ class ReplicaObserver:
     """Receives what the other nodes share. Another feature adds one to ``Replica.observers``."""
 
     def on_shared_row(self, row: RunRecord) -> None:
-        """Handle a new row of another node."""
+        """Handle a new row of another node, or an interrupted run of this one, which another may have recorded."""
 
     def on_caller(self, sender: Sender) -> None:
         """Handle a daemon that asks for this node's update."""
@@ -64,7 +64,7 @@ class Replica:
     own_waits: WaitLog
 
     def __attrs_post_init__(self) -> None:
-        self.table = RunTable()
+        self.table = RunTable(self._current.renames)
         self.observers: list[ReplicaObserver] = []
         self.members: dict[str, Member] = {}
         self.recorded_for_others: set[tuple[str, str]] = set()
@@ -73,6 +73,9 @@ class Replica:
         self._waits: dict[str, WaitCopy] = {}
         self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
         self._own_name = ""
+        self._copied: object = None  # the result of ``live`` that ``_own_running`` holds
+        self._own_running: Mapping[str, Sequence[LiveRun]] = {}
+        self._renames = self._current.renames.by_former  # as the table last saw them
         self._started_at = self._clock.now()
         self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
         self._future_rows: dict[str, list[RunRecord]] = {}  # by job: the latest rows, if they were dated in the future
@@ -120,8 +123,9 @@ class Replica:
     ) -> None:
         """Add rows to the table, and count the new ones of another node."""
         now, found = self._clock.now(), self._current.jobs.get(job)
-        is_per_node = found is not None and is_every_node(found)
-        if node == self.node:
+        is_own = node == self.node
+        is_per_node = is_own or (found is not None and is_every_node(found))
+        if is_own and not any(row.interrupted for row in rows):
             self.table.add(job, node, rows, now.wall, share=share, failures=failures)
             return
         # Two leaders may record the same gap.
@@ -132,7 +136,7 @@ class Replica:
         for row in (row for row in self.table.get_rows(job, node) if id(row) not in old):
             for observer in self.observers:
                 observer.on_shared_row(row)
-            if (count := _count_new(row, before)) > 0:
+            if not is_own and (count := _count_new(row, before)) > 0:
                 counted = row if count == row.occurrences else replace(row, skipped_count=count)
                 days[node] = (days.get(node) or Day(self._started_at)).counting(counted, now)
 
@@ -158,11 +162,17 @@ class Replica:
         }
 
     def copy_own_running(self) -> None:
-        """Copy this node's active runs into the table."""
+        """Copy this node's active runs into the table, and show it the latest renames."""
+        if (renames := self._current.renames.by_former) is not self._renames:
+            for job in (*self._renames.values(), *renames.values()):
+                self.table.mark_changed(job, self.node)
+            self._renames = renames
         if self._own_name != self.node:
             self.table.set_running(self._own_name, {})
             self._own_name = self.node
-        self.table.set_running(self._own_name, self.live())
+        if (live := self.live()) is not self._copied:
+            self._copied, self._own_running = live, _group_by_job(run for runs in live.values() for run in runs)
+        self.table.set_running(self._own_name, self._own_running)
 
     def build_update(self, cursor: Cursor, valid_for: Seconds, is_wanted: Callable[[str, str], bool]) -> Update:
         """Return the next update for the reader at ``cursor``. ``is_wanted`` selects the rows by job and node."""
@@ -191,10 +201,7 @@ class Replica:
         self.members[sender.name] = replace(member, status="stopped") if update.stopped else member
         self._updates[sender.name] = structs.replace(update, changes=(), waits=None)
         self._deadlines[sender.name] = now.boot - age + update.valid_for
-        running: dict[str, list[LiveRun]] = {}
-        for run in () if update.stopped else update.running:
-            running.setdefault(run.key.job, []).append(run)
-        self.table.set_running(sender.name, running)
+        self.table.set_running(sender.name, _group_by_job(() if update.stopped else update.running))
         self._apply_waits(update)
 
     def _is_overtaken(self, update: Update) -> bool:
@@ -260,13 +267,14 @@ class Replica:
 
     def list_last_running(self, job: str) -> set[str]:
         """Return the other nodes whose latest update has a run of ``job`` that has neither ended nor moved."""
-        ended = {row.key.run_id for row in self.table.list_rows(job)}
+        names = (job, *self._current.renames.list_former(job))
+        ended = {row.key.run_id for name in names for row in self.table.list_rows(name)}
         places = {run.key.run_id: node for node, run in self.table.get(job).running}
         return {
             node
             for node, update in self._updates.items()
             for run in (() if update.stopped else update.running)
-            if run.key.job == job and run.key.run_id not in ended and places.get(run.key.run_id, node) == node
+            if run.key.job in names and run.key.run_id not in ended and places.get(run.key.run_id, node) == node
         }
 
     def _place_future_rows(self, job: str, new: Sequence[RunRecord], now: float) -> None:
@@ -297,6 +305,14 @@ class Replica:
                 self.set_silent(node)
             if now > deadline + RETIRED_AFTER:
                 del self.members[node], self._deadlines[node], self._updates[node], self._waits[node]
+
+
+def _group_by_job(runs: Iterable[LiveRun]) -> dict[str, list[LiveRun]]:
+    """Return the runs by the names under which they began."""
+    groups: dict[str, list[LiveRun]] = {}
+    for run in runs:
+        groups.setdefault(run.key.job, []).append(run)
+    return groups
 
 
 def _count_new(row: RunRecord, known: Iterable[RunRecord]) -> int:

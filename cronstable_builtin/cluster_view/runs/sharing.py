@@ -69,6 +69,8 @@ class RunSharing(RunObserver):
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         self._listening.extend(AFTER_RUN)
+        if record is None:
+            self._announce(job.name)
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         self._announce(job.name)
@@ -80,7 +82,7 @@ class RunSharing(RunObserver):
         self._listening.wake()
         self._announce(job.name)
 
-    def on_left(self, job: Job, key: RunKey) -> None:
+    def on_stuck(self, job: Job, run: LiveRun) -> None:
         self._announce(job.name)
 
     def on_recorded(self, record: RunRecord) -> None:

@@ -31,13 +31,14 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.cluster_view.rules import node_status as statuses
 from cronstable_builtin.cluster_view.rules.node_status import (
     ANNOUNCE_FOR,
+    DIFFERENT_JOBS,
     MAX_LISTED,
     POLL_INTERVAL,
     QUICK_FOR,
     QUICK_INTERVAL,
     VALID_FOR,
-    DifferenceNotice,
     NodeStatus,
+    Notice,
     ReceivedStatus,
     compute_pause_digest,
 )
@@ -77,7 +78,8 @@ class StatusExchange:
         self._received: dict[str, ReceivedStatus] = {}
         self._asks: dict[str, None] = {}
         self._retries: dict[str, PendingRetry] = {}
-        self._notice: DifferenceNotice | None = None
+        self._notices: dict[str, Notice | None] = {}
+        self._symptoms: dict[str, str] = {}
         self._known_peers: frozenset[str] = frozenset()
         self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
         self._published: NodeStatus | None = None
@@ -147,10 +149,10 @@ class StatusExchange:
             self._retries = earliest
             self.wake()
 
-    def share_notice(self, notice: DifferenceNotice | None) -> None:
-        """Put a notice into this node's status. It is published while any node has an open one."""
-        if notice != self._notice:
-            self._notice = notice
+    def share_notice(self, topic: str, notice: Notice | None, symptom: str) -> None:
+        """Put a notice and a symptom into this node's status. It is published while any node has a problem."""
+        if (notice, symptom) != (self._notices.get(topic), self._symptoms.get(topic, "")):
+            self._notices[topic], self._symptoms[topic] = notice, symptom
             self.wake()
 
     def wake(self) -> None:
@@ -203,7 +205,11 @@ class StatusExchange:
             return
         status = self._compose()
         wanted = status if self._should_publish(status) else None
-        is_due = wanted is not None and self._boot() >= self._published_at + transport.refresh_interval - QUICK_INTERVAL
+        interval = transport.refresh_interval
+        if any(key in self.calls for key in self._asks):
+            # The leader acts only after it has seen the status change, so that must happen while it reads quickly.
+            interval = min(interval, QUICK_FOR / 2)
+        is_due = wanted is not None and self._boot() >= self._published_at + interval - QUICK_INTERVAL
         if wanted != self._published or is_due:
             self._published, self._published_at = wanted, self._boot()
             await transport.write(None if wanted is None else self._encode(wanted))
@@ -287,7 +293,9 @@ class StatusExchange:
             calls=dict(self.calls),
             answers=dict(self.answers),
             retries=self._retries,
-            notice=self._notice,
+            notice=self._notices.get(DIFFERENT_JOBS),
+            notices={topic: each for topic, each in self._notices.items() if each and topic != DIFFERENT_JOBS},
+            symptoms={topic: each for topic, each in self._symptoms.items() if each},
         )
 
     def _should_publish(self, status: NodeStatus) -> bool:
@@ -296,8 +304,8 @@ class StatusExchange:
         had_calls = self._claims.entry is None and self._published is not None and bool(self._published.calls)
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
-        has_open_notice = any(each.notice and each.notice.is_open for each in (status, *self.list_statuses()))
-        return has_details or announces or has_open_notice or bool(status.heard or status.retries)
+        has_problem = any(each.has_problem for each in (status, *self.list_statuses()))
+        return has_details or announces or has_problem or bool(status.heard or status.retries)
 
     def _encode(self, status: NodeStatus) -> Json:
         self._count += 1

@@ -46,6 +46,7 @@ class CancelAnswers(Struct):
 
     ``spared`` lists the nodes whose runs go on, because each node runs the job for itself. ``gap`` says why some nodes
     may not have been asked. ``silent`` lists the nodes that are out of contact, and had no known run.
+    ``stuck`` describes the runs that have outlived an earlier timeout or cancel.
     """
 
     confirmed: list[Cancelled] = []
@@ -53,6 +54,7 @@ class CancelAnswers(Struct):
     answered: list[str] = []
     spared: list[str] = []
     silent: list[str] = []
+    stuck: list[str] = []
     gap: str | None = None
 
     def add(self, cancelled: Cancelled) -> None:
@@ -65,6 +67,7 @@ class CancelAnswers(Struct):
         doubts = sorted(self.doubts, key=lambda doubt: doubt.node)
         notes = [
             *(doubt.text for doubt in doubts),
+            *self.stuck,
             _describe_spared(self.spared),
             _describe_silent(self.silent),
             self.gap,

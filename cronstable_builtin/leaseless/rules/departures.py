@@ -47,7 +47,8 @@ class Departures:
         """
         node, instance = last.sender.name, last.sender.instance
         for run in last.running:
-            self.add(OrphanedRun(run.key, node, instance, last.at, run.started_at), boot)
+            if not run.was_lost:
+                self.add(OrphanedRun(run.key, node, instance, last.at, run.started_at, handle=run.handle), boot)
         for rows in retried:
             if failed := next((row for row in reversed(rows) if row.outcome is Outcome.FAILURE), None):
                 self.add(OrphanedRun(failed.key, node, instance, last.at, failed.started_at, has_failed=True), boot)

@@ -55,12 +55,15 @@ def is_over(orphan: OrphanedRun, rows: Iterable[RunRecord], running: Iterable[Ru
 
 
 def is_given_up(rows: Sequence[RunRecord], own_node: str) -> bool:
-    """Return True if another node has abandoned the retry of this node's last failed run."""
+    """Return True if another node has abandoned or run the retry of this node's last failed run."""
     failures = (row for row in rows if row.node == own_node and row.outcome is Outcome.FAILURE)
     if (failed := max(failures, key=lambda row: row.order, default=None)) is None:
         return False
-    retry = RunKey("", failed.key.job, failed.key.scheduled_at, failed.key.attempt + 1, Trigger.RETRY)
-    return any(row.key == retry and row.node != own_node and row.order >= failed.order for row in rows)
+    retry = (failed.key.scheduled_at, failed.key.attempt + 1, Trigger.RETRY)
+    later = (row.key for row in rows if row.node != own_node and row.order >= failed.order)
+    # A manual run has no time, so another node's run may be the retry of another one.
+    keys = (key for key in later if key.scheduled_at is not None or not key.run_id)
+    return any((key.scheduled_at, key.attempt, key.trigger) == retry for key in keys)
 
 
 class Losses(Struct, frozen=True):

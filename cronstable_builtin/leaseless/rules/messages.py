@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct
 
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.runs import RunKey
+
+LEFT: Final = "/left"
+"""Ends the ``instance`` of an orphan that a stopping daemon hands over. Its further updates do not cancel that."""
 
 
 class OrphanedRun(Struct, frozen=True):
@@ -20,6 +25,7 @@ class OrphanedRun(Struct, frozen=True):
     seen_at: float
     started_at: float | None
     has_failed: bool = False
+    handle: str | None = None
 
 
 class OpenWork(Struct, frozen=True):
@@ -54,9 +60,11 @@ class Fates(Struct, frozen=True):
 
     Its scheduler has seen the times in ``watched``, and has started only the known ones among them. ``absences`` has,
     by node, the times after its last orderly stop and before its next start.
+    ``adopts`` is False for a node before 2.7, which records every orphan as interrupted.
     """
 
     node: str
     watched: TimeRange
     absences: dict[str, TimeRange]
     jobs: dict[str, JobFates]
+    adopts: bool = False

@@ -17,10 +17,12 @@ from cronstable_builtin.remote.history.audit_text import (
     COUNTS,
     RARE_COUNTS,
     REMEDIES,
+    Reach,
     format_account,
     format_repairs,
     format_summary,
 )
+from cronstable_builtin.remote.history.digest import format_digest
 from cronstable_builtin.remote.history.period import Bound, Query, build_period_query, fetch_period, period_options
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 
@@ -33,6 +35,7 @@ INCOMPLETE: Final = 3
 @node_options
 @period_options
 @click.option("--to-repair", is_flag=True, help="List only what needs a person now, however old it is.")
+@click.option("--digest", is_flag=True, help="With --to-repair: print a message for a chat, and exit with 0.")
 @click.option(
     "--without",
     metavar="JOB",
@@ -52,6 +55,7 @@ def audit_command(
     first: Bound | None,
     last: Bound | None,
     to_repair: bool,
+    digest: bool,
     without: tuple[str, ...],
     allow_short_history: bool,
     as_json: bool,
@@ -68,14 +72,18 @@ def audit_command(
 
     Without --until, the older occurrences of jobs with `onMissed: run-all` count too.
 
-    --to-repair lists each occurrence that such a job owes, and each other job that has not recovered. --since then only
-    says how far back the history of a job that can owe work must reach.
+    --to-repair lists each occurrence of such a job that is not done, and each other job that has not recovered. --since
+    then only says how far back the history of such a job must reach.
+
+    --digest begins with a title such as "3 to repair". It prints nothing if the list is empty and complete.
 
     Exit code: 0 if nothing is left to do, 1 if something is not done or the request fails, 2 for wrong usage, 3 if
     some occurrences are unknown because rows are gone or cannot be read.
     """
     if to_repair and last is not None:
         raise click.UsageError("--to-repair lists what needs a person now, so it takes no --until or --to")
+    if digest and (as_json or not to_repair):
+        raise click.UsageError("--digest needs --to-repair, and takes no --json")
     query = build_period_query(node, patterns, first, last)
     if (caller := os.environ.get("CRONSTABLE_JOB_NAME")) and caller not in patterns:
         # A job that fails by this command's exit code would otherwise fail each later audit too.
@@ -95,11 +103,16 @@ def audit_command(
     if not all(isinstance(count, int) for count in counts):
         raise NodeError(f"{node.label} has sent no account: is this the API of a cronstable 2?")
     _warn_of_unmatched(account, without)
+    code = _choose_exit_code(account, allow_short_history=allow_short_history)
+    if digest:
+        if code != OK:
+            click.echo(format_digest(counts[0] or 0, lines, options))
+        return OK
     if as_json:
         show_json(account)
     else:
         click.echo("\n".join(lines))
-    return _choose_exit_code(account, allow_short_history=allow_short_history)
+    return code
 
 
 def _add_summary(lines: Iterable[str], account: AuditJson) -> Iterator[str]:
@@ -140,12 +153,12 @@ def _lacks_rows(entry: AuditJobJson | JobBeginningJson) -> bool:
     return reason in REMEDIES or bool(entry.get("unknown") and reason != "new-cluster")
 
 
-def _list_node_options(given: Mapping[str, object], node: NodeClient) -> dict[str, str]:
+def _list_node_options(given: Mapping[str, object], node: NodeClient) -> Reach:
     """Return the options with which another command reaches the same node. A proxy's password is left out."""
     paths = {"--socket": given.get("socket"), "-c": given.get("config"), "--token-file": given.get("token_file")}
     options = {name: os.path.abspath(path) for name, path in paths.items() if isinstance(path, str)}
     if isinstance(url := given.get("url"), str):
         options = {"--url": node.label + node.prefix if node.proxy_login else url, **options}
-    if "-c" in options and os.path.isfile(node.token_source):
-        options["--token-file"] = os.path.abspath(node.token_source)
-    return options
+    # With --url, a command does not read the token that the configuration names.
+    token = {"--token-file": os.path.abspath(node.token_source)} if os.path.isfile(node.token_source) else {}
+    return Reach(options | token if "-c" in options else options, token)

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import shlex
 import textwrap
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import tzinfo
 from typing import Final, Literal, TypeAlias
 
 import click
+from msgspec import Struct
 
 from cronstable.cli.terminal import convert_times, format_time, sanitize
 from cronstable.model.printable import format_count
 from cronstable.plugin.report_text import CHAT_LINE_LENGTH
 from cronstable_builtin.answers.audit import (
-    AccountJson,
     AuditJson,
     AuditSeriesJson,
     BeginningJson,
@@ -45,30 +46,34 @@ REMEDIES: Final = {
 """The ends of a history that may hide undone work."""
 
 
-def format_account(
-    account: AuditJson, selection: Sequence[str], options: Mapping[str, str], *, is_until_now: bool
-) -> Iterator[str]:
+class Reach(Struct, frozen=True):
+    """The options that a printed command needs: for the node that was asked, and besides the ``--url`` of another."""
+
+    here: Mapping[str, str]
+    elsewhere: Mapping[str, str]
+
+
+def format_account(account: AuditJson, selection: Sequence[str], reach: Reach, *, is_until_now: bool) -> Iterator[str]:
     """Yield the totals, what is not done or left out, and what the account lacks.
 
-    ``options`` make each printed command reach the same node. ``selection`` holds the arguments that chose the jobs,
-    for the command that lists older work.
+    ``selection`` holds the arguments that chose the jobs, for the command that lists older work.
     """
     zone = find_common_zone(to_rows(account.get("jobs")))
     end = "now" if is_until_now else format_time(account.get("to"), zone)
     yield click.style(f"{format_time(account.get('from'), zone)} to {end}: {_format_totals(account)}", bold=True)
-    yield from _format_undone(to_rows(account.get("undone")), options)
+    yield from _format_undone(to_rows(account.get("undone")), reach)
     if account.get("truncated"):
         yield "only the newest series of each job are listed; an earlier --to shows the others"
     for older in to_rows([account.get("older")]):
         count = f"{older['count']:,} older occurrences are" if older["count"] != 1 else "1 older occurrence is"
         yield click.style(f"{count} still not done", fg="red", bold=True)
         command = ["cronstable", "audit", "--from", str(older.get("first")), *selection]
-        yield _format_command(shlex.join(command), None, options)
+        yield format_command(shlex.join(command), None, reach)
     yield from _format_left_out(to_rows(account.get("omitted")))
     yield from _format_holes(account)
 
 
-def format_repairs(document: ToRepairJson, options: Mapping[str, str]) -> Iterator[str]:
+def format_repairs(document: ToRepairJson, reach: Reach) -> Iterator[str]:
     """Yield what needs a person. The owed work and the total come last, because a chat gets only the last lines."""
     for row in to_rows(document.get("incidents")):
         name, repair = (
@@ -77,22 +82,25 @@ def format_repairs(document: ToRepairJson, options: Mapping[str, str]) -> Iterat
         )
         cause = sanitize(f"{row.get('text')}; {repair.get('note')}")
         yield f"{name}  {format_time(row.get('at'), find_zone(row))}  {cause}"
-        yield _format_command(repair.get("command"), repair, options)
+        yield format_command(repair.get("command"), repair, reach)
     undone, owed = to_rows(document.get("undone")), to_object(document.get("owed"))
     last = {str(to_object(row.get("repair")).get("command")) for row in undone if row.get("job") in owed}
     yield from _format_undone(
-        sorted(undone, key=lambda row: to_object(row.get("repair")).get("command") in last), options
+        sorted(undone, key=lambda row: to_object(row.get("repair")).get("command") in last), reach
     )
     if document.get("truncated"):
         yield "only the newest series of each job are listed; the others follow once those are repaired"
     yield from _format_holes(document)
-    yield from _format_owed(document)
+    if owed:
+        others = Counter(str(row.get("job")) for row in to_rows(document.get("incidents")))
+        others.update(str(row.get("job")) for row in undone if row.get("job") not in owed)
+        yield from _format_counts(Counter(owed) + others)
     yield click.style(f"{document['to_repair']:,} to repair", bold=True)
 
 
 def format_summary(account: AuditJson) -> Iterator[str]:
     """Yield the owed work and the totals of a period, for the end of a long report."""
-    yield from _format_owed(account)
+    yield from _format_counts(to_object(account.get("owed")))
     older = "".join(f", and {each['count']:,} from before the period" for each in to_rows([account.get("older")]))
     yield f"in all: {account['not_done']:,} not done{older}"
 
@@ -102,11 +110,11 @@ def _format_totals(account: AuditJson) -> str:
     return ", ".join(f"{account[key]:,} {text}" for key, text in words.items())
 
 
-def _format_owed(document: AccountJson) -> list[str]:
-    """Return the number of occurrences that each job owes, in lines that a chat does not shorten."""
-    text = ", ".join(f"{sanitize(name)} ({count:,})" for name, count in to_object(document.get("owed")).items())
+def _format_counts(counts: Mapping[str, int]) -> list[str]:
+    """Return how much of each job is to repair, in lines that a chat does not shorten."""
+    text = ", ".join(f"{sanitize(name)} ({count:,})" for name, count in counts.items())
     return textwrap.wrap(
-        text, CHAT_LINE_LENGTH, initial_indent="owed: ", max_lines=MAX_OWED_LINES, break_on_hyphens=False
+        text, CHAT_LINE_LENGTH, initial_indent="to repair: ", max_lines=MAX_OWED_LINES, break_on_hyphens=False
     )
 
 
@@ -158,13 +166,13 @@ def _name(job: str | None, node: str | None) -> str:
     return sanitize(job if node is None else f"{job} on {node}")
 
 
-def _format_undone(undone: Sequence[AuditSeriesJson], options: Mapping[str, str]) -> Iterator[str]:
+def _format_undone(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[str]:
     """Yield each series with its cause, and its repair on a line of its own."""
     names = [_name(row.get("job"), row.get("node")) for row in undone]
     width, printed = min(40, max(map(len, names), default=0)), set[str]()
     for name, row in zip(names, undone, strict=True):
         repair = to_object(row.get("repair"))
-        command = _format_command(repair.get("command"), repair, options)
+        command = format_command(repair.get("command"), repair, reach)
         is_shown, facts = command in printed, [convert_times(str(row.get("text")), find_zone(row))]
         printed.add(command)
         if row.get("error"):
@@ -177,10 +185,11 @@ def _format_undone(undone: Sequence[AuditSeriesJson], options: Mapping[str, str]
         cause = sanitize("; ".join(filter(None, facts)))
         yield f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row)}  {cause}"
         if not is_shown and repair.get("confirm"):
+            subject = "it" if repair.get("job") == row.get("job") else sanitize(repair.get("job"))
             yield from (
-                "  if it has succeeded:",
-                _format_command(repair["confirm"], repair, options),
-                "  if it has not:",
+                f"  if {subject} has succeeded:",
+                format_command(repair["confirm"], repair, reach),
+                f"  if {subject} has not:",
             )
         if not is_shown:
             yield command
@@ -191,13 +200,13 @@ def _format_times(row: SpanJson) -> str:
     return first if row.get("count") == 1 else f"{first} to {last} ({row.get('count'):,} occurrences)"
 
 
-def _format_command(command: str | None, repair: CommandJson | None, options: Mapping[str, str]) -> str:
+def format_command(command: str | None, repair: CommandJson | None, reach: Reach) -> str:
     """Return the line of a command, with the options that reach the node of the ``repair``, or else this one."""
     words = shlex.split(str(command))
-    is_passed_on = words[1:2] == ["rerun"] and "--node" in words and not to_object(repair).get("address")
+    is_passed_on = "--node" in words and "--url" not in words
+    options = reach.here
     if repair is not None and not (repair.get("here") or is_passed_on):
-        address = {} if repair.get("address") else {"--url": f"URL-OF-{repair['node']}"}
-        options = address | {name: value for name, value in options.items() if name == "--token-file"}
+        options = {**({} if repair.get("address") else {"--url": f"URL-OF-{repair['node']}"}), **reach.elsewhere}
     end = words.index("--") if "--" in words else len(words)
     text = shlex.join([*words[:end], *(word for pair in options.items() for word in pair), *words[end:]])
     return f"    {text if text.isprintable() else sanitize(text)}"

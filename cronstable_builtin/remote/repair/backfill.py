@@ -14,8 +14,8 @@ from msgspec import Struct
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import BAD, DIM, GOOD, convert_times, is_terminal, sanitize
-from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.policies import read_retry_policy
 from cronstable.model.printable import format_count
 from cronstable.system.clock import SystemClock
 from cronstable_builtin.answers.jobs import JobJson

@@ -11,10 +11,10 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from cronstable.cli.terminal import sanitize
-from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.model.account import NO_HISTORY, Standing, has_joined_later
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
+from cronstable.model.policies import read_retry_policy
 from cronstable.model.runs import INTERRUPTED, Outcome, Params
 from cronstable_builtin.answers.jobs import DefinitionsJson, JobJson
 from cronstable_builtin.answers.node import StateJson

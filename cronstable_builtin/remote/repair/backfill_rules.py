@@ -6,16 +6,16 @@ import hashlib
 import json
 import math
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
-from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
+from cronstable.model.policies import RetryPolicy
 from cronstable.model.results import find_result, is_done, select_rows
-from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
+from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger, find_own_exit_code
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import ActiveRunJson, RunRowJson
 from cronstable_builtin.remote.client import to_object, to_rows
@@ -150,7 +150,8 @@ class SeenRuns:
         run = self._latest.get(at)
         if run is None or run.row.get("outcome") != "failure":
             return False
-        if not self._policy.follows(run.attempt, run.row.get("exit_code")):
+        exit_code = find_own_exit_code(run.row.get("exit_code"), run.row.get("fail_reason"))
+        if not self._policy.follows(run.attempt, exit_code):
             return False
         if self.is_paused or self._scheduled_start > run.finished_at:
             return False

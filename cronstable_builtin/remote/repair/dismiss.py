@@ -56,7 +56,7 @@ def dismiss_command(
     yes: bool,
     as_json: bool,
 ) -> None:
-    """Give up occurrences of JOB that are not done, so that they are no incident any more.
+    """Give up occurrences of JOB that are not done, so that they are no longer to repair.
 
     The history records who did so and why. Children that were skipped for these occurrences are given up too. Nothing
     is started, and only --force of another command can still start them. A terminal lists them and asks first.
@@ -64,7 +64,7 @@ def dismiss_command(
     With --succeeded, one occurrence counts as done instead, and its children start. Use it after you have checked an
     interrupted run, or have finished a failed one by hand.
 
-    Without a time, it closes the job's incident and gives no occurrence up, as after a manual run that has failed.
+    Without a time, it closes the job's failure and gives no occurrence up, as after a manual run that has failed.
     That also releases a job that onlyIfLastSucceeded holds.
 
     T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone.
@@ -122,7 +122,7 @@ def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: 
 def _format_incident(document: DismissedJson) -> str:
     verb, job = "would close" if document.get("dry_run") else "closed", document.get("job")
     if text := document.get("incident"):
-        return sanitize(f"{verb} the incident of {job} ({text})")
+        return sanitize(f"{verb} the failure of {job} ({text})")
     return sanitize(f"{job} has no open failure; {verb} any alert that is left from one")
 
 

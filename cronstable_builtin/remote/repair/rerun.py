@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import UTC, tzinfo
-from http import HTTPStatus
 
 import click
 from msgspec import Struct
@@ -16,20 +16,23 @@ from cronstable.model.job import Json
 from cronstable_builtin.answers.actions import RerunBatchJson, RerunsJson
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
+from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
 from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.repair.rerun_list import rerun_listed
 from cronstable_builtin.remote.repair.rerun_plans import (
     RerunEnds,
     describe_status,
+    format_batch,
     format_plans,
     list_distinct,
     list_undone,
     name_row,
+    post_batch,
     select_again,
     wait_for_ends,
 )
-from cronstable_builtin.remote.repair.rerun_selection import list_requested, list_still_owing, select_jobs
+from cronstable_builtin.remote.repair.rerun_selection import list_requested, select_jobs
 from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 
@@ -37,6 +40,7 @@ from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zon
 class _Options(Struct, frozen=True):
     moment: TimeArgument | None
     ran_on: str | None
+    to_repair: bool
     dry_run: bool
     force: bool
     wait: bool
@@ -49,8 +53,9 @@ class _Options(Struct, frozen=True):
 
 
 @click.command("rerun", epilog=EPILOG)
-@click.argument("jobs", metavar="JOB...", nargs=-1, required=True, type=JOB)
+@click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
 @node_options
+@click.option("--to-repair", is_flag=True, help="Work through what `audit --to-repair` lists, and wait for the end.")
 @click.option("--scheduled-at", "when", metavar="T", help="Rerun the occurrence of this time, not the newest.")
 @click.option("--node", "ran_on", metavar="NAME", help="For an EveryNode job, the node that is to rerun it.")
 @click.option("--dry-run", is_flag=True, help="List the occurrences, and rerun nothing.")
@@ -66,20 +71,31 @@ def rerun_command(jobs: tuple[str, ...], node: NodeClient, when: str | None, ran
     descendant that was dismissed or has succeeded is not rerun. A terminal lists the occurrences and asks first.
 
     JOB is a name, or a pattern with * and ?. With a pattern or several jobs, the command leaves out each that has or
-    may have succeeded, needs no repair or would be refused. It reruns the others. --force takes only a single name.
+    may have succeeded, was skipped on purpose or would be refused. --force takes only a single name.
+
+    --to-repair reruns all that is to repair, of each JOB or of all jobs: oldest first, and parents first. It leaves out
+    what may have succeeded or is paused. Ctrl-C cancels no run, and the same command goes on from there.
 
     T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone.
 
     \b
+    cronstable rerun --to-repair
     cronstable rerun orders --wait
     cronstable rerun orders --scheduled-at 2026-11-30T02:00:00Z --dry-run
     cronstable rerun 'sync-*' export
     cronstable rerun backup --node node-b
 
     Exit code: 0 on success, 1 if a request fails or nothing can be rerun, 2 for wrong usage. With --wait, it is also 1
-    if one of the repeated jobs has still not succeeded, unless a parent's success rules it out.
+    if one of the repeated jobs has still not succeeded, unless a parent's success rules it out. With --to-repair, it
+    is 1 if anything is still to repair at the end.
     """
     options = _Options(None if when is None else parse_moment(when), ran_on, **flags)
+    if options.to_repair:
+        if options.force or when is not None or ran_on is not None:
+            raise click.UsageError("--to-repair follows the list, so it takes no --force, --scheduled-at or --node")
+        return rerun_listed(node, jobs, dry_run=options.dry_run, asks=options.shows_plan, as_json=options.as_json)
+    if not jobs:
+        raise click.UsageError("name a JOB, or give --to-repair")
     if len(jobs) == 1 and not is_pattern(node, jobs[0]):
         return _rerun_one(node, jobs[0], options)
     if options.force:
@@ -119,28 +135,19 @@ def _rerun_several(node: NodeClient, arguments: Sequence[str], options: _Options
     zone = zones.pop() if len(zones) == 1 else UTC
     requested, code = list_requested(node, jobs, options.moment, options.ran_on), OK
     if options.shows_plan:
-        answer = _post_batch(node, requested, dry_run=True)
+        answer = post_batch(node, requested, dry_run=True)
         _show_plan(answer, _format_batch(answer, jobs, "would rerun", zone), options)
         plans, code = _read_batch(answer)
         if not _confirm(plans, options):
             return code
         requested = [{"job": plan.get("job"), **select_again(plan)} for plan in plans]
-    answer = _post_batch(node, requested, dry_run=False)
+    answer = post_batch(node, requested, dry_run=False)
     _show_start(answer, to_rows(answer.get("reruns")), _format_batch(answer, jobs, "rerunning", zone), options)
     plans, start_code = _read_batch(answer)
     if options.wait:
         ended = [wait_for_ends(node, plan, zone) for plan in plans]
         code = _show_ends({**answer, "reruns": ended}, ended, zone, options) or code
     return code or start_code
-
-
-def _post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool) -> RerunBatchJson:
-    try:
-        return node.post(RerunBatchJson, "/rerun", {"occurrences": occurrences, "dryRun": dry_run})
-    except ErrorResponse as error:
-        if error.status == HTTPStatus.NOT_FOUND:
-            raise NodeError(f"{error.message}; a node older than 2.6 reruns only one job at a time") from None
-        raise
 
 
 def _read_batch(answer: RerunBatchJson) -> tuple[list[RerunsJson], int]:
@@ -151,13 +158,11 @@ def _read_batch(answer: RerunBatchJson) -> tuple[list[RerunsJson], int]:
 
 
 def _format_batch(answer: RerunBatchJson, jobs: Mapping[str, JobJson], heading: str, zone: tzinfo | None) -> str:
-    plans = to_rows(answer.get("reruns"))
-    lines = [format_plans(plans, heading, zone)] if plans else []
-    for row in to_rows(answer.get("left_out")):
-        place = f" on {row['node']}" if row.get("node") else ""
-        lines.append(convert_times(sanitize(f"left out: {row.get('job')}{place} ({row.get('reason')})"), zone))
-    if owing := list_still_owing(jobs, list_distinct(plans)):
-        lines.append(sanitize(f"more is not done, and `cronstable audit` lists it: {', '.join(owing)}"))
+    lines = [format_batch(answer, heading, zone)]
+    rows = list_distinct(to_rows(answer.get("reruns")))
+    repeated = Counter(row.get("job") for row in rows if row.get("standing") != "left_out")
+    if left := [name for name, entry in jobs.items() if entry.get("to_repair", 0) > repeated[name]]:
+        lines.append(sanitize(f"more is to repair, see `cronstable rerun --to-repair --dry-run`: {', '.join(left)}"))
     return "\n".join(lines)
 
 

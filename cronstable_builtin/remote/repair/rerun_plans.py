@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC, tzinfo
 from http import HTTPStatus
 from typing import Final, Literal
 
 import click
 
-from cronstable.cli.terminal import format_time, sanitize
+from cronstable.cli.terminal import convert_times, format_time, sanitize
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_builtin.answers.actions import RerunItemJson, RerunsJson, RerunStatusJson, RerunTargetJson
+from cronstable_builtin.answers.actions import (
+    RerunBatchJson,
+    RerunItemJson,
+    RerunsJson,
+    RerunStatusJson,
+    RerunTargetJson,
+)
 from cronstable_builtin.remote.client import (
     ConnectionLost,
     ErrorResponse,
@@ -49,29 +55,60 @@ def list_undone(rows: Sequence[RerunRow]) -> list[RerunRow]:
     return [row for row in needed if row.get("status") != "success"]
 
 
+def post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool = False) -> RerunBatchJson:
+    """Send POST /rerun."""
+    try:
+        return node.post(RerunBatchJson, "/rerun", {"occurrences": occurrences, "dryRun": dry_run})
+    except ErrorResponse as error:
+        if error.status == HTTPStatus.NOT_FOUND:
+            raise NodeError(f"{error.message}; a node older than 2.6 reruns only one job at a time") from None
+        raise
+
+
 def wait_for_ends(node: NodeClient, response: RerunsJson, zone: tzinfo | None) -> RerunEnds:
-    """Return the statuses of the repeated occurrences once none is pending. Only the leader is sure to know them."""
-    path, body = build_job_path(str(response.get("job")), "/rerun"), select_again(response) | {"dryRun": True}
-    names, pause, failures = [name_row(row) for row in _list_rows(response)], MIN_POLL, 0
-    said = None
-    while True:
-        threading.Event().wait(pause)
-        pause = min(MAX_POLL, pause * 1.5)
+    """Return the statuses of the repeated occurrences once none is pending."""
+    watch, pause = RerunWatch(node, response, zone), sleep(MIN_POLL)
+    while (ends := watch.poll()) is None:
+        pause = sleep(pause)
+    return ends
+
+
+def sleep(pause: Seconds) -> Seconds:
+    """Wait before a poll, and return the pause before the next."""
+    threading.Event().wait(pause)
+    return min(MAX_POLL, pause * 1.5)
+
+
+class RerunWatch:
+    """Follows a rerun with dry runs, because only the leader is sure to know its statuses."""
+
+    def __init__(self, node: NodeClient, response: RerunsJson, zone: tzinfo | None) -> None:
+        self._node, self._response, self._zone = node, response, zone
+        self._failures = 0
+        self._said: str | None = None
+
+    def poll(self, ignored: Collection[str] = ()) -> RerunEnds | None:
+        """Return the statuses if only ``ignored`` jobs are pending. Otherwise say what the rerun waits for."""
+        path = build_job_path(str(self._response.get("job")), "/rerun")
         try:
-            plan = node.post(RerunsJson, path, body)
+            plan = self._node.post(RerunsJson, path, select_again(self._response) | {"dryRun": True})
         except (ErrorResponse, ConnectionLost) as error:
-            failures += 1
+            self._failures += 1
             is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
-            if is_final or failures > MAX_FAILURES:
+            if is_final or self._failures > MAX_FAILURES:
                 raise NodeError(f"{error.message}; the reruns go on") from None
-            continue
+            return None
+        self._failures = 0
         found = {name_row(row): row for row in (*_list_rows(plan), *to_rows(plan.get("spared")))}
-        failures, rows = 0, [found[name] for name in names if name in found]
-        if all(row.get("status") != "pending" for row in rows):
+        rows = [found[name] for name in map(name_row, _list_rows(self._response)) if name in found]
+        first = next((row for row in rows if row.get("status") == "pending" and row.get("job") not in ignored), None)
+        if first is None:
             return _describe_ends(plan, rows)
-        first = next(row for row in rows if row.get("status") == "pending")
-        if said != (said := f"waiting for {name_row(first, zone)}: {sanitize(first.get('detail') or 'it is running')}"):
-            click.echo(said, err=True)
+        text = f"waiting for {name_row(first, self._zone)}: {sanitize(first.get('detail') or 'it is running')}"
+        if text != self._said:
+            click.echo(text, err=True)
+        self._said = text
+        return None
 
 
 def _describe_ends(plan: RerunsJson, rows: Sequence[RerunItemJson]) -> RerunEnds:
@@ -110,6 +147,16 @@ def list_distinct(
     """Return the rows of several plans, each with its plan's node. A shared descendant keeps its last place."""
     rows: list[RerunRow] = [{**row, "node": plan.get("node", "")} for plan in plans for row in plan.get(key) or ()]
     return list({name_row(row): row for row in reversed(rows)}.values())[::-1]
+
+
+def format_batch(answer: RerunBatchJson, heading: str, zone: tzinfo | None) -> str:
+    """Return the list of what a batch repeats, spares and leaves out."""
+    plans = to_rows(answer.get("reruns"))
+    lines = [format_plans(plans, heading, zone)] if plans else []
+    for row in to_rows(answer.get("left_out")):
+        place = f" on {row['node']}" if row.get("node") else ""
+        lines.append(convert_times(sanitize(f"left out: {row.get('job')}{place} ({row.get('reason')})"), zone))
+    return "\n".join(lines)
 
 
 def format_plans(plans: Sequence[RerunsJson], heading: str, zone: tzinfo | None) -> str:

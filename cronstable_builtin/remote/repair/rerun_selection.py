@@ -10,9 +10,8 @@ import click
 
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.model.job import Json
-from cronstable_builtin.answers.jobs import JobJson, UndoneJson
-from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
-from cronstable_builtin.remote.repair.rerun_plans import RerunRow
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.remote.client import NodeClient, to_rows
 from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import TimeArgument
 
@@ -31,7 +30,9 @@ def select_jobs(entries: Sequence[JobJson], arguments: Sequence[str], *, has_tim
         else:
             raise click.ClickException(f"no job is called {text!r}, so nothing was rerun")
     if not selected:
-        raise click.ClickException("none of these jobs has failed; for an earlier time, give --scheduled-at")
+        raise click.ClickException(
+            "none of these jobs has failed; for an earlier time, give --scheduled-at or --to-repair"
+        )
     if len(selected) > MAX_JOBS:
         raise click.ClickException(f"a command reruns at most {MAX_JOBS} jobs, not {len(selected):,}; select fewer")
     return selected
@@ -52,14 +53,3 @@ def list_requested(
         places = [] if ran_on else [each.get("node") for each in to_rows(entry.get("nodes"))]
         found += ({"job": name, "scheduledAt": at, "node": place} for place in places or [ran_on])
     return found
-
-
-def list_still_owing(jobs: Mapping[str, JobJson], rows: Sequence[RerunRow]) -> list[str]:
-    """Return the jobs with an occurrence that is not done, and is not among the repeated ``rows``."""
-    repeated = {(row.get("job"), row.get("scheduled_at")) for row in rows}
-
-    def owes(name: str, undone: UndoneJson | None) -> bool:
-        series = to_rows(to_object(undone).get("series"))
-        return any((name, each.get(end)) not in repeated for each in series for end in ("first", "last"))
-
-    return [name for name, entry in jobs.items() if owes(name, entry.get("undone"))]

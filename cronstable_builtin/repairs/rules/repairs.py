@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.model.account import JobHistory, Series, Standing
+from cronstable.model.account import Series, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
+from cronstable.model.repairs import RepairEntry
 from cronstable.model.results import is_done, stands_for
 from cronstable.model.runs import INTERRUPTED, Params, RunKey, RunRecord
 
@@ -179,14 +179,8 @@ def _name(found: WorkFacts) -> str:
     return format_scheduled_at(found.at or 0)
 
 
-def point_to_rerun(undone: Sequence[Series], recent: JobHistory, now: int) -> str | None:
-    """Return a warning for a manual run without a time, if the job has ``undone`` work or its last time is not done."""
-    newest = recent.judge(0, now)[-1:]
-    series = next((each for each in (*undone, *newest) if each.standing is Standing.NOT_DONE and each.row), None)
-    if series is None:
-        return None
-    root = series.blocked_by or series
-    force = " --force" if root.may_have_run else ""
-    command = f"cronstable rerun {shlex.quote(root.job)} --scheduled-at {format_scheduled_at(root.first)}{force}"
-    subject = f"{format_scheduled_at(series.first)} is not done ({series.text})"
-    return f"{subject}, and a run without a time does not repair it, but `{command}` does"
+def explain_no_repair(entry: RepairEntry) -> str:
+    """Return the warning for a manual run without a time, while the job has an entry to repair."""
+    subject = f"{format_scheduled_at(entry.series.first)} is not done ({entry.text})"
+    advice = "; see `cronstable audit --to-repair`" if entry.repair.note else f", but `{entry.repair.command}` does"
+    return f"{subject}, and a run without a time does not repair it{advice}"

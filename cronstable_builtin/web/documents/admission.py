@@ -13,6 +13,8 @@ from cronstable_builtin.web.documents.as_json import format_time
 
 Waiting: TypeAlias = Sequence[tuple[str, WaitingAttempt]]
 """A job's waiting attempts with their nodes, oldest first."""
+Retries: TypeAlias = Sequence[tuple[str, PendingRetry]]
+"""A job's pending retries with their nodes. The last stands for the job: this node's, or else the leader's."""
 
 
 def _list_members(snapshot: HostSnapshot, node: str | None) -> list[Member]:
@@ -42,19 +44,20 @@ def find_waiting(snapshot: HostSnapshot, node: str | None) -> Mapping[str, Waiti
     return {job: sorted(pairs.values(), key=lambda pair: pair[1].since) for job, pairs in found.items()}
 
 
-def find_retries(snapshot: HostSnapshot, node: str | None) -> Mapping[str, tuple[str, PendingRetry]]:
-    """Return each job's pending retry with its node. Of several, this node's counts, and then the leader's."""
-    members = sorted(_list_members(snapshot, node), key=lambda each: each.name == snapshot.node_name)
-    return {job: (member.name, retry) for member in members for job, retry in member.retries.items()}
+def find_retries(snapshot: HostSnapshot, node: str | None) -> Mapping[str, Retries]:
+    """Return the pending retries of all nodes, or of ``node``, by job."""
+    found: dict[str, list[tuple[str, PendingRetry]]] = {}
+    for member in sorted(_list_members(snapshot, node), key=lambda each: each.name == snapshot.node_name):
+        for job, retry in member.retries.items():
+            found.setdefault(job, []).append((member.name, retry))
+    return found
 
 
-def describe_retry(found: tuple[str, PendingRetry] | None) -> JobExtrasJson:
-    """Return the field ``retry`` of a job, if it has a pending one."""
-    if found is None:
-        return {}
-    node, retry = found
-    return {
-        "retry": {
+def add_retries(entry: JobExtrasJson, retries: Retries) -> None:
+    """Add the field ``retry`` to a job, and to each of its ``nodes`` that has a pending one."""
+    parts = {part["node"]: part for part in entry.get("nodes", ())}
+    for node, retry in retries:
+        entry["retry"] = {
             "attempt": retry.attempt,
             "maxAttempts": retry.maximum,
             "nextRetryAt": format_time(retry.at),
@@ -62,7 +65,8 @@ def describe_retry(found: tuple[str, PendingRetry] | None) -> JobExtrasJson:
             "delaySeconds": round(retry.delay, 6),
             "node": node,
         }
-    }
+        if node in parts:
+            parts[node]["retry"] = entry["retry"]
 
 
 def describe_admission(scopes: Sequence[RuleScope], waiting: Waiting) -> JobExtrasJson:

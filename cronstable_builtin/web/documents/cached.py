@@ -10,11 +10,12 @@ from typing import Final
 import anyio.lowlevel
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, Job, Seconds
-from cronstable_builtin.web.documents.admission import describe_admission, describe_retry, find_retries, find_waiting
+from cronstable.api import HealthJudge, HostSnapshot, Job, Seconds, make_judge
+from cronstable_builtin.web.documents.admission import add_retries, describe_admission, find_retries, find_waiting
 from cronstable_builtin.web.documents.as_json import describe_job_parts, dumps
 from cronstable_builtin.web.documents.cluster_runs import add_job_runs, get_coverage, get_job_runs, list_members
-from cronstable_builtin.web.documents.health import HealthJudge
+from cronstable_builtin.web.documents.health import describe_health
+from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.server.responses import CachedBody, compute_etag
 from cronstable_builtin.web.server.routes import JSON
 
@@ -26,8 +27,9 @@ ENTRIES_PER_TURN: Final = 20
 # Tuples compare their items by identity first, so comparing the unchanged parts of two snapshots is cheap.
 _get_status_inputs = attrgetter("next_fires", "live", "waiting")
 _get_run_inputs = attrgetter(
-    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes", "undone"
+    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes"
 )
+_get_repair_inputs = attrgetter("undone", "blocked_jobs")
 _get_cluster_inputs = attrgetter("election_configured", "cluster", "slots", "blocked", "drained", "stopping")
 
 
@@ -58,16 +60,18 @@ class JobsDocument:
 
     async def render(self, snapshot: HostSnapshot, wall: float) -> CachedBody:
         """Return the job list with countdowns from the Unix time ``wall``."""
+        judge, snapshot = make_judge(snapshot, self._node), add_removed(snapshot)
         inputs = (
             _get_status_inputs(snapshot),
             _get_run_inputs(snapshot),
+            _get_repair_inputs(snapshot),
             _get_cluster_inputs(snapshot),
             _get_shared_inputs(snapshot),
         )
         async with self._lock:
             # Jobs are compared by identity, because equal mappings can differ in order.
             if snapshot.jobs is not self._jobs or inputs != self._inputs:
-                await self._update_entries(snapshot)
+                await self._update_entries(snapshot, judge)
                 self._etag = compute_etag(self._join_entries(snapshot, wall=0))
                 self._jobs, self._inputs, self._cached = snapshot.jobs, inputs, None
             if self._cached is None or not 0 <= wall - self._rendered_at < MAX_COUNTDOWN_AGE:
@@ -83,14 +87,14 @@ class JobsDocument:
             pieces += (b",", entry.before, countdown, entry.after)
         return b"[%b]" % b"".join(pieces[1:])
 
-    async def _update_entries(self, snapshot: HostSnapshot) -> None:
+    async def _update_entries(self, snapshot: HostSnapshot, judge: HealthJudge) -> None:
         entries: dict[str, _CachedJob] = {}
         encoded, coverage, waiting = 0, get_coverage(snapshot), find_waiting(snapshot, self._node)
-        retries, judge = find_retries(snapshot, self._node), HealthJudge(snapshot, self._node)
+        retries = find_retries(snapshot, self._node)
         for name, job in snapshot.jobs.items():
-            runs, retry = get_job_runs(snapshot, job, self._node), retries.get(name)
+            runs, retry = get_job_runs(snapshot, job, self._node), retries.get(name, ())
             admission = snapshot.scopes.get(name, ()), waiting.get(name, ())
-            entry, health = self._entries.get(name), judge.judge_in_detail(job)
+            entry, health = self._entries.get(name), describe_health(judge, job, snapshot.node_name)
             inputs = _collect_inputs(snapshot, job), runs, coverage, admission, retry, health
             if entry is None or entry.inputs != inputs:
                 encoded += 1
@@ -98,7 +102,8 @@ class JobsDocument:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
                 add_job_runs(after, job, runs, coverage)
-                after |= describe_admission(*admission) | describe_retry(retry) | health.describe()
+                after |= describe_admission(*admission) | health
+                add_retries(after, retry)
                 entry = _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
             entries[name] = entry
         self._entries = entries

@@ -11,6 +11,7 @@ from cronstable.api import (
     Histogram,
     HostSnapshot,
     Job,
+    JobHealth,
     JobMetrics,
     Lateness,
     OpCount,
@@ -70,10 +71,11 @@ class SampleInputs(Struct, frozen=True):
     bounds: tuple[float, ...]
     slow: bool
     health: str
+    to_repair: int
 
 
 def collect_job_facts(
-    snapshot: HostSnapshot, slow: Container[str], health: Mapping[str, str]
+    snapshot: HostSnapshot, slow: Container[str], health: Mapping[str, JobHealth]
 ) -> Iterator[SampleInputs]:
     """Yield the metric inputs of every configured job. ``slow`` names the jobs that are slower than usual."""
     for name, job in snapshot.jobs.items():
@@ -88,7 +90,8 @@ def collect_job_facts(
             snapshot.late.get(name, ()),
             snapshot.tally.bounds,
             name in slow,
-            health[name],
+            health[name].name,
+            health[name].to_repair,
         )
 
 
@@ -110,6 +113,7 @@ def collect_job(facts: SampleInputs) -> Iterator[Sample]:
     yield f.JOB_INFO, (job.name, job.schedule.text, job.options.cluster_policy.value), 1
     yield f.ENABLED, name, job.options.enabled
     yield f.HEALTH, (job.name, facts.health), 1
+    yield f.TO_REPAIR, name, facts.to_repair
     yield f.RUNNING, name, facts.running
     if facts.running:
         yield f.SLOW, name, facts.slow

@@ -1,4 +1,4 @@
-"""Stands in for the jobs that a reload has removed or renamed while they were running.
+"""Stands in for the jobs that a reload has removed while they were running.
 
 A stand-in also shows a removed job with work that is not done, and a failing job that only another node has.
 """
@@ -13,7 +13,6 @@ from typing import Final
 from cronstable.api import HostSnapshot, Job, JobOptions, Schedule
 
 _OPTIONS: Final = JobOptions(enabled=False, capture_stdout=True)
-_OTHER_NODE_OPTIONS: Final = replace(_OPTIONS)
 _NO_SCHEDULE: Final = Schedule("", UTC, reboot=True)
 
 
@@ -23,10 +22,13 @@ def make_stand_in(name: str) -> Job:
 
 
 def list_removed(snapshot: HostSnapshot) -> Iterable[str]:
-    """Return the jobs that are running on some node and are not in this node's configuration."""
-    if snapshot.cluster_runs is None:
+    """Return the jobs that are running on some node and are not in this node's configuration under any name."""
+    if (runs := snapshot.cluster_runs) is None:
         return sorted(name for name in snapshot.live if name not in snapshot.jobs)
-    return snapshot.cluster_runs.list_removed()
+    if not (names := runs.list_removed()):
+        return ()
+    shown = {run.key.job for job in snapshot.jobs.values() for _, run in runs.get_job(job).running}
+    return [name for name in names if name not in shown]
 
 
 def add_removed(snapshot: HostSnapshot, *, own_only: bool = False) -> HostSnapshot:
@@ -35,7 +37,7 @@ def add_removed(snapshot: HostSnapshot, *, own_only: bool = False) -> HostSnapsh
     if (runs := snapshot.cluster_runs) is not None and not own_only:
         added |= {name: make_stand_in(name) for name in snapshot.undone if name not in snapshot.jobs}
         for name in (name for each in snapshot.different_jobs for name in each.only_there if name not in snapshot.jobs):
-            job = Job(name, "", _NO_SCHEDULE, _OTHER_NODE_OPTIONS)
+            job = make_stand_in(name)
             if (last := runs.get_job(job).last) is not None and (last.failing or last.run.interrupted):
                 added[name] = job
     return replace(snapshot, jobs={**snapshot.jobs, **added}) if added else snapshot
@@ -43,9 +45,4 @@ def add_removed(snapshot: HostSnapshot, *, own_only: bool = False) -> HostSnapsh
 
 def is_stand_in(job: Job) -> bool:
     """Return True for a job that is not in this node's configuration."""
-    return job.options is _OPTIONS or is_on_other_node(job)
-
-
-def is_on_other_node(job: Job) -> bool:
-    """Return True for the stand-in of a job that another node has."""
-    return job.options is _OTHER_NODE_OPTIONS
+    return job.options is _OPTIONS

@@ -95,6 +95,8 @@ class RunListDocument:
                         "started_at": format_time(run.started_at),
                         "usual_duration": runs.usual_duration,
                     }
+                    if run.handle is not None:
+                        entry["handle"] = run.handle
                     self._running.append((run.started_at, entry))
 
     def describe(self) -> RunListJson:

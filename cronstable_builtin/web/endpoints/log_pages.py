@@ -20,6 +20,7 @@ from cronstable_builtin.web.endpoints.run_lookup import (
     MAX_ID_LENGTH,
     RUN,
     describe_line,
+    find_log_name,
     find_newest_run,
     find_origin,
     parse_run,
@@ -93,7 +94,7 @@ class LogPageEndpoints:
         if not run:
             return _Opened(job.name, run, _describe_run("", None, None), None, logs.explain(job.name), problem)
         ran_on, started_at = await find_origin(self._context, snapshot, job, run, node)
-        log = await logs.open(job.name, run, ran_on, saved=saved)
+        log = await logs.open(find_log_name(snapshot, job, run), run, ran_on, saved=saved)
         hint = _join_hints(log.hint, logs.explain(job.name))
         return _Opened(job.name, run, _describe_run(run, ran_on, started_at or log.started_at), log, hint, log.problem)
 

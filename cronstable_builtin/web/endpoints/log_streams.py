@@ -21,6 +21,7 @@ from cronstable_builtin.web.endpoints.run_lookup import (
     MAX_ID_LENGTH,
     RUN,
     describe_line,
+    find_log_name,
     find_newest_run,
     find_origin,
     is_run_of_other_job,
@@ -91,8 +92,8 @@ class LogStreamEndpoints:
         last, origin = parse_number(request, "last", 1, 999_999_999), None
         if (runs := snapshot.cluster_runs) is not None and (logs := snapshot.run_logs) is not None:
             ran_on, started_at = await find_origin(self._context, snapshot, job, position.run, node)
-            coverage = get_coverage(snapshot)
-            origin = Origin(runs, logs, job.name, ran_on, snapshot.node_name, started_at, coverage, problem)
+            name, coverage = find_log_name(snapshot, job, position.run), get_coverage(snapshot)
+            origin = Origin(runs, logs, name, ran_on, snapshot.node_name, started_at, coverage, problem)
         record = _find_record(snapshot, job.name, position.run)
         draws = parse_flag(request, "unfinished")
         tail = OutputTail(self._context.host, self._cache, position, record, origin, last, draws=draws)

@@ -17,10 +17,9 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from cronstable.api import Histogram, HostSnapshot
+from cronstable.api import Histogram, HostSnapshot, make_judge
 from cronstable_builtin.web.documents import metric_samples
 from cronstable_builtin.web.documents.cluster_runs import find_slow_jobs
-from cronstable_builtin.web.documents.health import HealthJudge
 from cronstable_builtin.web.documents.metric_families import CLUSTER, Family
 from cronstable_builtin.web.documents.metric_samples import Sample, SampleInputs
 from cronstable_builtin.web.server.certificates import Certificates
@@ -66,10 +65,8 @@ class MetricsEndpoint:
     async def _render(self, media: str) -> CachedBody:
         await self._certificates.refresh()
         snapshot = await self._context.refresh_runs()
-        slow, judge = find_slow_jobs(snapshot, self._context.wall), HealthJudge(snapshot, None)
-        jobs = metric_samples.collect_job_facts(
-            snapshot, slow, {n: judge.judge(j).name for n, j in snapshot.jobs.items()}
-        )
+        slow, judge = find_slow_jobs(snapshot, self._context.wall), make_judge(snapshot)
+        jobs = metric_samples.collect_job_facts(snapshot, slow, {n: judge.judge(j) for n, j in snapshot.jobs.items()})
         # A starting daemon may still restore its counters, and that step would look like new runs.
         inputs = (
             snapshot,

@@ -27,11 +27,15 @@ async def check_overlap(host: Host, request: web.Request) -> StartWarningJson:
     if job is None or runs is None or not _may_overlap(snapshot, job):
         return {}
     await runs.refresh()
-    nodes = sorted({node for node, _ in runs.get_job(job).running} - {snapshot.node_name})
-    if not nodes:
+    found = runs.get_job(job)
+    if nodes := sorted({node for node, _ in found.running} - {snapshot.node_name}):
+        policy = job.options.concurrency_policy.value
+        warning = f"the job is already running on {', '.join(nodes)}, and its concurrencyPolicy {policy} holds per node"
+    elif found.lost is not None and job.runner is not None and not found.running:
+        nodes = [found.lost[0]]
+        warning = f"the job may still be running, because {nodes[0]} was lost during a run that no node follows yet"
+    else:
         return {}
-    policy = job.options.concurrency_policy.value
-    warning = f"the job is already running on {', '.join(nodes)}, and its concurrencyPolicy {policy} holds per node"
     if refuses:
         raise ApiError(409, warning, {"overlaps": [*nodes]})
     return {"warning": warning, "overlaps": [*nodes]}

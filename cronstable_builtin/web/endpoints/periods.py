@@ -15,7 +15,7 @@ import anyio
 from aiohttp import web
 
 from cronstable.api import HostSnapshot, JobHistory, RunLogs, RunRecord
-from cronstable_builtin.answers.audit import AuditJson, ToRepairJson, UnmatchedJson
+from cronstable_builtin.answers.audit import AuditJson, RepairPlanJson, ToRepairJson, UnmatchedJson
 from cronstable_builtin.answers.runs import RunListJson
 from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
 from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
@@ -30,6 +30,8 @@ MAX_DAYS: Final = 366
 MAX_CUTS: Final = 200
 MAX_CELLS: Final = 200_000
 MAX_EACH: Final = 10_000
+PLANNED_PER_JOB: Final = 1000
+"""The most occurrences of one job in a plan. The next plan has the rest."""
 DEFAULT_LIMIT: Final = 100
 MAX_LIMIT: Final = 100_000
 """Each page reads the histories anew, so a long list must fit into one."""
@@ -100,16 +102,25 @@ class PeriodEndpoints:
 
     @get("/audit/to-repair", "List the work that needs a person", ToRepairJson, 400, 404, 504, query=_OF_REPAIRS)
     async def _get_to_repair(self, request: web.Request) -> web.Response:
+        document, unmatched = await self._read_to_repair(request, None)
+        if (logs := self._context.host.snapshot().run_logs) is not None:
+            document.undone.errors = await _read_errors(logs, document.undone.list_failures())
+        return await self._context.respond_from_thread(lambda: ToRepairJson(**document.describe(), **unmatched))
+
+    @get("/audit/repair-plan", "Plan the reruns of what is to repair", RepairPlanJson, 400, 404, 504, query=_PERIOD[:1])
+    async def _get_repair_plan(self, request: web.Request) -> web.Response:
+        document, _ = await self._read_to_repair(request, PLANNED_PER_JOB)
+        return await self._context.respond_from_thread(document.describe_plan)
+
+    async def _read_to_repair(self, request: web.Request, each: int | None) -> tuple[ToRepairDocument, UnmatchedJson]:
         first, last = _parse_period(request, self._context.wall, DAY)
-        snapshot = add_removed(await self._context.refresh_runs())
-        names, unmatched = await self._select_with_removed(request, snapshot)
-        document = ToRepairDocument(snapshot, names, first)
+        snapshot = await self._context.refresh_runs()
+        names, unmatched = await self._select_with_removed(request, add_removed(snapshot))
+        document = ToRepairDocument(snapshot, names, first, each)
         document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
         await self._read(names, last, 1, document.add_newest)
         await self._read([*document.to_read], 0, MAX_RUNS, document.add)
-        if snapshot.run_logs is not None:
-            document.undone.errors = await _read_errors(snapshot.run_logs, document.undone.list_failures())
-        return await self._context.respond_from_thread(lambda: ToRepairJson(**document.describe(), **unmatched))
+        return document, unmatched
 
     async def _select_with_removed(
         self, request: web.Request, snapshot: HostSnapshot

@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 from aiohttp import web
 
+from cronstable.api import make_judge
 from cronstable_builtin.answers.cluster import ClusterJson, FleetJson, HandoverJson, MembersJson
 from cronstable_builtin.answers.jobs import JobJson, JobsJson, StatusJson
 from cronstable_builtin.answers.node import (
@@ -25,7 +26,13 @@ from cronstable_builtin.web.documents import admission, as_json, cluster_runs, f
 from cronstable_builtin.web.documents.activity import ActivityDocument
 from cronstable_builtin.web.documents.cached import JobsDocument, StatusDocument
 from cronstable_builtin.web.documents.handover import describe_handover
-from cronstable_builtin.web.documents.health import HealthJudge, add_delay, count_nodes, list_problems
+from cronstable_builtin.web.documents.health import (
+    add_delay,
+    count_nodes,
+    describe_health,
+    list_problems,
+    summarize_health,
+)
 from cronstable_builtin.web.documents.node_load import NodeLoad
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.resources import describe_resources
@@ -88,7 +95,7 @@ class QueryEndpoints:
     async def _get_summary(self, request: web.Request) -> web.Response:
         snapshot, node = await self._context.read_cluster(request)
         summary = cluster_runs.summarize_cluster(snapshot, self._context.wall, node)
-        summary |= HealthJudge(snapshot, node).summarize() | count_nodes(snapshot)
+        summary |= summarize_health(snapshot, node) | count_nodes(snapshot)
         summary = add_delay(summary, snapshot, self._context.wall)
         return respond_json(admission.add_admission(summary, snapshot, node))
 
@@ -97,7 +104,7 @@ class QueryEndpoints:
         words = parse_flag(request, "words")
         snapshot, node = await self._context.read_cluster(request)
         document = self._jobs[words] if node is None else JobsDocument(words=words, node=node)
-        cached = await document.render(add_removed(snapshot), self._context.wall)
+        cached = await document.render(snapshot, self._context.wall)
         if has_etag(request, etag := cached.headers["ETag"]):
             return web.Response(status=304, headers={"ETag": etag, "Vary": "Accept-Encoding"})
         return await self._context.respond_compressed(request, cached)
@@ -113,9 +120,9 @@ class QueryEndpoints:
         entry = as_json.describe_job(snapshot, job, self._context.wall)
         waiting = admission.find_waiting(snapshot, node).get(job.name, ())
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
-        entry |= admission.describe_retry(admission.find_retries(snapshot, node).get(job.name))
-        entry |= HealthJudge(snapshot, node).judge_in_detail(job).describe()
+        entry |= describe_health(make_judge(snapshot, node), job, snapshot.node_name)
         cluster_runs.add_job_runs(entry, job, runs, coverage)
+        admission.add_retries(entry, admission.find_retries(snapshot, node).get(job.name, ()))
         return respond_json(entry)
 
     @get("/jobs/{name}/runs", "List a job's latest runs and skips", RunsJson, 400, 404, query=(_LIMIT, NODE))

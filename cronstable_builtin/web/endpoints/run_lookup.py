@@ -26,9 +26,19 @@ def parse_run(request: web.Request, host: Host, snapshot: HostSnapshot, job: Job
     run = request.query.get("run")
     if run is not None and not 0 < len(run) <= MAX_ID_LENGTH:
         fail(400, "run must be the id of a run")
-    if run is not None and is_run_of_other_job(host, snapshot, run, job.name):
+    if run is not None and is_run_of_other_job(host, snapshot, run, find_log_name(snapshot, job, run)):
         fail(404, f"{run!r} is not a run of the job {job.name!r}")
     return run
+
+
+def find_log_name(snapshot: HostSnapshot, job: Job, run: str) -> str:
+    """Return the name under which a run's output is kept. A run that is to repair may have the job's former name."""
+    return next((row.key.job for row in _list_runs_to_repair(snapshot, job) if row.key.run_id == run), job.name)
+
+
+def _list_runs_to_repair(snapshot: HostSnapshot, job: Job) -> list[RunRecord]:
+    lists = (series for each in (snapshot.undone, snapshot.blocked_jobs) for series in each.get(job.name, {}).values())
+    return [each.row for series in lists for each in series if each.row is not None and each.row.key.run_id]
 
 
 def is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) -> bool:
@@ -36,7 +46,8 @@ def is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) 
     sources = (snapshot.live, snapshot.history)
     if any(entry.key.run_id == run for runs in sources for entry in runs.get(job, ())):
         return False
-    return any(entry.key.run_id == run for runs in sources for rows in runs.values() for entry in rows) or any(
+    keys = (entry.key for runs in sources for rows in runs.values() for entry in rows)
+    return any(key.run_id == run and key.job != job for key in keys) or any(
         entry.run_id == run for name in snapshot.jobs if name != job for entry in host.decisions(name, _MAX_DECISIONS)
     )
 
@@ -81,6 +92,7 @@ async def find_origin(
     runs = get_job_runs(snapshot, job)
     rows = [row for part in (runs, *runs.nodes.values()) for row in part.history]
     rows += filter(None, (runs.last and (runs.last.run, runs.last.judged)) or ())
+    rows += _list_runs_to_repair(snapshot, job)
     known: list[tuple[str | None, LiveRun | RunRecord]] = [*_list_unended(runs), *((row.node, row) for row in rows)]
     if run and all(entry.key.run_id != run for _, entry in known):
         known = [(row.node, row) for row in await context.list_runs(snapshot, job, wanted, MAX_RUNS)]

@@ -1,7 +1,6 @@
 // What the buttons do to jobs. Each action asks first, sends its command and shows the answer.
 
 import { jobPath } from "./api.js";
-import { auditPath } from "./audit/periods.js";
 import {
   askCancel,
   askConfirm,
@@ -15,13 +14,13 @@ import {
   askReruns,
   askRun,
 } from "./dialogs.js";
-import { h, renderButton, renderIcon } from "./dom.js";
-import { capitalize, formatCount, formatExit } from "./format.js";
+import { h, renderButton, renderIcon, setText } from "./dom.js";
+import { capitalize, formatCount } from "./format.js";
 import { canCancel } from "./health.js";
+import { Repairing } from "./incidents/repairing.js";
 
 const MAX_NAME_BYTES = 6_000; // a request to pause jobs takes about 7 KiB of names
 const PROGRESS_AFTER_MS = 300;
-const DAY_MS = 86_400_000;
 
 export class JobActions {
   #model;
@@ -36,23 +35,10 @@ export class JobActions {
   async run(name, earlier = null) {
     const job = this.#model.jobs.get(name);
     if (this.#isRefused() || !job) return;
-    const undone = earlier ? null : await this.#findUndone(job);
+    const undone = earlier ? null : job.next_repair;
     const body = await askRun(job, this.#getNodeName(), earlier ?? {}, undone);
     if (body === "rerun") await this.repair(undone);
     else if (body) await this.#start(name, body);
-  }
-
-  /** Return the series that the node holds against a job, with the fields of `undone` in GET /audit, or null. */
-  async #findUndone({ name, undone, incident, health, nodes, last_run: last }) {
-    const isHere = ({ node }) => !nodes || !node || node === this.#getNodeName();
-    if (undone) return undone.series.find(isHere) ?? null;
-    if (["failing", "missed"].includes(health) && incident?.scheduled_at && !incident.params && isHere(incident)) {
-      const first = incident.scheduled_at;
-      return { job: name, first, text: formatExit(incident), repair: { job: name, from: first } };
-    }
-    if (health !== "blocked" || !last?.skip_reason) return null;
-    const request = this.#api.get(auditPath([name], Date.parse(last.finished_at) - DAY_MS)).catch(() => null);
-    return (await showProgress(`Looking up ${name}…`, request))?.undone.findLast(isHere) ?? null;
   }
 
   async #start(name, body) {
@@ -116,28 +102,29 @@ export class JobActions {
     return (job?.nodes && (run ?? job.incident)?.node) ?? null;
   }
 
-  /** Repeat the `occurrences` that the node finds safe, after listing them. The selected jobs `others` have none. */
-  async rerunSeveral(occurrences, others) {
+  /** Rerun what is to repair of the jobs with these `names`, or of all, after showing the plan. */
+  async rerunListed(names) {
     if (this.#isRefused()) return;
-    const leftOut = others.map((job) => ({ job, reason: "a rerun does not repair it; see its details" }));
-    if (!occurrences.length) return askReruns([], leftOut);
-    const names = occurrences.map(({ job }) => job);
-    const send = (verb, body) => showProgress(`${verb} ${describeJobs(names)}…`, this.#model.act(names, "rerun", body));
-    const plan = await send("Looking up", { occurrences, dryRun: true });
-    if (plan.error) return showFailure(describeJobs(names), plan.error);
-    const { reruns, left_out: refused } = plan.response;
-    if (!(await askReruns(reruns, [...refused, ...leftOut])) || !reruns.length) return;
-    const listed = reruns.map(({ job, node, occurrences: [first] }) => ({
-      job,
-      node,
-      scheduledAt: first.scheduled_at,
-    }));
-    const { response, error } = await send("Rerunning", { occurrences: listed });
-    if (error) return showFailure(describeJobs(names), error);
-    const describe = (items) => describeJobs(items.map(({ job }) => job));
-    if (response.reruns.length) showToast(`Rerunning ${describe(response.reruns)}`);
-    const [first] = response.left_out;
-    if (first) showToast(`Left out ${describe(response.left_out)}. ${first.job}: ${first.reason}`, "doubt");
+    const [repairing, text] = [new Repairing(this.#api, names), h("span")];
+    const stop = () => {
+      repairing.isStopped = true;
+      toast.remove();
+    };
+    const toast = h("p", { class: "toast" }, renderIcon("waiting"), text, renderButton(null, "Stop", stop));
+    try {
+      const plan = await showProgress("Planning…", repairing.fetchPlan());
+      if (!(await askReruns(plan)) || !plan.queues.length) return;
+      document.getElementById("toasts").append(toast);
+      const report = (ended, all) => setText(text, `Rerunning: ${ended} of ${all} ended. Keep this page open.`);
+      const { to_repair: left } = await repairing.carryOut(plan, report);
+      const [refusal] = repairing.refused;
+      if (left) showToast(`${left} still to repair${refusal ? `. ${refusal.join(": ")}` : ""}`, "doubt");
+      else showToast(`Repaired ${formatCount(plan.to_repair, "occurrence")}`);
+    } catch (error) {
+      showFailure("Rerun", error);
+    } finally {
+      stop();
+    }
   }
 
   /** Give up the undone occurrences of `job` from `first` to `last`, after showing them and asking for a reason.
@@ -154,7 +141,7 @@ export class JobActions {
 
   /** Close a job's incident, and release the job if it is held. That gives no occurrence up. */
   async dismissIncident({ job: name, node }) {
-    const describe = () => `Dismissed the incident of ${name}`;
+    const describe = () => `Dismissed the failure of ${name}`;
     await this.#record(name, node, { subject: { incident: true }, ask: askDismissIncident, describe });
   }
 
@@ -271,10 +258,10 @@ function showFailure(subject, error) {
 async function showProgress(text, request) {
   const toast = h("p", { class: "toast" }, renderIcon("waiting"), text);
   const timer = setTimeout(() => document.getElementById("toasts").append(toast), PROGRESS_AFTER_MS);
-  const answer = await request;
-  clearTimeout(timer);
-  toast.remove();
-  return answer;
+  return request.finally(() => {
+    clearTimeout(timer);
+    toast.remove();
+  });
 }
 
 /** Show a message. An "error" stays longer. A "doubt" about a command's effect stays until it is closed. */

@@ -5,6 +5,7 @@ import { capitalize, formatCount, formatOccurrence, isInterrupted, renderTime } 
 import { listRunningNodes } from "./health.js";
 
 const MAX_LISTED_SERIES = 5;
+const MAX_PLAN_LINES = 200;
 
 /** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed.
  *
@@ -154,34 +155,28 @@ export function askRerun(name, { node, occurrences, spared = [], warning, repeat
   return showDialog({ title: `Rerun ${nameJob({ job: name, node })}?`, body, yes, danger: mustForce, cautious: true });
 }
 
-/** Ask whether to start the `reruns` of a dry run of POST /rerun. Without any, only say why each is `leftOut`. */
-export function askReruns(reruns, leftOut) {
-  const renderPlan = (plan) => {
-    const [{ scheduled_at: at, status }, ...later] = plan.occurrences;
-    const listJobs = (occurrences) => [...new Set(occurrences.map(({ job }) => job))].join(", ");
-    return h(
-      "li",
-      {},
-      h("b", {}, nameJob(plan)),
-      times.size > 1 && [" for ", renderTime(at, formatOccurrence(at))],
-      status === "pending" && " (its retry)",
-      later.length > 0 && `, then ${listJobs(later)}`,
-      plan.spared && `, but not ${listJobs(plan.spared)}`,
-      plan.warning && h("p", { class: "error" }, `${capitalize(plan.warning)}.`),
-    );
+/** Show the answer of GET /audit/repair-plan, and ask whether to carry it out. */
+export function askReruns({ queues, left_out: leftOut, problems }) {
+  const renderDue = (at) => renderTime(at, formatOccurrence(at));
+  const renderItem = ({ first, last, rerun, reason, ...each }) => [
+    [h("b", {}, nameJob(each)), " for ", renderDue(first)],
+    first !== last && [" to ", renderDue(last)],
+    rerun && rerun.job !== each.job && `, after a rerun of ${rerun.job}`,
+    reason && [": ", renderMessage(reason)],
+  ];
+  const renderList = (items) => {
+    const shown = items.slice(0, MAX_PLAN_LINES).map((each) => h("li", {}, ...renderItem(each)));
+    return h("ul", {}, shown, items.length > shown.length && h("li", {}, `and ${items.length - shown.length} more`));
   };
-  const renderLeftOut = (each) => h("li", {}, h("b", {}, nameJob(each)), ": ", renderMessage(each.reason));
-  const omissions = leftOut.length > 0 && [h("p", {}, "Left out:"), h("ul", {}, leftOut.map(renderLeftOut))];
-  if (!reruns.length) return showDialog({ title: "Nothing can be rerun", body: omissions, yes: "Close", no: null });
-  const times = new Set(reruns.map(({ occurrences }) => occurrences[0].scheduled_at));
-  const [time] = times;
+  const planned = queues.flat(2).sort((a, b) => a.rerun.scheduledAt.localeCompare(b.rerun.scheduledAt));
+  const notes = [
+    ...(leftOut.length ? [h("p", {}, "Left out:"), renderList(leftOut)] : []),
+    ...problems.map((text) => h("p", { class: "error" }, `The list is incomplete: ${text}.`)),
+  ];
+  if (!planned.length) return showDialog({ title: "Nothing can be rerun", body: notes, yes: "Close", no: null });
   return showDialog({
-    title: `Rerun ${formatCount(reruns.length, "job")}?`,
-    body: [
-      times.size === 1 && h("p", {}, "For ", renderTime(time, formatOccurrence(time)), ":"),
-      h("ul", {}, reruns.map(renderPlan)),
-      omissions,
-    ],
+    title: `Rerun ${formatCount(planned.length, "occurrence")}?`,
+    body: [h("p", {}, "The oldest come first, and their children follow:"), renderList(planned), ...notes],
     yes: "Rerun",
     cautious: true,
   });
@@ -199,7 +194,7 @@ export function askDismiss(name, { dismissed, count, blocks, warning }, who) {
   };
   const more = dismissed.length - MAX_LISTED_SERIES;
   const facts = [
-    h("p", {}, "This work is given up. Nothing runs, and it is no longer an incident:"),
+    h("p", {}, "This work is given up. Nothing runs, and it is no longer to repair:"),
     h("ul", {}, dismissed.slice(0, MAX_LISTED_SERIES).map(renderSeries), more > 0 && h("li", {}, `and ${more} more`)),
     blocks.length ? h("p", {}, `What it blocks is given up with it: ${blocks.join(", ")}.`) : null,
     renderHint("A forced rerun can still do the work."),
@@ -213,7 +208,7 @@ export function askDismissIncident(name, { incident, warning }, who) {
     incident && h("p", {}, renderMessage(`${capitalize(incident)}.`)),
     h("p", {}, "This ends the alert, and a job that is held runs again at its next time. No occurrence is given up."),
   ];
-  return askReason(`Dismiss the incident of ${name}?`, facts, warning, who);
+  return askReason(`Dismiss the failure of ${name}?`, facts, warning, who);
 }
 
 function askReason(title, facts, warning, who) {
@@ -324,7 +319,7 @@ const KEYS = [
   ["x", "select it"],
   ["Home End", "go to the start and the end of a log"],
   ["← → ↓ ↑", "move in the timeline"],
-  ["g then j i t r c f s", "go to jobs, incidents, timeline, runs, cluster, fleet, schedule"],
+  ["g then j i t r c f s", "go to jobs, to repair, timeline, runs, cluster, fleet, schedule"],
   ["Esc", "close the drawer or dialog"],
   ["?", "this list"],
 ];

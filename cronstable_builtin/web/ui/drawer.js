@@ -82,7 +82,7 @@ export class Drawer {
     this.panel = this.#createPanel();
     const close = renderButton("close", "Close", () => this.#actions.close(), { iconOnly: true, quiet: true });
     const showIncidents = () => this.#actions.navigate("incidents");
-    this.others = renderLink("Show all incidents", showIncidents, { class: "name others", hidden: true });
+    this.others = renderLink("Show all to repair", showIncidents, { class: "name others", hidden: true });
     const title = h("div", { class: "title" }, h("h2", { tabindex: "-1" }, name), this.state, close);
     const header = h("header", {}, title, this.summary, this.others, this.buttons);
     setChildren(this.#element, header, this.tabs, this.slot, this.panel);

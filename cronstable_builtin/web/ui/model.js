@@ -125,27 +125,25 @@ export class Model extends EventTarget {
     this.#stale.add(name);
   }
 
-  /** The jobs that need a person. A child whose undone work is all listed under an ancestor is left out. */
+  /** The jobs to repair, and those with a retry. A child whose work is all listed under an ancestor is left out. */
   get incidents() {
     const isIncident = (job) => (job.incident && job.health !== "undone") || this.listUndone(job).length;
-    return [...this.jobs.values()].filter(isIncident);
+    return [...this.jobs.values()].filter((job) => (job.to_repair || job.health === "retrying") && isIncident(job));
   }
 
   /** Return a job's undone series, without those that wait for an undone series of an ancestor. */
   listUndone(job) {
-    const isListed = ({ job: name, scheduled_at: at }) =>
-      this.jobs.get(name)?.undone?.series.some(({ first, last }) => first <= at && at <= last);
+    const isListed = ({ job: name, scheduled_at: at }) => {
+      const { undone, incident, to_repair: count } = this.jobs.get(name) ?? {};
+      if (undone) return undone.series.some(({ first, last }) => first <= at && at <= last);
+      return count && incident?.scheduled_at === at;
+    };
     return job.undone?.series.filter(({ blocked_by: root }) => !root || !isListed(root)) ?? [];
   }
 
   /** Return the number that `cronstable status` shows as "to repair". */
   countToRepair() {
     return [...this.jobs.values()].reduce((sum, job) => sum + (job.to_repair ?? 0), 0);
-  }
-
-  /** Return the number of occurrences that jobs owe, including those of skipped children. */
-  countUndone() {
-    return [...this.jobs.values()].reduce((sum, job) => sum + (job.undone?.count ?? 0), 0);
   }
 
   /** Return the descendants of a job that pass `test`, nearest first. The search ends at one that does not. */

@@ -43,7 +43,7 @@ import { Selection } from "./selection.js";
 
 const FILTERS = [
   ["all", "all", () => true],
-  ["failing", "failing", (job) => Boolean(job.incident) && job.state !== "undone"],
+  ["failing", "failed", (job) => Boolean(job.incident) && job.state !== "undone"],
   ["running", "running", (job) => Boolean(job.running || job.running_on)],
   ["ok", "ok", (job) => job.state === "ok"],
   ["paused", "paused", (job) => Boolean(job.paused)],

@@ -11,6 +11,7 @@ defaults:
       webhook: {url: {fromFile: secrets/webhook}}
 notify:
   report: *chat
+  minNodes: 3                   # the number of hosts in inventory.yml
   events:
     - quorum_loss               # a node cannot take part in the election
     - quorum_recovery
@@ -20,3 +21,8 @@ notify:
     - node_recovery
     - job_set_difference        # a node has missed a deployment
     - job_set_recovery
+    - node_count_low            # a node has been away for 10 minutes, also after an orderly stop
+    - node_count_recovery
+    - reload_failure            # a node has refused its files for 5 minutes
+    - reload_recovery
+    - store_rollback            # the database was restored, and has forgotten runs

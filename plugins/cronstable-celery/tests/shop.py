@@ -3,6 +3,7 @@
 import json
 import os
 import socket
+import subprocess
 from functools import cache
 from urllib.parse import urlsplit
 
@@ -57,6 +58,11 @@ def stamp(self, seconds, fails=False):
 def give_up(self, state):
     self.update_state(state=state, meta="the lock is taken")
     raise Ignore
+
+
+@app.task
+def run_script(script):
+    subprocess.run(["/bin/sh", "-c", script], check=True)
 
 
 @app.task(ignore_result=True)

@@ -31,6 +31,12 @@ ON_PODMAN = pytest.param("Podman", marks=pytest.mark.release)
 RECORD = RunRecord(RunKey("run", "backup", 1_800_000_000), Outcome.FAILURE, 1, 1.0, 2.0, 1.0)
 
 
+@pytest.fixture(autouse=True)
+def allow_slow_transfers(monkeypatch):
+    """A busy machine must not cut the output."""
+    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", float("inf"))
+
+
 def label(project, service):
     return {"com.docker.compose.project": project, "com.docker.compose.service": service}
 
@@ -163,6 +169,24 @@ async def test_ending_an_exec_ends_all_its_processes_and_no_others(engine, node,
     assert (end.exit_code != 0, list_work()) == (True, [])
     (engine.shared / "go").touch()
     assert await node.follow(other, other_handle) == (RunEnd(), {})
+
+
+@FORMS
+@pytest.mark.parametrize("abort", ["kill $$", "(kill $$) | cat", "kill 0"])
+async def test_a_command_that_aborts_itself_fails(node, form, abort):
+    assert await node.run(**form, command=f"{abort}; echo went on") == (RunEnd(143), {})
+
+
+@pytest.mark.parametrize("first", ["echo oops >&2", "true"])
+async def test_a_slow_log_is_cut_but_keeps_its_last_lines_and_its_streams(node, monkeypatch, first):
+    runner = node.runner(**NEW, command=f"busybox seq 50000; {first}; busybox seq 50000")
+    handle = await runner.start(node.request())
+    _, whole = await node.follow(runner, handle)
+    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", -1)
+    monkeypatch.setattr("cronstable_docker.logs.LAST_LINES_TIMEOUT", 60)
+    end, output = await node.follow(runner, handle)
+    assert (end, output.keys()) == (RunEnd(missing_output="the connection to the engine was too slow"), whole.keys())
+    assert re.fullmatch(rb"\[... lines were cut ...\]\n(499..\n)+50000\n", output["stdout"])
 
 
 @FORMS

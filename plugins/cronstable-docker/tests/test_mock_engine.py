@@ -20,7 +20,6 @@ from cronstable_docker.connection import explain_connection
 from cronstable_docker.images import HUB, NoCredentials, read_credentials
 
 from cronstable.api import (
-    ConcurrencyPolicy,
     JobOptions,
     Outcome,
     RunEnd,
@@ -368,7 +367,8 @@ async def test_a_log_that_outlasts_the_grace_period_does_not_hide_the_result(doc
         node.host.clock.skip(40)
 
     end = await one.follow(handle, write)
-    assert (end.exit_code, end.duration, pieces, "`killTimeout`" in end.missing_output) == (0, 3, [b"one\n"], True)
+    assert (end.exit_code, end.duration, "`killTimeout`" in end.missing_output) == (0, 3, True)
+    assert pieces == [b"one\n", b"[... lines were cut ...]\n"], "failsWhen must see that stderr had a line"
 
 
 async def test_the_lines_of_a_log_are_passed_on_in_batches(docker, node):
@@ -524,19 +524,16 @@ async def test_a_removed_container_has_the_exit_code_in_the_event_log(docker, no
     assert (end.exit_code, "was removed" in end.missing_output, len(docker.started)) == (9, True, 1)
 
 
-async def test_no_run_starts_beside_one_that_could_not_be_ended(docker, node):
-    options = JobOptions(concurrency_policy=ConcurrencyPolicy.REPLACE)
-    node.host.shown["jobs"] = {"backup": SimpleNamespace(options=options)}
+async def test_a_command_that_cannot_be_ended_is_alive(docker, node):
     docker.add("app", {})
     one = node.runner(container="app", command=["forever"])
     handle = await one.start(node.request(CRONSTABLE_RUN_ID="first"))
     await one.cancel(handle, 0)
     await node.wait_for(lambda: node.host.logged("run first cannot be ended"))
-    with pytest.raises(StartRefused, match="run first could not be ended"):
-        await node.run(container="app", command=["work"])
+    assert await one.is_run_alive(handle)
     docker.execs[handle.split("/")[1]] |= {"Running": False, "ExitCode": 0}
     await node.follow(one, handle)
-    assert (await node.run(container="app", command=["work"]))[0] == RunEnd(7)
+    assert not await one.is_run_alive(handle)
 
 
 async def test_a_container_is_removed_after_its_record_and_an_orphan_after_a_day(docker, node):

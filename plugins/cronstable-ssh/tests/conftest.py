@@ -3,6 +3,7 @@
 import itertools
 import os
 import runpy
+import shutil
 import time
 from collections import defaultdict
 from pathlib import Path
@@ -13,11 +14,23 @@ from cronstable_ssh.logins import open_logins
 from cronstable_ssh.runner import SshRunner
 from cronstable_ssh.settings import parse
 
-from cronstable.api import Instant, Occurrence, StartRequest
+from cronstable.api import Instant, JobOptions, Occurrence, StartRequest
 from cronstable.testing.host import FakeHost
 
 TARGETS = runpy.run_path(str(Path(__file__).with_name("targets.py")))
 NUMBERS = itertools.count()
+BUSYBOX = """
+    mkdir /run/bin
+    cp /bin/busybox /run/bin
+    /run/bin/busybox --install -s /run/bin
+    mount --bind /run/bin /usr/bin
+"""
+SYSTEMS = {
+    "dash": {},
+    "bash": {"prelude": "mount --bind /bin/bash /bin/sh"},
+    "busybox": {"prelude": BUSYBOX},
+    "fish": {"shell": "/usr/bin/fish"},
+}
 
 
 class Clock:
@@ -38,8 +51,17 @@ class Node:
     def runner(self, command="true", hosts=("db1",), **keys):
         return SshRunner(parse(self.targets.section(command, hosts, **keys)), self.host, self.logins)
 
-    def request(self, attempt=0, **variables):
-        return StartRequest(Occurrence("backup", f"{next(NUMBERS):032x}", attempt), variables)
+    def request(self, attempt=0, options=(), **variables):
+        occurrence = Occurrence("backup", f"{next(NUMBERS):032x}", attempt)
+        return StartRequest(occurrence, variables, options=JobOptions(capture_stdout=True, **dict(options)))
+
+    async def start(self, target, command, request=None):
+        """Return the runner and the handle, once the command has created the file ``began``."""
+        runner = self.runner(command)
+        handle = await runner.start(request or self.request())
+        await self.wait_for((target.home / "began").exists)
+        (target.home / "began").unlink()
+        return runner, handle
 
     async def follow(self, runner, handle, output=None):
         """Return the run's end and its output by stream."""
@@ -80,6 +102,13 @@ def db1(targets):
 @pytest.fixture
 def db2(targets):
     return targets.add("db2")
+
+
+@pytest.fixture(params=SYSTEMS)
+def any_system(request, targets):
+    if not shutil.which(request.param):
+        pytest.skip(f"needs another shell: apt-get install {request.param}")
+    return targets.add("db1", **SYSTEMS[request.param])
 
 
 @pytest.fixture

@@ -1,7 +1,6 @@
 """A run on a real SSH server: its output, its end, and faults of its host."""
 
 import os
-import shutil
 import time
 from collections import defaultdict
 from dataclasses import replace
@@ -16,34 +15,6 @@ from cronstable.api import JobOptions, RunEnd, RunnerUnavailable
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 WAIT = "touch began; until [ -e go ]; do sleep 0.1; done"
 TEXT = "a'b\"c $(touch x) `touch x` \\n\\ %s ü\n~.\n}\n"
-BUSYBOX = """
-    mkdir /run/bin
-    cp /bin/busybox /run/bin
-    /run/bin/busybox --install -s /run/bin
-    mount --bind /run/bin /usr/bin
-"""
-SYSTEMS = {
-    "dash": {},
-    "bash": {"prelude": "mount --bind /bin/bash /bin/sh"},
-    "busybox": {"prelude": BUSYBOX},
-    "fish": {"shell": "/usr/bin/fish"},
-}
-
-
-@pytest.fixture(params=SYSTEMS)
-def any_system(request, targets):
-    if not shutil.which(request.param):
-        pytest.skip(f"needs another shell: apt-get install {request.param}")
-    return targets.add("db1", **SYSTEMS[request.param])
-
-
-async def start(node, target, command=WAIT, request=None, **keys):
-    """Return the runner and the handle, once the command has created the file ``began``."""
-    runner = node.runner(command, **keys)
-    handle = await runner.start(request or node.request())
-    await node.wait_for((target.home / "began").exists)
-    (target.home / "began").unlink()
-    return runner, handle
 
 
 async def test_arguments_and_variables_stay_text(node, any_system):
@@ -102,7 +73,7 @@ async def test_output_is_live_and_its_deletion_is_told(node, db1):
         (db1.home / "go").touch()
 
     output = defaultdict(bytes)
-    runner, handle = await start(node, db1, f"echo a; {WAIT}")
+    runner, handle = await node.start(db1, f"echo a; {WAIT}")
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(delete)
         assert (await node.follow(runner, handle, output))[0] == RunEnd(missing_output="it was deleted on db1")
@@ -111,7 +82,7 @@ async def test_output_is_live_and_its_deletion_is_told(node, db1):
 async def test_no_secret_is_in_a_command_line_or_a_file(node, db1):
     secret = os.urandom(8).hex()
     request = replace(node.request(TOKEN=secret), options=JobOptions(capture_stdout=False))
-    _, handle = await start(node, db1, f'echo "${{TOKEN:?}}"; {WAIT}', request)
+    _, handle = await node.start(db1, f'echo "${{TOKEN:?}}"; {WAIT}', request)
     assert secret not in str([process.info for process in psutil.process_iter(["cmdline"])])
     assert secret not in str([path.read_text() for path in db1.folder.rglob("*") if path.is_file()])
     assert (db1.runs.parent / handle).stat().st_mode & 0o77 == 0
@@ -119,14 +90,14 @@ async def test_no_secret_is_in_a_command_line_or_a_file(node, db1):
 
 async def test_a_cancel_reaches_other_process_groups_and_waits_for_them(node, any_system):
     inner = f'trap "trap \\"\\" TERM; sleep 0.3; echo tidy; exit" TERM; {WAIT}'
-    runner, handle = await start(node, any_system, f"timeout 700 sh -c '{inner}'; echo next")
+    runner, handle = await node.start(any_system, f"timeout 700 sh -c '{inner}'; echo next")
     await runner.cancel(handle, 1e30)
     end, output = await node.follow(runner, handle)
     assert (end.exit_code, end.interrupted, end.duration, output["stdout"]) == (143, True, None, b"tidy\n")
 
 
 async def test_the_host_uses_force_without_a_daemon(node, any_system):
-    runner, handle = await start(node, any_system, f"trap '' TERM; {WAIT}")
+    runner, handle = await node.start(any_system, f"trap '' TERM; {WAIT}")
     await runner.cancel(handle, 1)
     await node.logins.close_all()
     await node.wait_for(lambda: not any_system.find("/bin/sh"))
@@ -134,7 +105,7 @@ async def test_the_host_uses_force_without_a_daemon(node, any_system):
 
 
 async def test_a_cancel_after_the_end_changes_nothing(node, db1):
-    runner, handle = await start(node, db1, "touch began")
+    runner, handle = await node.start(db1, "touch began")
     await node.follow(runner, handle)
     await runner.cancel(handle, 0)
     end, _ = await node.follow(runner, handle)
@@ -142,7 +113,7 @@ async def test_a_cancel_after_the_end_changes_nothing(node, db1):
 
 
 async def test_a_broken_connection_is_not_a_lost_run_even_for_a_frozen_daemon(node, db1):
-    runner, handle = await start(node, db1, f"echo a; {WAIT}; echo b")
+    runner, handle = await node.start(db1, f"echo a; {WAIT}; echo b")
     db1.signal_sshd("kill", "worker@")
     node.host.clock.skipped += 600
     with pytest.raises(RunnerUnavailable):
@@ -152,7 +123,7 @@ async def test_a_broken_connection_is_not_a_lost_run_even_for_a_frozen_daemon(no
 
 
 async def test_a_dead_host_loses_the_run_after_lost_after(node, db1):
-    runner, handle = await start(node, db1)
+    runner, handle = await node.start(db1, WAIT)
     db1.cut_power()
     for _ in range(2):
         with pytest.raises(RunnerUnavailable):
@@ -164,10 +135,10 @@ async def test_a_dead_host_loses_the_run_after_lost_after(node, db1):
 
 
 async def test_after_a_restart_a_process_number_proves_nothing(node, db1):
-    _, handle = await start(node, db1)
+    _, handle = await node.start(db1, WAIT)
     db1.cut_power()
     db1.boot()
-    runner, other = await start(node, db1)
+    runner, other = await node.start(db1, WAIT)
     for name in ("supervisor", "command"):
         old, new = (db1.runs.parent / each / name for each in (handle, other))
         old.write_text(f"{new.read_text().split()[0]} {old.read_text().split(' ', 1)[1]}")
@@ -195,7 +166,7 @@ async def test_a_silent_host_hides_no_run_on_another_and_is_no_answer(node, db1,
 
 
 async def test_a_login_that_is_slower_than_the_daemons_calls_still_cancels(node, db1):
-    runner, handle = await start(node, db1)
+    runner, handle = await node.start(db1, WAIT)
     with db1.silence():
         for _ in range(3):
             with anyio.move_on_after(0.05):
@@ -210,7 +181,7 @@ async def test_hosts_that_share_a_home_keep_their_runs_apart(node, targets, db1)
 
 
 async def test_a_start_removes_the_runs_that_ended_two_days_ago(node, db1):
-    handles = [(await start(node, db1, command))[1] for command in (WAIT, "touch began", "touch began")]
+    handles = [(await node.start(db1, command))[1] for command in (WAIT, "touch began", "touch began")]
     await node.wait_for(lambda: len([*db1.runs.glob("*/*.pipe")]) == 2)
     folders = [db1.runs.parent / handle for handle in handles]
     for folder, hours in zip(folders, (49, 47, 49), strict=True):

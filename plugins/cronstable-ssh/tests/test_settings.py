@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from cronstable_ssh.protocol import Handle, format_command, format_request, parse_result
+from cronstable_ssh.protocol import Handle, format_command, format_request, parse_status
 from cronstable_ssh.settings import check_job, parse
 
 from cronstable.api import InvalidSettings, JobOptions, StartRefused
@@ -42,11 +42,11 @@ def test_a_variable_needs_a_name_that_a_shell_can_set(name):
 
 
 def test_a_damaged_result_is_no_success():
-    assert parse_result("db1", "0", is_shortened=False).interrupted
+    assert parse_status("db1", "ended 0").end.interrupted
 
 
 def test_a_request_that_is_cut_short_does_nothing(tmp_path):
-    request = format_request("start", Handle("db1", "ab-0"), format_command(["true"], {}), "", "", 9, "no", 1)
+    request = format_request("start", Handle("db1", "ab-0"), format_command(["true"], {}), "", "", 9, "no", "", "-", 1)
     for length in (*range(0, len(request) - 2, 499), *range(len(request) - 40, len(request) - 1)):
         end = subprocess.run("/bin/sh", input=request[:length], env={"HOME": str(tmp_path)}, capture_output=True)
         assert (end.stdout, [*tmp_path.iterdir()]) == (b"", [])

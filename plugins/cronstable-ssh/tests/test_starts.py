@@ -1,8 +1,9 @@
 """The choice of a host, on real SSH servers."""
 
+from dataclasses import replace
+
 import anyio
 import pytest
-from cronstable_ssh import runner as runner_module
 from cronstable_ssh.connection import Connection
 
 from cronstable.api import RunEnd, RunnerUnavailable, StartRefused
@@ -27,6 +28,10 @@ async def test_each_attempt_begins_one_host_later_and_logs_in_once(node, db1, db
         ({"prelude": SMALL_DISK}, "", "its disk may be full"),
         ({"prelude": "chmod 500 home"}, "", "Permission denied"),
         ({"prelude": "mount --bind /bin/false /usr/bin/setsid"}, "", "its supervisor did not start"),
+        ({"shell": "/usr/sbin/nologin"}, "", "exit code 1: This account is currently not available"),
+        ({"key_options": 'command="echo Your password has expired. >&2; exit 1"'}, "", "Your password has expired"),
+        ({"key_options": 'command="kill -9 $PPID"'}, "", "exit code 255"),
+        ({"key_options": 'command="cat"'}, "", "no shell answered within 7 s"),
     ],
 )
 async def test_a_host_is_passed_over_with_its_reason(node, targets, db2, server, client, reason):
@@ -37,6 +42,7 @@ async def test_a_host_is_passed_over_with_its_reason(node, targets, db2, server,
     handle = await runner.start(request)
     assert await node.follow(runner, handle) == (RunEnd(), {"stdout": b"db2"})
     assert reason in handle.partition("(passed over db1: ")[2]
+    assert "@" not in handle
     assert reason in node.host.log_lines[0][1]
     assert await node.runner(WHERE, BOTH).find(request.occurrence) == handle
 
@@ -79,10 +85,29 @@ async def test_they_give_up_on_a_silent_host_together(node, db1, db2):
         assert await run_together(node, 33, BOTH) == [b"db2"] * 33
 
 
-@pytest.mark.parametrize("rest", ["true", "exit 255", "cat >>forced"])
-async def test_a_forced_command_runs_once_and_on_one_host(node, targets, db2, monkeypatch, rest):
-    monkeypatch.setattr(runner_module, "START_TIMEOUT", 6)
-    db1 = targets.add("db1", key_options=f'command="echo ran >>forced; {rest}"')
+@pytest.mark.parametrize("proxy", ["ProxyJump jump", "ProxyCommand ssh -F {} -W %h:%p jump"])
+@pytest.mark.parametrize(("persist", "logins"), [("no", 2), ("30", 1)])
+async def test_runs_share_a_jump_hosts_connection_only_if_it_outlives_them(node, targets, db1, proxy, persist, logins):
+    jump = targets.add("jump", key_options="")
+    targets.configure("jump", f"ControlMaster auto\nControlPath {targets.folder}/shared\nControlPersist {persist}")
+    targets.configure("db1", proxy.format(targets.config))
+    runs = {name: await node.start(db1, f"touch began; until [ -e {name} ]; do sleep 0.1; done") for name in "ab"}
+    for name, run in runs.items():
+        (db1.home / name).touch()
+        assert await node.follow(*run) == (RunEnd(), {})
+    assert jump.count_logins() == logins
+
+
+@pytest.mark.parametrize("shell", ["/bin/sh", "/bin/false"])
+async def test_a_run_that_is_cancelled_during_a_login_starts_nowhere(node, targets, db2, shell):
+    db1 = targets.add("db1", shell=shell)
+    with pytest.raises(StartRefused, match="cancelled"):
+        await node.run("true", BOTH, replace(node.request(), is_cancelled=lambda: db1.count_logins() > 0))
+    assert (db1.runs.exists(), db2.count_logins()) == (False, 0)
+
+
+async def test_a_forced_command_runs_once_and_on_one_host(node, targets, db2):
+    db1 = targets.add("db1", key_options='command="echo ran >>forced"')
     runner, request = node.runner("true", BOTH), node.request()
     with pytest.raises(RunnerUnavailable, match="forced command are not supported"):
         await runner.start(request)
@@ -124,7 +149,7 @@ async def test_a_start_without_an_answer_stays_with_its_host(node, db1, db2, mon
         monkeypatch.undo()
         await self.send(data if arrives else data[:-2])
         if arrives:
-            await self.expect("started")
+            await self.expect("following")
         db1.signal_sshd("kill", "worker@")
 
     monkeypatch.setattr(Connection, "send", send_and_break)

@@ -76,6 +76,7 @@ def tools(sink: RecordingSink, spawner: PosixSpawner) -> RunTools:
         logging.getLogger("cronstable.test"),
         dict(os.environ),
         (),
+        on_stuck=lambda key, now: None,
     )
 
 

@@ -216,7 +216,8 @@ async def main():
     environ = {"PATH": "/bin:/usr/bin"}
     clock, threads = SystemClock(), ThreadLanes()
     spawner = PosixSpawner(create_scanner(threads, clock))
-    tools = RunTools(spawner, clock, threads, Sink(), make_secrets(clock, threads), logging.getLogger(), environ, ())
+    secrets = make_secrets(clock, threads)
+    tools = RunTools(spawner, clock, threads, Sink(), secrets, logging.getLogger(), environ, (), print)
     record = await run_command(RunRequest(RunKey("r", "j", 60), job), tools)
     print(json.dumps([record.outcome, record.exit_code, record.fail_reason, record.stdout]))
 

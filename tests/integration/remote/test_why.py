@@ -342,6 +342,7 @@ def test_the_first_listener_of_a_configuration_is_asked(served: FakeNode, tmp_pa
 )
 def test_a_wildcard_address_is_contacted_on_loopback(listen: str, asked: str) -> None:
     assert create_client(listen).open(1.0).host == asked
+    assert "*" not in create_client(listen).label
 
 
 def test_the_token_of_a_file_is_sent_and_asked_for_when_it_is_missing(served: FakeNode, tmp_path: Path) -> None:

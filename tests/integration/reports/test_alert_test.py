@@ -60,7 +60,7 @@ def test_each_destination_gets_one_sample_and_each_answer_is_printed(run, endpoi
         "  FAILED  127.0.0.1 answers 403",
     ]
     assert code == 1
-    assert [each["Subject"] for each in server.mails] == [f"[TEST] Cron job '{SAMPLE}' is failing"]
+    assert [each["Subject"] for each in server.mails] == [f"[TEST] Cron job '{SAMPLE}' has failed"]
     assert [b"[TEST]" in each.body for each in endpoint.requests] == [True, True]
 
     code, text = run(config, "b", "--reporter", "webhook", "--json", keys=keys)
@@ -129,6 +129,7 @@ class OldNotifier:
         ({"notify": hook(old={})}, [QuorumLoss]),
         ({"notify": {**hook(old={}), "events": ["leader_change"]}}, [LeaderChange]),
         ({"notify": {**hook(old={}), "events": ["quorum_loss", "quorum_recovery"]}}, [QuorumLoss, HealthChange]),
+        ({"notify": {**hook(old={}), "events": ["reload_recovery", "reload_failure"]}}, [HealthChange, HealthChange]),
         ({"notify": hook(old={"broken": True})}, []),
     ],
 )

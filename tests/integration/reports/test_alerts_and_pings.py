@@ -39,7 +39,7 @@ def test_an_alert_survives_a_restart_and_every_ping_arrives(daemon, endpoint, ma
     wait_until(lambda: "recovered" in (tmp_path / "told").read_text(), lambda: second.text)
     assert second.stop() == 0
 
-    assert [m["Subject"] for m in server.mails] == ["Cron job 'a/b c' is failing", "Cron job 'a/b c' has recovered"]
+    assert [m["Subject"] for m in server.mails] == ["Cron job 'a/b c' has failed", "Cron job 'a/b c' has recovered"]
     assert (tmp_path / "told").read_text() == "a/b c 3 failing\na/b c 0 recovered\n"
     assert (ping.method, ping.body) == ("POST", b"[]")
     assert "could not be told" not in first.text + second.text

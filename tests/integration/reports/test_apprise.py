@@ -54,7 +54,7 @@ def test_reports_alerts_and_events_arrive_once_and_leak_no_url(daemon, endpoint,
     report = json.loads(endpoint.of("/ok")[0].body)
     assert (report["title"], report["type"]) == ("Cron job 'bad' failed", "failure")
     assert report["message"].endswith("stdout:\n@\u200beveryone")
-    assert "Cron job 'bad' is failing" in json.loads(endpoint.arrived(1, "/alert")[0].body)["text"]
+    assert "Cron job 'bad' has failed" in json.loads(endpoint.arrived(1, "/alert")[0].body)["text"]
     wait_until(lambda: any(b"node node-a became the leader" in r.body for r in endpoint.requests), lambda: running.text)
     with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False) as client:
         shown, metrics = client.get("/jobs/bad/definition").text, client.get("/metrics").text

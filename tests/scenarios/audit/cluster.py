@@ -1,14 +1,17 @@
 """The set-ups in which the audit is tested."""
 
+import json
 from contextlib import asynccontextmanager
 from types import MappingProxyType
 
 import anyio
 import pytest
 
+from cronstable.api import template_variables
 from cronstable.leadership import LeaseTiming
 from tests.daemons import DUE, Fleet
 from tests.scenarios.peers import Peer
+from tests.terminal import type_in
 
 SETUPS = {
     "alone": {"state": "local"},
@@ -66,3 +69,17 @@ async def deploy(fleet, jobs, how="reload"):
             node = await fleet.start(node.name, wait=10)
     await anyio.sleep(10)
     return node
+
+
+def list_alerts(fleet, name="invoice"):
+    variables = (template_variables(each) for each in fleet.messages if each.alert and each.job.name == name)
+    return [each["subject"].removeprefix(f"Cron job '{name}' ") for each in variables]
+
+
+async def expect(node, count):
+    """Check the number in all places, and return the audit."""
+    audit, status = await type_in(node, "audit --to-repair"), await type_in(node, "status")
+    assert (audit.text.splitlines()[-1], audit.code) == (f"{count} to repair", int(count > 0)), audit.text
+    assert (f"\n{count} to repair, see" in status.text) if count else ("to repair" not in status.text)
+    assert sum(each.get("to_repair", 0) for each in json.loads((await type_in(node, "list --json")).text)) == count
+    return audit

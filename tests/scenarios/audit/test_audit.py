@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import anyio
 import pytest
 
-from cronstable.api import Done, Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
+from cronstable.api import Done, Outcome, Pause, RerunOccurrence, Resume, RunKey, RunRecord, StartRun
 from cronstable.engine.state.rules.records import encode_run
 from cronstable_builtin.web.server.responses import ApiError
 from tests.audits import ask, count, to_seconds
@@ -239,14 +239,16 @@ async def test_a_cell_has_its_worst_occurrence():
 
 
 @virtual
-async def test_a_paused_job_is_repaired_by_a_manual_run():
+async def test_a_paused_job_is_repaired_by_a_rerun_after_its_pause():
     async with running("alone", job("-a b"), failures={("-a b", 0)}) as (fleet, node):
         await fleet.wait_until(10)
         await node.do(Pause("-a b", until=DUE + 450))
         (undone,) = (await audit(node))["undone"]
-        assert undone["repair"]["command"] == "cronstable run --scheduled-at 2027-01-15T08:00:00+00:00 -- '-a b'"
+        assert undone["repair"]["command"] == "cronstable rerun --scheduled-at 2027-01-15T08:00:00+00:00 -- '-a b'"
+        assert undone["repair"]["note"] == "-a b is paused, so resume it first"
         fleet.failures = ()
-        await node.do(StartRun("-a b", scheduled_at=DUE))
+        await node.do(Resume("-a b"))
+        await node.do(RerunOccurrence("-a b", DUE))
         await anyio.sleep(1)
         assert count(await audit(node)) == {"done": 1}
 

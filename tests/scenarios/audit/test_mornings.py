@@ -26,6 +26,7 @@ FEWER_RUNS = {
     "{path: .}": "{path: ., maxRunsPerJob: 15}",
 }
 """The frequent jobs run only in the half hour before the audit, and still outrun their history."""
+RECIPE_OF_2_6 = {" --digest": "", "outputAsMessage: true": "alert: {enabled: false}", "onSuccess:": "onFailure:"}
 
 
 def at(day, hour, minute=0):
@@ -92,13 +93,18 @@ class Site(Fleet):
                 await self.wait_until(min(end, min(filter(None, seen.next_fires.values())) - DUE))
                 node.heal()
         found, self.messages, self.state_calls = map(template_variables, self.messages), [], []
-        return [(each["name"], each["short_message"]) for each in found]
+        return [(each["name"], f"{each['subject']}\n{each['short_message']}") for each in found]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("edits", [FEWER_RUNS, pytest.param({}, marks=pytest.mark.release)], ids=["fewer", "all"])
+@pytest.mark.parametrize(
+    "edits",
+    [FEWER_RUNS, FEWER_RUNS | RECIPE_OF_2_6, pytest.param({}, marks=pytest.mark.release)],
+    ids=["fewer", "2.6", "all"],
+)
 @virtual
 async def test_good_mornings_are_silent_and_a_failed_charge_is_reported_until_its_repair(tmp_path, edits):
+    is_old = " --digest" in edits
     syncs = {("sync", second) for second in (at(1, 6, 30), at(3, 6, 55), at(5, 7), at(8, 6, 45))}
     async with Site(tmp_path / "site", edits, {*syncs, ("charge", at(10, 3))}).running() as site:
         node = await site.start("a")
@@ -106,19 +112,21 @@ async def test_good_mornings_are_silent_and_a_failed_charge_is_reported_until_it
         await site.rename("invoice", "bills")
         await site.rename("export", "upload")
         assert await site.read_chat(9) == []
-        assert site.audits == ["0 to repair\n"] * 9
+        assert site.audits == ["0 to repair\n" if is_old else ""] * 9
         assert {(each.job, each.at - DUE) for each in site.starts if each.exit_code} == syncs
         assert "tick: the history begins" in (await type_in(node, "audit")).text
 
         for day in 10, 11, 12:
             (text,) = (text for job, text in await site.read_chat(day) if job == "morning-audit")
-            assert f"scheduled for: 2027-01-{15 + day}T07:00" in text
-            assert text.endswith("owed: charge (1), receipts (1)\n2 to repair\n")
-            (command,) = Result(1, text).commands
-            assert command == "rerun charge --scheduled-at 2027-01-25T03:00:00+00:00"
+            assert ": charge (1), receipts (1)\n" in text
+            assert text.splitlines()[-1 if is_old else 0] == "2 to repair"
+            commands = Result(1, text).commands
+            assert commands[0] == "rerun charge --scheduled-at 2027-01-25T03:00:00+00:00"
+            assert commands[1:] == ([] if is_old else ["rerun --to-repair"])
+            assert is_old or "2 to repair" in (await type_in(node, "status")).text
 
         site.failures = ()
-        assert (await type_in(node, command)).code == 0
+        assert (await type_in(node, commands[-1])).code == 0
         await anyio.sleep(30)
         assert "morning-audit" not in dict(await site.read_chat(13))
         assert "to repair" not in (await type_in(node, "status")).text

@@ -3,12 +3,21 @@
 import math
 import random
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import anyio
 import pytest
 
-from cronstable.api import CancelRun, DismissOccurrences, Done, RerunOccurrence, Standing, StartRun, template_variables
-from cronstable_builtin.web.documents.health import HealthJudge
+from cronstable.api import (
+    CancelRun,
+    DismissOccurrences,
+    Done,
+    RerunOccurrence,
+    Standing,
+    StartRun,
+    make_judge,
+    template_variables,
+)
 from tests.daemons import DUE, REPORT, virtual
 from tests.gossip import Gossip
 from tests.scenarios.audit import cluster
@@ -47,7 +56,7 @@ async def judge(fleet):
     found = []
     for node in (node for node in fleet.nodes if node.is_running):
         await node.snapshot().cluster_runs.refresh("ledger")
-        found.append(HealthJudge(node.snapshot(), None).judge(node.snapshot().jobs["ledger"]))
+        found.append(make_judge(node.snapshot(), None).judge(node.snapshot().jobs["ledger"]))
     assert len({(each.name, each.note) for each in found}) == 1
     return found[0]
 
@@ -196,9 +205,9 @@ async def test_the_incident_of_another_node_is_closed_there():
         await node.do(StartRun("ledger"))
         await fleet.wait_until(20)
         assert "to close the alert: cronstable dismiss ledger " in template_variables(fleet.messages[-1])["message"]
-        assert "send the command to b" in (await fleet.nodes[0].do(CLOSE)).reason
-        assert (await node.do(CLOSE)).detail == "failed: exit 1"
-        await fleet.wait_until(40)
+        assert "--node b" in (await fleet.nodes[0].do(CLOSE)).reason
+        assert (await fleet.nodes[0].do(replace(CLOSE, node="b"))).detail == "failed: exit 1"
+        await anyio.sleep(20)
         assert ((await judge(fleet)).name, is_alerting(fleet)) == ("ok", False)
 
 
@@ -224,7 +233,7 @@ async def test_an_occurrence_that_a_hold_has_skipped_is_owed_after_the_release()
         plan_runs(fleet, "fail")
         await fleet.wait_until(70)
         assert (await type_in(node, "dismiss ledger --from 08:00 --to 08:01 --succeeded")).code == 2
-        assert "would close the incident of ledger (failed" in (await type_in(node, "dismiss ledger --dry-run")).text
+        assert "would close the failure of ledger (failed" in (await type_in(node, "dismiss ledger --dry-run")).text
         assert RELEASE in (await type_in(node, "status")).text
         await node.do(DismissOccurrences("ledger", DUE, DUE, "by hand", succeeded=True))
         await anyio.sleep(2)

@@ -81,7 +81,7 @@ async def test_one_repair_does_the_whole_night_after_an_edit(setup, how, failing
         node = await deploy(fleet, jobs, how)
         audit = await type_in(node, "audit")
         assert (audit.code, f"0 left out on purpose, {before} not done" in audit.text) == (1, True), audit.text
-        assert (await type_in(node, "status")).text.count("1 not done, see `cronstable audit --since 2027-") == before
+        assert (await type_in(node, "status")).text.count("  1 to repair") == before
         assert len(await paste(node)) == 1
         assert (list_successes(fleet), (await type_in(node, "audit")).code) == (ran, 0)
 
@@ -118,7 +118,7 @@ async def test_a_removed_job_stays_in_the_account_and_its_children_get_their_own
 async def test_a_step_that_is_added_before_a_failed_one_does_not_block_its_repair(setup):
     async with after_a_failure(setup, "charge") as (fleet, node):
         node = await deploy(fleet, [step("invoice"), step("check", "invoice"), *chain("check")[1:]])
-        assert (await paste(node), await paste(node)) == (["run charge"], ["rerun receipts"])
+        assert (await paste(node), await paste(node)) == (["run charge"], [])
         assert (list_successes(fleet), (await type_in(node, "audit")).code) == (["invoice", "charge", "receipts"], 0)
 
 
@@ -217,7 +217,7 @@ async def test_an_occurrence_that_an_overlap_drops_is_missed_if_each_is_needed(s
             assert (audit.code, list_subjects(fleet), "with 1 child\n" in audit.text) == (0, [], True)
             return
         assert (audit.code, "2 not done" in audit.text, list_subjects(fleet)[0]) == (1, True, "'invoice' missed 1 run")
-        assert (await type_in(node, "status")).text.count("1 not done") == 2
+        assert (await type_in(node, "status")).text.count("  1 to repair") == 2
         assert (await paste(node), (await type_in(node, "audit")).code) == (["rerun invoice"], 0)
         assert list_subjects(fleet)[-1] == "'invoice' has recovered"
 
@@ -400,5 +400,5 @@ async def test_children_without_a_record_follow_a_rerun_but_not_a_confirmation(c
         said = (await type_in(node, commands[choice])).text
         await anyio.sleep(15)
         assert (len(commands), list_successes(fleet)) == (2, ["invoice", "charge", "receipts"] * choice)
-        assert ("not started, because they were not skipped for it: charge, receipts" in said) == (not choice)
+        assert ("not started, because they may have run or were left out: charge, receipts" in said) == (not choice)
         assert (await type_in(node, "audit")).code == 1 - choice

@@ -53,7 +53,7 @@ async def test_a_night_that_the_leader_did_not_know_of_is_owed_on_each_node(old,
         await anyio.sleep(15)
         fresh = await restart(fleet, fresh, [OTHER, BILL])
         assert [await list_owed(node) for node in (fresh, stale)] == [[("bill", NIGHT)]] * 2
-        assert (await type_in(stale, "audit --to-repair")).text.endswith("owed: bill (1)\n1 to repair\n")
+        assert (await type_in(stale, "audit --to-repair")).text.endswith("to repair: bill (1)\n1 to repair\n")
         await type_in(stale, (await type_in(stale, "audit")).commands[-1])
         await anyio.sleep(15)
         assert [(await type_in(node, "audit")).code for node in (fresh, stale)] == [0, 0]
@@ -72,7 +72,7 @@ async def test_no_gossip_node_passes_the_audit_of_a_night_that_only_one_knew_of(
         await deploy(fleet, [OTHER, BILL])
         await anyio.sleep(40)
         assert [await list_owed(node) for node in nodes] == [[("bill", NIGHT)]] * 3
-        assert (await type_in(nodes[0], "audit --to-repair")).text.endswith("owed: bill (1)\n1 to repair\n")
+        assert (await type_in(nodes[0], "audit --to-repair")).text.endswith("to repair: bill (1)\n1 to repair\n")
 
 
 @pytest.mark.parametrize("setup", ["shared store", "peers"])

@@ -1,6 +1,5 @@
 """`audit --to-repair` lists what needs a person, and `status` and the dashboard's documents count the same."""
 
-import json
 from types import MappingProxyType
 
 import anyio
@@ -8,7 +7,7 @@ import pytest
 
 from cronstable.testing.clock import VirtualClock
 from tests.daemons import DUE, REPORT, pass_hours, virtual
-from tests.scenarios.audit.cluster import deploy, everywhere, job, running, with_stores
+from tests.scenarios.audit.cluster import deploy, everywhere, expect, job, running, with_stores
 from tests.terminal import type_in
 
 HOURLY = "0 * * * *"
@@ -18,15 +17,6 @@ TOLERANT = {"alert": {"afterFailures": 3, **REPORT}}
 
 def retried(count):
     return {"onFailure": {"retry": {"maximumRetries": count, "initialDelay": 25, "backoffMultiplier": 1}}}
-
-
-async def expect(node, count):
-    """Check the number in all places, and return the audit."""
-    audit, status = await type_in(node, "audit --to-repair"), await type_in(node, "status")
-    assert (audit.text.splitlines()[-1], audit.code) == (f"{count} to repair", int(count > 0)), audit.text
-    assert (f"\n{count} to repair, see" in status.text) if count else ("to repair" not in status.text)
-    assert sum(each.get("to_repair", 0) for each in json.loads((await type_in(node, "list --json")).text)) == count
-    return audit
 
 
 async def repair(node, count):
@@ -49,7 +39,7 @@ async def test_it_lists_unrecovered_jobs_and_then_owed_work(setup):
     async with running(setup, *jobs, failures=failures) as (fleet, node):
         await fleet.wait_until(135)
         assert (await type_in(node, "audit --to-repair --since 1s")).text.endswith(
-            "owed: charge (1), receipts (1)\n4 to repair\n"
+            "to repair: charge (1), receipts (1), backup (1), feed (1)\n4 to repair\n"
         )
         assert (await type_in(node, "audit --to-repair '*c*' --without charge")).text.endswith("\n2 to repair\n")
         if fleet.state:
@@ -175,4 +165,5 @@ async def test_a_long_report_ends_with_the_owed_work_and_the_total(monkeypatch, 
     async with running("alone", *jobs) as (fleet, node):
         fleet.failing = {each["name"] for each in jobs}
         await fleet.wait_until(70)
-        assert (await type_in(node, line)).text.splitlines()[-2:] == ["owed: billing (1)", total]
+        *_, counts, last = (await type_in(node, line)).text.splitlines()
+        assert (counts.split(", ")[0], last) == ("to repair: billing (1)", total)

@@ -6,18 +6,28 @@ from dataclasses import replace
 import anyio
 import pytest
 
-from cronstable.api import DismissOccurrences, Done, NoSuchJob, Refused, RerunOccurrence, StartRun, template_variables
+from cronstable.api import (
+    DismissOccurrences,
+    Done,
+    NoSuchJob,
+    Refused,
+    RerunOccurrence,
+    StartRun,
+    make_judge,
+    template_variables,
+)
 from cronstable_builtin.web.documents.as_json import describe_job
-from cronstable_builtin.web.documents.health import HealthJudge
+from cronstable_builtin.web.documents.health import describe_health
 from tests.daemons import DUE, REPORT, virtual
-from tests.scenarios.audit.cluster import everywhere, job, running, with_stores
+from tests.scenarios.audit.cluster import everywhere, expect, job, list_alerts, running, with_stores
+from tests.terminal import type_in
 
 ALERT = {"onMissed": True, **REPORT}
 EACH = {"onMissed": "run-all", "alert": ALERT}
 CHAIN = (job("invoice", **EACH), job("charge", after=["invoice"], **EACH))
 FRIDAY = DUE + 60
 FAILED = {("invoice", 1)}
-FAILING = "is failing"
+FAILING = "has failed"
 RUNS_AGAIN = "runs again, but 2 occurrences are not done"
 RECOVERED = "has recovered"
 
@@ -32,7 +42,7 @@ async def describe(fleet, name="invoice"):
     for node in (node for node in fleet.nodes if node.is_running):
         await node.snapshot().cluster_runs.refresh(name)
         snapshot = node.snapshot()
-        found.append(HealthJudge(snapshot, None).judge_in_detail(snapshot.jobs[name]).describe())
+        found.append(describe_health(make_judge(snapshot), snapshot.jobs[name], snapshot.node_name))
     states = [(each["health"], each.get("undone", {}).get("count")) for each in found]
     assert states == states[:1] * len(states)
     return found[0]
@@ -41,11 +51,6 @@ async def describe(fleet, name="invoice"):
 async def judge(fleet, *names):
     entries = [await describe(fleet, name) for name in names or ("invoice", "charge")]
     return [(entry["health"], entry.get("undone", {}).get("count", 0)) for entry in entries]
-
-
-def list_alerts(fleet, name="invoice"):
-    variables = (template_variables(each) for each in fleet.messages if each.alert and each.job.name == name)
-    return [each["subject"].removeprefix(f"Cron job '{name}' ") for each in variables]
 
 
 def get_text(fleet):
@@ -76,9 +81,39 @@ async def test_a_failure_stays_an_incident_after_later_successes(setup, remedy):
         await fleet.wait_until(230)
         assert await judge(fleet) == [("ok", 0), ("ok", 0)]
         await fleet.wait_until(310)
-        assert (list_alerts(fleet), list_alerts(fleet, "charge")) == ([FAILING, RUNS_AGAIN, RECOVERED], [])
+        end = RECOVERED if remedy == "rerun" else "needs no repair any more"
+        assert (list_alerts(fleet), list_alerts(fleet, "charge")) == ([FAILING, RUNS_AGAIN, end], [])
         assert (fleet.messages[-1].event, get_text(fleet).count("\n")) == ("onSuccess", 1)
         assert not [name for each in fleet.stores.values() for name in each.documents if name.startswith("alerts/")]
+
+
+@with_stores
+@pytest.mark.parametrize("policy", ["Leader", "EveryNode"])
+@virtual
+async def test_a_time_is_to_repair_only_after_its_last_retry(setup, policy):
+    retry = {"retry": {"maximumRetries": 2, "initialDelay": 10, "backoffMultiplier": 1}}
+    invoice = job("invoice", "1 8 * * *", onFailure=retry, clusterPolicy=policy, **EACH)
+    async with running(setup, invoice, lasts=10) as (fleet, node):
+        fleet.failing.add("invoice")
+        for second in range(65, 110, 10):  # in each run and each delay
+            await fleet.wait_until(second)
+            await expect(node, 0)
+            assert "failed" not in (await type_in(node, "status")).text
+        await fleet.wait_until(115)
+        await expect(node, len(fleet.nodes) if policy == "EveryNode" else 1)
+
+
+@virtual
+async def test_the_audit_says_that_a_repair_is_under_way():
+    jobs = (CHAIN[0] | {"schedule": "1 8 * * *"}, CHAIN[1])
+    async with running("shared store", *jobs, failures=FAILED, lasts=10) as (fleet, node):
+        await fleet.wait_until(80)
+        assert "tried again" not in (await expect(node, 2)).text
+        await node.do(RerunOccurrence("invoice", FRIDAY))
+        for second, count in (85, 2), (95, 1):
+            await fleet.wait_until(second)
+            for each in fleet.nodes:
+                assert (await expect(each, count)).text.splitlines()[0].endswith("; it is being tried again")
 
 
 @virtual
@@ -270,7 +305,7 @@ async def test_dismissing_the_newest_failure_ends_the_incident_of_any_job(setup,
         await fleet.wait_until(90)
         assert await judge(fleet, "invoice", "charge", "mail") == [("ok", 0)] * 3
         assert list_alerts(fleet) == [FAILING, "needs no repair any more"]
-        assert get_text(fleet) == "operator has dismissed the work of invoice that was not done: billed by hand\n"
+        assert get_text(fleet) == "operator has given up invoice for 2027-01-15T08:01:00+00:00: billed by hand\n"
 
 
 @virtual
@@ -317,7 +352,7 @@ async def test_a_run_without_a_time_points_to_rerun_and_announces_no_recovery(se
         await fleet.wait_until(70)
         await describe(fleet)
         done = await node.do(StartRun("invoice"))
-        assert "`cronstable rerun invoice --scheduled-at 2027-01-15T08:01:00Z`" in done.message
+        assert "`cronstable rerun invoice --scheduled-at 2027-01-15T08:01:00+00:00`" in done.message
         assert "`cronstable rerun invoice --scheduled-at" in (await node.do(StartRun("charge"))).message
         await fleet.wait_until(90)
         assert list_alerts(fleet) == [FAILING]
@@ -345,8 +380,8 @@ async def test_repeating_an_interrupted_run_needs_force_and_its_alert_says_so(se
     async with running(setup, job("invoice", alert=ALERT)) as (fleet, _):
         node = await interrupt(fleet)
         assert list_alerts(fleet) == ["was interrupted"]
-        assert get_text(fleet).startswith("reason: interrupted: its node went down, and the run has no known result\n")
-        assert "may have succeeded, so repeating it needs --force\nif it has succeeded: " in get_text(fleet)
+        assert "\nreason: interrupted: its node went down, and the run has no known result\n" in get_text(fleet)
+        assert "--force can do the work twice, so paste it only once\nif it has succeeded: " in get_text(fleet)
         assert "08:01:00+00:00 --succeeded\nto repair: cronstable rerun " in get_text(fleet)
         assert "08:01:00+00:00 --force\n" in get_text(fleet)
         refused = await node.do(command)

@@ -3,8 +3,7 @@
 import anyio
 import pytest
 
-from cronstable.api import Done, Refused, RerunOccurrence, StartRun, template_variables
-from cronstable_builtin.web.documents.health import HealthJudge
+from cronstable.api import Done, Refused, RerunOccurrence, StartRun, make_judge, template_variables
 from tests.daemons import DUE, virtual
 from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
 
@@ -46,7 +45,7 @@ async def test_its_failure_is_an_incident_on_every_node_and_one_message():
     async with site.running():
         a, _, store = await site.start_all(NODES)
         await site.wait_until(60)
-        assert (await site.judge("tape"), site.subjects) == ("failing", ["Cron job 'tape' is failing"])
+        assert (await site.judge("tape"), site.subjects) == ("failing", ["Cron job 'tape' has failed"])
         site.bad.clear()
         for command in (StartRun("tape"), StartRun("tape", force=True), RerunOccurrence("tape", DUE)):
             assert await a.do(command) == Refused("it does not run on this node; start it on store-1")
@@ -70,7 +69,7 @@ async def test_an_occurrence_without_a_node_is_reported_once(keys, event):
             store.kill() if event == "killed" else await store.stop()
         await site.wait_until(590)
         await b.snapshot().cluster_runs.refresh()
-        health = HealthJudge(b.snapshot(), None).judge(b.snapshot().jobs["tape"])
+        health = make_judge(b.snapshot(), None).judge(b.snapshot().jobs["tape"])
         missing = f"no node that matches {keys['onNodes'][0]} is up"
         assert (health.name, health.note, site.messages) == ("blocked", missing, [])
         assert "sees no such node up" in (await a.do(StartRun("tape"))).reason

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from cronstable.api import Pause
+from cronstable.api import Pause, Resume
 from tests.daemons import DUE, virtual
 from tests.gossip import NAMES, Gossip, every
 
@@ -88,6 +88,39 @@ async def test_a_paused_night_is_not_missed():
         a, _, _ = await world.start_all()
         await anyio.sleep(40)
         assert (world.list_told(), a.get_rows()[-1].skip_reason) == ([], "paused")
+
+
+@pytest.mark.parametrize("back", ["abc", "ac"])
+@virtual
+async def test_a_pause_that_a_follower_received_outlasts_a_restart(back):
+    async with make_world(at=DUE - 120).running() as world:
+        _, b, _ = await world.start_all()
+        await world.wait_until(-90)
+        await b.do(Pause("job", DUE + DAY))
+        await anyio.sleep(5)
+        await cut_power(world, -60)
+        nodes = [await world.start(name) for name in back]
+        await world.wait_until(30)
+        assert world.starts == []
+        assert all("job" in node.snapshot().paused for node in nodes)
+
+
+@pytest.mark.parametrize("is_heard", [True, False])
+@virtual
+async def test_a_pause_that_another_node_ended_stays_over_after_a_restart(is_heard):
+    async with make_world(at=DUE - 120).running() as world:
+        a, _, c = await world.start_all()
+        await world.wait_until(-90)
+        await a.do(Pause("job", DUE + DAY))
+        if not is_heard:
+            await a.stop()
+        await c.do(Resume("job"))
+        await anyio.sleep(5)
+        await cut_power(world, -60)
+        nodes = await world.start_all()
+        await world.wait_until(30)
+        assert world.list_starts("job") == [("a", 0)]
+        assert not any(node.snapshot().paused for node in nodes)
 
 
 @virtual

@@ -64,6 +64,23 @@ async def test_a_follower_reads_the_whole_log_and_a_shared_store_outlives_the_no
             ]
 
 
+@pytest.mark.parametrize("missed", ["skip", "run-all"])
+@virtual
+async def test_a_failure_that_is_to_repair_keeps_its_log_through_a_rename(missed):
+    async with Cluster("store", name="old", schedule="0 8 * * *", onMissed=missed).running() as fleet:
+        fleet.print(["it is locked"], exit_code=3)
+        nodes = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        await fleet.wait_until(10)
+        (failed,) = await nodes[0].host.runs("old", 10)
+        fleet.jobs = [fleet.jobs[0] | {"name": "job"}]
+        for node in nodes:
+            await node.reload()
+        await anyio.sleep(60)
+        for node in nodes:
+            assert (await node.stream(run=failed.key.run_id))[0] == ["it is locked"]
+            assert (await node.walk(run=failed.key.run_id))[0] == ["it is locked"]
+
+
 @pytest.mark.parametrize("place", ["shared", "own"])
 @virtual
 async def test_a_log_is_found_after_its_row_is_gone(place):

@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.api import CancelRun, Drain, QuorumLoss, Report, RerunOccurrence, StartRun, template_variables
 from cronstable_builtin.remote.list_status import _format_nodes
-from cronstable_builtin.web.documents.health import HealthJudge, count_nodes, list_problems
+from cronstable_builtin.web.documents.health import count_nodes, list_problems, summarize_health
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
 
@@ -78,10 +78,11 @@ async def test_a_missed_run_stays_an_incident_until_it_is_repaired():
         await anyio.sleep(30)
         assert await site.judge("export") == "missed"
         lines = template_variables(site.messages[0])["message"].splitlines()
-        assert lines[2] == "scheduled for: 2027-01-15T08:30:00+00:00"
-        assert lines[4:7] == [
-            "blocks: mail",
+        assert lines[1] == "scheduled for: 2027-01-15T08:30:00+00:00"
+        assert lines[3:7] == [
             "to repair: cronstable rerun export --scheduled-at 2027-01-15T08:30:00+00:00",
+            "blocks: mail",
+            f"node: {site.messages[0].node}",
             f"details: https://cron.example.org/#/jobs/job/export/why/{DUE + 1800}",
         ]
         await follower.do(RerunOccurrence("export", DUE + 1800))
@@ -192,4 +193,4 @@ async def test_a_failing_job_that_only_another_node_has_is_counted():
         await site.start("b")
         await site.wait_until(120)
         await a.snapshot().cluster_runs.refresh()
-        assert HealthJudge(a.snapshot(), None).summarize() == {"health": {"ok": 1, "failing": 1}, "to_repair": 1}
+        assert summarize_health(a.snapshot(), None) == {"health": {"ok": 1, "failing": 1}, "to_repair": 1}

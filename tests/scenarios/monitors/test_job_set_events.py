@@ -1,55 +1,33 @@
 """``notify`` tells once that a node has missed a deployment, and once that the nodes agree again."""
 
-import anyio
 import pytest
 
-from cronstable.api import template_variables
-from cronstable.leadership import LeaseTiming
-from tests.daemons import REPORT, Fleet, make_job, virtual
-from tests.scenarios.peers import Peer
+from tests.daemons import REPORT, make_job, virtual
+from tests.scenarios.monitors.sites import SETUPS, NotifyingSite
 
 EVENTS = DIFFERENCE, RECOVERY = ["job_set_difference", "job_set_recovery"]
 OLD = [make_job("backup", "0 3 * * *")]
 NEW = [*OLD, make_job("bill", "0 4 * * *")]
-SETUPS = pytest.mark.parametrize(
-    ("election", "state"), [("claims", "shared"), ("scripted", None), ("claims", None), ("lease", "shared")], ids=str
-)
 pytestmark = pytest.mark.slow
 
 
-class Site(Fleet):
+class Site(NotifyingSite):
     """Three nodes. Those in ``stale`` read the old files, which have ``old_events``."""
 
-    node_class = Peer
-
     def __init__(self, election, state, old_events=EVENTS):
-        super().__init__(election=election, state=state)
-        self.stale, self.old_events, self.up, self.timing = "abc", old_events, {}, LeaseTiming.for_ttl(15)
+        super().__init__(election, state)
+        self.stale, self.old_events = "abc", old_events
 
     def load(self, hostname):
         self.jobs, events = (OLD, self.old_events) if hostname in self.stale else (NEW, EVENTS)
         self.sections["notify"] = {**REPORT, "events": events}
         return super().load(hostname)
 
-    async def restart(self, names, down_for=1):
-        for name in names:
-            if name in self.up:
-                await self.up[name].stop()
-        await anyio.sleep(down_for)
-        self.up |= {name: await self.start(name) for name in names}
-        await anyio.sleep(15)
-
     async def deploy(self, misses=""):
         if not self.up:
             await self.restart("abc")
         self.stale = misses
-        for node in self.up.values():
-            await node.reload()
-
-    async def take(self, seconds):
-        await anyio.sleep(seconds)
-        self.taken, self.messages = [template_variables(message) for message in self.messages], []
-        return [(each["event"], each["node"]) for each in self.taken]
+        await self.reload()
 
 
 @pytest.mark.rotate("election", "state")

@@ -1,10 +1,17 @@
 """A durable run that was started by hand outlives its daemon, also without a shared state store."""
 
+from functools import partial
+from unittest.mock import patch
+
+import anyio
 import pytest
 
-from cronstable.api import StartRun
-from tests.daemons import virtual
-from tests.scenarios.runners import list_reports, make_job
+from cronstable.api import Outcome, StartRun
+from cronstable_builtin.remote import overlap
+from tests.daemons import Node, virtual
+from tests.gossip import Gossip
+from tests.scenarios.runners import Engine, list_reports, make_job
+from tests.terminal import type_in
 
 
 @pytest.mark.rotate("setup")
@@ -70,3 +77,58 @@ async def test_a_run_that_no_daemon_can_follow_goes_on_and_is_reported(fleet, en
         assert (None, 0, reason) in list_reports(fleet)
         assert len(fleet.reports) == count
         assert not any(run.cancelled.is_set() for run in engine.list_runs())
+
+
+@pytest.mark.parametrize("setup", ["log shared", "lease shared"])
+@pytest.mark.parametrize("name", ["b", "c"])
+@virtual
+async def test_no_manual_start_takes_the_slot_of_a_run_whose_daemon_has_died(fleet, engine, name):
+    job = make_job("job", "0", lasts=100, concurrencyPolicy="Forbid", concurrencyScope="cluster")
+    async with fleet.running(**job) as (a, b):
+        node = {"b": b, "c": await fleet.start("c")}[name]
+        await fleet.wait_until(3)
+        a.kill()
+        for second in range(4, 60, 4):
+            await fleet.wait_until(second)
+            await node.do(StartRun("job"))
+        await fleet.wait_until(110)
+        assert len(engine.runs) == 1
+        await node.do(StartRun("job"))
+        await fleet.wait_until(112)
+        assert len(engine.runs) == 2
+        assert [each.record.outcome for each in fleet.messages] == [Outcome.SUCCESS]
+
+
+@pytest.mark.parametrize("setup", ["single local"])
+@virtual
+async def test_a_manual_start_waits_until_a_starting_daemon_has_found_its_runs(fleet, engine):
+    async with fleet.running(**make_job("job", "0", lasts=100, concurrencyPolicy="Forbid")) as (node,):
+        await fleet.wait_until(3)
+        await node.stop()
+        with patch.object(Node, "reach_state", lambda *_: anyio.sleep(0.1)):
+            node = await fleet.start("a", wait=0.05)
+            assert not node.snapshot().ready
+            assert "Forbid" in (await node.do(StartRun("job"))).reason
+        assert len(engine.runs) == 1
+
+
+@virtual
+async def test_a_manual_start_warns_of_a_run_whose_gossip_peer_was_lost():
+    fleet = Gossip(state="local", interval=5, timeout=2)
+    engine, fleet.jobs = Engine(fleet), [make_job("job", "0", lasts=100, concurrencyPolicy="Forbid")]
+    async with fleet.running():
+        a, b, _ = [await fleet.start(name) for name in "abc"]
+        await fleet.wait_until(10)
+        a.kill()
+        said = set()
+        for second in range(11, 45):
+            await fleet.wait_until(second)
+            with patch.object(overlap, "can_ask", lambda: True), patch("click.confirm", partial(_decline, said)):
+                assert (await type_in(b, "run job")).code == 1
+        assert any("a was lost during a run" in text for text in said)
+        assert len(engine.runs) == 1
+
+
+def _decline(said, question, **_):
+    said.add(question)
+    return False

@@ -5,7 +5,7 @@ import pytest
 from cronstable.api import CancelRun, Outcome, RunEnd
 from cronstable.plugin.report_text import format_message
 from tests.daemons import REPORT, virtual
-from tests.scenarios.runners import Runner, list_reports, make_job
+from tests.scenarios.runners import RETRY, Runner, list_reports, make_job
 
 UNCONFIRMED_END = "executionTimeout of 5 s expired; engine did not confirm the end, so the run may still be going"
 
@@ -141,3 +141,15 @@ async def test_the_late_success_of_a_lost_run_ends_its_alert(fleet, engine, ends
     async with fleet.running(**make_job("job", lasts=2, alert=REPORT)):
         await fleet.wait_until(30)
         assert [each.alert.kind for each in fleet.messages if each.alert] == ["failing", "recovered"]
+
+
+@pytest.mark.parametrize("setup", ["single", "log"])
+@pytest.mark.parametrize(("cause", "attempts"), [("command", 1), ("outage", 3), ("loss", 3)])
+@virtual
+async def test_only_an_exit_code_of_the_command_stops_the_retries(fleet, engine, ends, cause, attempts):
+    engine.delay = None if cause == "outage" else 0.01
+    ends += [RunEnd(127, lost=True)] * 100 * (cause == "loss")
+    on_failure = REPORT | {"retry": RETRY["retry"] | {"exceptExitCodes": [127]}}
+    async with fleet.running(**make_job("job", lasts=1, exit_code=127, onFailure=on_failure)):
+        await fleet.wait_until(30)
+        assert list_reports(fleet) == [(0, attempt, 127) for attempt in range(attempts)]

@@ -1,5 +1,6 @@
 """Reruns of several jobs, and reruns on another node, in whole daemons on virtual time."""
 
+import re
 from contextlib import asynccontextmanager
 
 import anyio
@@ -75,7 +76,7 @@ async def test_a_batch_starts_a_waiting_retry_and_leaves_out_what_a_pause_has_sk
             assert (await node.do(wrong)).invalid
         done = await node.do(batch("paused", "failed", "retried", "failed"))
         await anyio.sleep(10)
-        assert "needs no repair" in done.outcomes[0].reason
+        assert "was skipped: " in done.outcomes[0].reason
         assert sorted(list_starts(fleet)) == [("failed", "a"), ("retried", "a")]
 
 
@@ -102,7 +103,7 @@ async def test_the_rerun_of_a_job_for_every_node_reaches_the_failed_one_or_names
     ]
     async with after_a_night(setup, *jobs, fails=lambda run: run.node != "c") as (fleet, c):
         alerts = "".join(template_variables(each)["message"] for each in fleet.messages)
-        assert [name for name in "abc" if f"cronstable rerun backup --node {name} --sch" in alerts] == ["a", "b"]
+        assert sorted(re.findall(r"cronstable rerun backup --scheduled-at \S+ --node (\w+)", alerts)) == ["a", "b"]
         for force in (False, True):
             refused = await c.do(RerunOccurrence("backup", force=force))
             assert ("is not done on a, b, but this is c" in refused.reason, refused.repeats) == (True, False)

@@ -9,8 +9,10 @@ from cronstable.api import Outcome, Pause, RunKey, RunRecord, template_variables
 from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.metrics import MetricsCollector
-from cronstable.engine.reporting.rules.alerts import AlertPolicy, Incident, MissedRow, add_missed
+from cronstable.engine.reporting.rules.alerts import Incident, MissedRow, add_missed
 from cronstable.engine.state.rules.records import decode, encode
+from cronstable.model.job import JobOptions
+from cronstable.model.policies import AlertPolicy
 from cronstable.testing.clock import VirtualClock
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
@@ -51,10 +53,10 @@ async def test_missed_runs_are_counted_and_alert_only_on_request(on_missed):
 
 
 def test_a_gap_that_another_leader_repeats_counts_only_its_new_occurrences():
-    incident, policy = Incident("job", {}, DUE, DUE), AlertPolicy({}, 0.0, 3, True)
+    incident, policy = Incident("job", {}, DUE, DUE), AlertPolicy({}, 0.0, True, 1)
     for first, count, streak in ((DUE, 4, 4), (DUE + 600, 1, 5), (DUE, 4, 5), (DUE, 6, 7)):
         row = RunRecord(RunKey("", "job", first), Outcome.SKIPPED, None, None, DUE, None, skipped_count=count)
-        incident = add_missed(incident, [MissedRow(row, {}, count)], policy, DUE)
+        incident = add_missed(incident, [MissedRow(row, {}, count)], JobOptions(), policy, DUE)
         assert (incident.streak, incident.kind, incident.messages) == (streak, "failing", 1)
 
 

@@ -6,7 +6,7 @@ import pytest
 from cronstable.engine.claims.rules import metadata
 from cronstable.testing.clock import until
 from tests.daemons import virtual
-from tests.scenarios.retry.world import FENCED, World, count_cancelled, reported_job
+from tests.scenarios.retry.world import FENCED, World, reported_job
 
 TICK = {"name": "tick", "command": "true", "schedule": "*/20 * * * * * *"}
 LOST_AT = 400
@@ -58,7 +58,7 @@ async def test_a_retry_is_given_up_if_the_log_had_no_capacity_for_its_row(monkey
         await world.wait_until(LOST_AT + 120)
     assert list_attempts(world) == [0, 1]
     assert successor.logged("no store can rule out an earlier start")
-    assert count_cancelled(successor) == 1
+    assert [(row.key.attempt, row.skip_reason) for row in successor.get_rows() if row.missed] == [(1, "fate-unknown")]
 
 
 @virtual

@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.engine.retry.rules.decisions import plan_retry
-from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.model.policies import read_retry_policy
 from tests.daemons import virtual
 from tests.scenarios.retry.world import ALONE, ELECTED, FENCED, World, reported_job
 

@@ -3,9 +3,9 @@
 import anyio
 import pytest
 
-from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.events import RunFinished
+from cronstable.model.policies import RetryPolicy
 from cronstable.model.runs import Outcome
 from cronstable.testing.clock import run_virtual
 from tests.daemons import DUE, REPORT, Fleet, virtual

@@ -134,4 +134,11 @@ def _lacks_parent(story, name, at):
     """Return True if a parent that the occurrence needs has not succeeded, and the user has not asked for that."""
     parents = story.list_parents(story.new[name], at)
     needed = ((parent, time) for parent, time, when in parents if when == "success" and time is not None)
-    return any(_list_true_standings(story, *each) == {"not_done"} for each in needed)
+    return any(_list_true_standings(story, *each) == {"not_done"} or _loses_turn(story, name, *each) for each in needed)
+
+
+def _loses_turn(story, child, parent, at):
+    """Return True if a parent's occurrence was dropped, and the child is not due with the parent's next one."""
+    following = at + (story.old | story.new)[parent].period
+    due = {job for job, time in story.list_occurrences() if time == following}
+    return _is_dropped(story, parent, at) and parent in due and child not in due

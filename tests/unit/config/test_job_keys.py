@@ -7,11 +7,10 @@ from dataclasses import replace
 import pytest
 
 from cronstable.config import compose_schema
-from cronstable.engine.reporting.rules.alerts import parse_policy
-from cronstable.engine.retry.rules.policy import NO_RETRIES, read_retry_policy
 from cronstable.model.definition import definitions
 from cronstable.model.fingerprint import hash_job
-from cronstable.model.job import JOB_KEYS, RETRY_DEFAULTS, InId, JobOptions, OnLeaseLost, OnMissed
+from cronstable.model.job import JOB_KEYS, InId, JobOptions, OnLeaseLost, OnMissed
+from cronstable.model.policies import NO_RETRIES, RETRY_DEFAULTS, read_alert_policy, read_retry_policy
 
 REPORT = {"report": {"shell": {"command": "true"}}}
 OTHER_VALUES = {
@@ -121,7 +120,7 @@ def test_a_property_reads_its_key_or_the_default(name):
 
 def test_the_policies_use_the_declared_defaults(schemas):
     assert read_retry_policy({"onFailure": {"retry": dict(RETRY_DEFAULTS)}}) == NO_RETRIES
-    assert parse_policy({"alert": {}}).repeat_after == schemas["alert"]["properties"]["repeatAfter"]["default"]
+    assert read_alert_policy({}).repeat_after == schemas["alert"]["properties"]["repeatAfter"]["default"]
 
 
 def test_the_keys_that_are_new_after_2_0_yield_to_plugins():

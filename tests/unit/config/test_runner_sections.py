@@ -50,6 +50,16 @@ def test_a_mistake_gets_one_finding(load_files, keys, path, message):
     assert "hunter2" not in repr(finding)
 
 
+@pytest.mark.parametrize(
+    "keys", [{"successExitCodes": [1]}, {"failsWhen": {"nonzeroReturn": False}}, {"killTimeout": 0}]
+)
+def test_a_key_that_the_runner_ignores_gets_a_warning_unless_it_is_a_default(load_files, keys):
+    loaded = load_files(write(http=HTTP, **keys))
+    assert [(each.path[2], each.message) for each in loaded.findings] == [(*keys, "has no effect with `http`")]
+    assert loaded.config.jobs
+    assert not load_files(write(keys, http=HTTP)).findings
+
+
 def test_the_hint_for_a_missing_command_lists_the_runners(load_files):
     (finding,) = load_files(write()).findings
     assert finding.hint.startswith("add `command` or ")

@@ -66,7 +66,7 @@ def test_a_leader_that_finds_its_own_older_write_warns_and_leads_on_in_a_new_ter
         assert fleet.leaders() == ["a"]
         assert world.lease.record.fence > fence
         assert list_warned(fleet) == ["a", "b"]
-        assert fleet.members["a"].host.logged("occurrences that it forgot can start again")
+        assert fleet.members["a"].host.logged("occurrences that it forgot may have run")
         await anyio.sleep(600)
         assert [one.election.view().store_warning for one in fleet.members.values()] == [None, None]
 

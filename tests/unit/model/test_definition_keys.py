@@ -31,11 +31,12 @@ http.quoteIdempotencyKey http.secrets.*.fromEnvVar http.secrets.*.fromFile http.
 http.url.fromEnvVar http.url.fromFile killTimeout kubernetesJob.args kubernetesJob.command kubernetesJob.deploymentId
 kubernetesJob.fromFile kubernetesJob.image kubernetesJob.kubeconfig kubernetesJob.namespace
 kubernetesJob.serviceAccountName kubernetesJob.startTimeout kubernetesJob.ttlSecondsAfterFinished maxLineLength
-memoryLimit monitor.fail monitor.log monitor.method monitor.start monitor.success monitor.url.fromEnvVar
+memoryLimit monitor.fail monitor.log monitor.method monitor.start monitor.success
+monitor.untilRepaired monitor.url.fromEnvVar
 monitor.url.fromFile monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
 onFailure.retry.backoffMultiplier onFailure.retry.exceptExitCodes onFailure.retry.initialDelay onFailure.retry.jitter
-onFailure.retry.maximumDelay onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onUnfinishedClaim
-onlyIfLastSucceeded params.*.choices params.*.default params.*.description params.*.secret pool priority
+onFailure.retry.maximumDelay onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onPaused onUnfinishedClaim
+onlyIfLastSucceeded outputAsMessage params.*.choices params.*.default params.*.description params.*.secret pool priority
 redactArchivedSecrets report.apprise.maskSecrets report.apprise.timeout report.apprise.url.fromEnvVar
 report.apprise.url.fromFile report.mail.from report.mail.html report.mail.maskSecrets report.mail.password.fromEnvVar
 report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort report.mail.starttls report.mail.subject

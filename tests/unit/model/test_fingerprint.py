@@ -142,6 +142,7 @@ def test_included_setting_changes_the_id(what: str) -> None:
 
 EXCLUDED = {
     "onMissed": "run-all",
+    "onPaused": "repair",
     "startingDeadlineSeconds": 5,
     "catchupJitterSeconds": 5,
     "archiveOutput": True,

@@ -43,10 +43,10 @@ def test_a_failure_message_has_the_reason_and_both_streams() -> None:
     found = template_variables(report())
     assert found["subject"] == "Cron job 'backup' failed"
     assert found["message"] == (
-        "reason: exit 3\n"
-        "error: disk full\n"
         "job: backup\n"
         "scheduled for: 2026-01-01T00:00:00+00:00\n"
+        "reason: exit 3\n"
+        "error: disk full\n"
         "host: host-1\n"
         "exit code: 3\n"
         "started: 2026-01-01T00:00:00+00:00\n"
@@ -101,23 +101,25 @@ def test_an_alert_names_its_node_and_has_times_in_the_zone_of_its_job() -> None:
     job = Job("backup", "backup", schedule, JobOptions(raw={"description": "Copies the\nledger."}))
     own = Report("onFailure", job, RECORD, "vm", alert=Alert("failing", 1, WALL), node="node-a")
     found = template_variables(own)
-    assert str(found["message"]).splitlines()[3:8] == [
-        "description: Copies the ledger.",
+    assert str(found["message"]).splitlines()[:7] == [
+        "job: backup",
         "scheduled for: 2026-01-01T01:00:00+01:00",
-        "node: node-a",
-        "host: vm",
+        "reason: exit 3",
+        "error: disk full",
         "to repair: cronstable rerun backup --scheduled-at 2026-01-01T01:00:00+01:00",
+        "description: Copies the ledger.",
+        "node: node-a",
     ]
     assert (found["node"], found["scheduled_at"], found["undone"]) == ("node-a", "2026-01-01T00:00:00+00:00", 0)
     text = str(template_variables(replace(own, record=replace(RECORD, node="node-b")))["message"])
-    assert "node: node-b\nto repair" in text
+    assert "node: node-b\n" in text
 
 
 def test_the_repair_of_an_unknown_fate_is_forced() -> None:
     row = replace(RECORD, outcome=Outcome.SKIPPED, skip_reason="fate-unknown")
     text = str(template_variables(report("onPermanentFailure", row))["message"])
     occurrence = "backup --scheduled-at 2026-01-01T00:00:00+00:00"
-    assert f"needs --force\nif it has succeeded: cronstable dismiss {occurrence} --succeeded\n" in text
+    assert f"paste it only once\nif it has succeeded: cronstable dismiss {occurrence} --succeeded\n" in text
     assert f"to repair: cronstable rerun {occurrence} --force" in text
 
 

@@ -8,6 +8,7 @@ from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import NO_PERMIT, ActiveAttempt
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.renames import Renames
 from cronstable.model.runs import RunKey
 
 
@@ -23,7 +24,8 @@ class Occupancy:
     A run counts in its job's present pools, and in those that the job had when the run began.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, renames: Renames) -> None:
+        self._renames = renames
         self._jobs: Mapping[str, Job] = {}
         self._runs: dict[str, dict[str, ActiveAttempt]] = {}  # this node's, by job and run id
         self._logged: dict[str, dict[str, ActiveAttempt]] = {}  # the claim log's, by job and run id
@@ -66,14 +68,14 @@ class Occupancy:
 
     def counts(self, job: str) -> bool:
         """Return True if the job's runs matter to a waiting attempt."""
-        return job in self._pools or job in self._runs
+        return self._renames.get_present(job) in self._pools or job in self._runs
 
     def list_pools(self, job: str, run_id: str = "") -> tuple[str, ...]:
         """Return the pools in which one of the job's runs needs a permit."""
         earlier = self._own_pools.get(run_id) or self._noted_pools.get(run_id, ())
         if earlier is NO_PERMIT:
             return ()
-        present = self._pools.get(job, ())
+        present = self._pools.get(self._renames.get_present(job), ())
         return present if not earlier or earlier == present else tuple(dict.fromkeys((*earlier, *present)))
 
     # -- changes
@@ -99,6 +101,10 @@ class Occupancy:
         """Return True between ``admit`` and ``revoke``."""
         return attempt in self._admitted.get(attempt.job, ())
 
+    def list_admitted(self, job: str) -> list[ActiveAttempt]:
+        """Return the job's attempts that are admitted, but not launched yet."""
+        return list(self._admitted.get(job, ()))
+
     def revoke(self, attempt: ActiveAttempt) -> None:
         """Stop counting an admitted attempt."""
         self._admitted.get(attempt.job, {}).pop(attempt, None)
@@ -119,8 +125,8 @@ class Occupancy:
 
     def _is_shared(self, name: str) -> bool:
         """Return True if other nodes' runs of the job count here. A removed job may be the former name of a parent."""
-        job = self._jobs.get(name)
-        return job is None or (name in self._pools and not is_every_node(job))
+        job = self._jobs.get(self._renames.get_present(name))
+        return job is None or (job.name in self._pools and not is_every_node(job))
 
     def _index(self, job: str) -> None:
         for table in (self._runs, self._logged, self._admitted):
@@ -138,8 +144,8 @@ class Occupancy:
 
     def list_job(self, job: str, *, is_local: bool) -> list[ActiveAttempt]:
         """Return the job's active attempts in the cluster, or only those on this node."""
-        here, elsewhere = self._split(job, is_local=is_local)
-        return [attempt for _, attempt in (*here, *elsewhere)]
+        names = (*self._renames.list_former(job), job)
+        return [attempt for name in names for part in self._split(name, is_local=is_local) for _, attempt in part]
 
     def list_pool(self, pool: str, *, is_local: bool, but: str | None = None) -> list[ActiveAttempt]:
         """Return the attempts that hold a permit in a pool, except this node's attempts of the job ``but``."""
@@ -154,7 +160,7 @@ class Occupancy:
                 for part in self._split(job, is_local=is_local)
             )
             is_serial = job in self._jobs and self._jobs[job].options.concurrency_policy is not ConcurrencyPolicy.ALLOW
-            found += [] if job == but else here[:1] if is_serial else here
+            found += [] if self._renames.get_present(job) == but else here[:1] if is_serial else here
             found += elsewhere
         return found
 

@@ -35,6 +35,7 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.model.open_run import OpenRun
+from cronstable.model.renames import Renames
 from cronstable.model.runs import Trigger
 
 REVIEW_INTERVAL: Final[Seconds] = 10.0
@@ -62,8 +63,10 @@ class AdmissionQueue:
         statuses: Statuses,
         find_hold: Callable[[Waiter], Admission | None],
         on_error: Callable[[str, Job, BaseException], None],
+        renames: Renames | None = None,
     ) -> None:
-        self.occupancy = Occupancy()
+        self._renames = renames or Renames()
+        self.occupancy = Occupancy(self._renames)
         self.statuses = statuses
         self.elsewhere = RunsElsewhere()
         """The daemon replaces this, because the real source needs the launcher."""
@@ -180,6 +183,8 @@ class AdmissionQueue:
         self.version += 1
         self._mark_readers((job, at))
         self._mark_readers((job, None))
+        if (present := self._renames.get_present(job)) != job:
+            self.touch(present, at)
         for pool in self.occupancy.list_used_pools(job):
             self._mark_readers(pool)
             self._mark_head((pool, False))

@@ -221,6 +221,10 @@ class Gaps:
         """Take an occurrence out of the backlog by logging a skip."""
         self._skips[job, at] = Skip(job, at, reason, detail)
 
+    def is_skipping(self, job: str, at: EpochSeconds) -> bool:
+        """Return True while the skip of an occurrence in the backlog is not logged."""
+        return (job, at) in self._skips
+
     def covers(self, job: str, at: EpochSeconds, ledger: Ledger) -> bool:
         """Return True if an occurrence is undecided, or in the backlog."""
         return self.is_undecided(job, at, ledger) or at in self._list_all(job, ledger)

@@ -9,6 +9,7 @@ from cronstable.engine.claims.rules import handover_notes
 from cronstable.engine.claims.rules.handover_notes import HandoverNote, NotesByToken, RunResult, observe
 from cronstable.model.clock import Seconds
 from cronstable.model.job import ConcurrencyPolicy, Job, Json
+from cronstable.model.renames import Renames
 
 NOTE_POLL_INTERVAL: Final[Seconds] = 5.0
 ACTIVE_NOTE_INTERVAL: Final[Seconds] = 1.0
@@ -23,7 +24,8 @@ class Handover:
     unchanged for ``ttl`` seconds counts as dead. All times are boot times.
     """
 
-    def __init__(self, token: str, ttl: Seconds, former: Iterable[str] = ()) -> None:
+    def __init__(self, token: str, ttl: Seconds, former: Iterable[str] = (), renames: Renames | None = None) -> None:
+        self.renames = renames or Renames()
         self._token = token
         self.ttl = ttl
         self._own_tokens = frozenset((token, *former))
@@ -68,10 +70,11 @@ class Handover:
         return bool(self._cancel) or any(boot < observed.since + self.ttl for observed in self._notes.values())
 
     def find_remote_runs(self, boot: float) -> Mapping[str, tuple[str, ...]]:
-        """Return the run ids that live notes list, by job."""
+        """Return the run ids that live notes list, by their job's present name."""
         active: dict[str, tuple[str, ...]] = {}
         for note in self.list_live_notes(boot):
-            for run_id, job in note.runs.items():
+            for run_id, name in note.runs.items():
+                job = self.renames.get_present(name)
                 active[job] = (*active.get(job, ()), run_id)
         return active
 
@@ -185,7 +188,8 @@ class Handover:
         if job.options.concurrency_policy is not ConcurrencyPolicy.FORBID or not self.runs_elsewhere(job.name, boot):
             return False
         since = max(self._first_read_at, boot - FRESH_FOR)
-        return not any(each.since > since and job.name in each.note.runs.values() for each in self._notes.values())
+        fresh = (name for each in self._notes.values() if each.since > since for name in each.note.runs.values())
+        return job.name not in map(self.renames.get_present, fresh)
 
     @property
     def started_runs(self) -> frozenset[str]:

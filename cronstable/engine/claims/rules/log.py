@@ -112,7 +112,10 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
     match event:
         case JobsLoaded():
             return known_jobs.load_job_set(state, event, now), ()
-        case TermBegan(returned, fence, others):
+        case TermBegan(returned, fence, others, forgot_until):
+            if forgot_until is not None:
+                # A forgotten leader may have started the returned claims.
+                state, returned = replace(state, forgot_until=forgot_until), ()
             highest = max(state.fence, compute_min_fence(fence, now) - 1)
             term = Term(returned=frozenset(returned), others=others)
             return replace(state, term=term, pending_append=None, known=None, fence=highest), ()
@@ -477,7 +480,7 @@ def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, no
     known = state.known and known_jobs.record_append(state.known, changes.metadata.get(metadata.JOB_SNAPSHOT))
     state = replace(state, ledger=ledger, pending_append=None, full=False, chunk=chunk, known=known)
     if record.head.is_opening or changes.rewind:
-        state = replace(state, remembered=Remembered())
+        state = replace(state, remembered=Remembered(), forgot_until=None)
     if record.head.is_opening:
         opened = replace(
             term, phase=TermPhase.OPEN, nonce=record.head.nonce, fence=record.head.fence, opened_at=now.wall

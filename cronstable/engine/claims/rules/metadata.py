@@ -24,6 +24,8 @@ JOB_SNAPSHOT: Final = "jobs"
 """The key of the job-set snapshot, which lists the jobs in force."""
 UNKNOWN: Final = "unknown"
 """The key of the range of times about which the log has lost its records."""
+FORGOTTEN: Final = "forgotten"
+"""The key of the time up to which the last rollback may have removed starts."""
 IDLE: Final = "idle"
 """The key of the last long ranges of times for which nothing was started."""
 EARLY: Final = "early"
@@ -66,6 +68,11 @@ def read_metadata(ledger: Ledger, key: str, kind: type[T]) -> T | None:
 def read_unknown(ledger: Ledger) -> tuple[EpochSeconds, EpochSeconds] | None:
     """Return the range of times about which the log has lost its records, while they have no row."""
     return read_metadata(ledger, UNKNOWN, tuple[EpochSeconds, EpochSeconds])
+
+
+def read_forgotten(ledger: Ledger) -> EpochSeconds:
+    """Return the time up to which a rollback may have removed starts, or 0."""
+    return read_metadata(ledger, FORGOTTEN, EpochSeconds) or 0
 
 
 def list_backlog(ledger: Ledger, job: str) -> tuple[EpochSeconds, ...]:

@@ -278,7 +278,7 @@ class PendingClaims:
         """Return the requested catch-ups that can be claimed now. The others wait for a run or a pause to end."""
         starts = []
         for name, at, attempt in self._list_open_requests(session, Cause.MISSED):
-            if (job := session.jobs.get(name)) is None or name in facts.held:
+            if (job := session.jobs.get(name)) is None or name in facts.held or session.gaps.is_skipping(name, at):
                 continue
             # A catch-up replaces no run.
             is_behind = is_exclusive(job) and session.handover.runs_elsewhere(name, now.boot)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from cronstable.engine.claims.rules import clocks, metadata
 from cronstable.engine.claims.rules import records as claim_records
+from cronstable.engine.claims.rules.known_jobs import to_wall
 from cronstable.engine.claims.rules.types import (
     Alarm,
     ClaimState,
@@ -148,9 +149,18 @@ def has_gone_back(state: ClaimState) -> bool:
     return is_whole and (ledger.fence, ledger.last) < (remembered.fence, remembered.last)
 
 
-def remembers_all(state: ClaimState) -> bool:
-    """Return True if the log that was read for this term has no record that this process has not seen before."""
+def find_unseen_loss(state: ClaimState, now: Instant) -> EpochSeconds:
+    """Return the time up to which a rollback has removed records that this process has not read, or else 0."""
+    until = 0 if state.forgot_until is None else to_wall(state.forgot_until, now)
+    # A later record is from a leader that has worked since the rollback.
+    return until if state.ledger.written_at <= until else 0
+
+
+def remembers_all(state: ClaimState, now: Instant) -> bool:
+    """Return True if this process had seen all records before this term, including those that are lost."""
     ledger, remembered = state.ledger, state.remembered
+    if find_unseen_loss(state, now):
+        return False
     return has_gone_back(state) or (ledger.fence, ledger.last) == (remembered.fence, remembered.last)
 
 
@@ -165,18 +175,22 @@ def cover_lost_records(
     # No claim can be for a time later than every clock.
     latest = math.floor(max(now.wall, clocks.estimate_store_time(state, now) or 0) + clocks.CLOCK_TOLERANCE)
     floor = latest if term.raise_floor else min(latest, term.hole_until)
-    decided, alarms = ledger.decided, []
+    forgotten, alarms = find_unseen_loss(state, now), []
     if has_gone_back(state):
         text = (
             f"the store went back in time: the claim log ends at record {ledger.last}, but this node has seen "
-            f"{remembered.last}; what this node remembers does not start again, but other forgotten occurrences can"
+            f"{remembered.last}"
         )
         alarms.append(Alarm("rollback", text))
-        floor, decided = max(floor, min(remembered.reach, latest + clocks.MAX_CLOCK_LEAD)), remembered.decided
-    floor, changes = max(floor, ledger.floor), dict[str, Json]()
-    if floor > max(decided, ledger.decided):
+        forgotten = max(forgotten, min(remembered.reach, latest + clocks.MAX_CLOCK_LEAD))
+    floor, changes = max(floor, forgotten, ledger.floor), dict[str, Json]()
+    if forgotten:
+        changes[metadata.FORGOTTEN] = forgotten
+    if floor > ledger.decided:
         before = metadata.read_unknown(ledger)
-        changes[metadata.UNKNOWN] = [max(decided, ledger.decided) if before is None else before[0], floor]
+        # A range that begins at 0 stands for a new log, which has forgotten nothing.
+        after = ledger.decided if before is None or (forgotten and not before[0]) else before[0]
+        changes[metadata.UNKNOWN] = [after, floor]
     if term.raise_floor and floor < remembered.reach <= latest + clocks.MAX_CLOCK_LEAD:
         # A fast clock has decided these times in the lost records.
         changes[metadata.EARLY] = to_builtins([*ledger.early, EarlyRange(floor, remembered.reach)])

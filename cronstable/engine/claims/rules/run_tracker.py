@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.handover_notes import RunResult
 from cronstable.engine.claims.rules.log import FLUSH_AFTER, collect_own_runs, collect_returned
-from cronstable.engine.claims.rules.metadata import LoggedOutbox
+from cronstable.engine.claims.rules.metadata import LoggedOutbox, read_forgotten
 from cronstable.engine.claims.rules.results import Results
 from cronstable.engine.claims.rules.types import ClaimState, Ledger, OpenClaim, RunKind, Start, SweepResult
 from cronstable.model.clock import EpochSeconds
@@ -158,7 +158,7 @@ class RunTracker:
         others = {
             run: claim
             for run, claim in (state.ledger.open.items() if jobs else ())
-            if claim.kind and claim.job in jobs and run not in self.running and run not in self.results
+            if claim.kind and handover.renames.get_present(claim.job) in jobs and not self.knows(run)
         }
         if not others:
             return {}
@@ -276,7 +276,12 @@ class RunTracker:
                     plan.resent.append(Start(claim.job, claim.at, claim.attempt, late=True))
             elif run in state.ledger.unstarted:
                 plan.add_unstarted(run, claim, fate)
-            elif fate is Fate.FINISHED or claim.job not in plan.repeat_jobs or self.outcomes.has_succeeded(claim):
+            elif (
+                fate is Fate.FINISHED
+                or claim.job not in plan.repeat_jobs
+                or self.outcomes.has_succeeded(claim)
+                or is_from_before_rollback(state.ledger, claim)
+            ):
                 plan.ended.append(run)
             else:
                 plan.add_repeat(claim)
@@ -286,6 +291,11 @@ class RunTracker:
         if self.has_result(run_id, handover) or run_id in self.cancelled:
             return Fate.FINISHED
         return self._fates.get(run_id, Fate.FINISHED if _is_presumed(run_id, claim, handover) else None)
+
+
+def is_from_before_rollback(ledger: Ledger, claim: OpenClaim) -> bool:
+    """Return True if the log may have lost the end of a claim's run, or its repeat. It then gets no repeat."""
+    return claim.since <= read_forgotten(ledger)
 
 
 def _make_repeat(claim: OpenClaim) -> Start:

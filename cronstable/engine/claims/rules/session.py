@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from cronstable.engine.claims.rules import clocks
 from cronstable.engine.claims.rules import log as claim_log
-from cronstable.engine.claims.rules.gaps import Gaps
+from cronstable.engine.claims.rules.gaps import Gaps, read_backlog
 from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.health import Health
 from cronstable.engine.claims.rules.known_jobs import JOB_SNAPSHOT_LIMIT
-from cronstable.engine.claims.rules.reading import remembers_all
-from cronstable.engine.claims.rules.run_tracker import RunTracker
+from cronstable.engine.claims.rules.reading import find_unseen_loss, remembers_all
+from cronstable.engine.claims.rules.run_tracker import RunTracker, is_from_before_rollback
 from cronstable.engine.claims.rules.sweep import (
     LATE_AFTER,
     CatchUpMode,
@@ -35,6 +35,7 @@ from cronstable.engine.claims.rules.types import (
     Command,
     Event,
     JobsLoaded,
+    Ledger,
     OpenClaim,
     RecordReceived,
     RunKind,
@@ -48,6 +49,7 @@ from cronstable.engine.claims.rules.waits import Waits
 from cronstable.engine.claims.rules.withdrawn import Withdrawn
 from cronstable.model.admission import WAIT_BYTES
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
+from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.model.lease import Appended, Full, HeldTerm
@@ -134,8 +136,8 @@ class Session:
             self._forget_term()
             if self.is_open:
                 self.horizon.look_again()
-        elif self.is_open and not was_open and remembers_all(before):
-            self.waits.restore(self.state.ledger, before.remembered.metadata)
+        elif self.is_open and not was_open:
+            self._inherit_work(before, self.correct(now))
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
             # The log may stay full for long. Unclaimed occurrences then expire with the window, as in any other outage.
             self._forget_sweep()
@@ -144,6 +146,21 @@ class Session:
             self._trimmed_below = 0
         self._resolve_withdrawn(now)
         return commands
+
+    def _inherit_work(self, before: ClaimState, now: Instant) -> None:
+        """Take over the waits and the backlog. After a rollback, skip those that the lost records may have started."""
+        ledger = self.state.ledger
+        if remembers_all(before, now):
+            self.waits.restore(ledger, before.remembered.metadata)
+            left = read_backlog(Ledger(metadata=before.remembered.metadata))
+            for job, times in read_backlog(ledger).items():
+                for at in (at for at in times if at not in left.get(job, ())):
+                    self.gaps.skip(job, at, Reason.STARTED_UNCLAIMED)
+        elif find_unseen_loss(before, now):
+            self.waits.skip_all(ledger, Reason.FATE_UNKNOWN, ROLLED_BACK)
+            for job, times in read_backlog(ledger).items():
+                for at in times:
+                    self.gaps.skip(job, at, Reason.FATE_UNKNOWN, ROLLED_BACK)
 
     def give_back(self) -> tuple[str, ...]:
         """End the term, and return the run ids of the claims that were not started."""
@@ -227,7 +244,7 @@ class Session:
             self.handover.begin(now.boot)
             self.runs.gone.clear()
             self.runs.outbox.begin_term()
-            self.feed(TermBegan(term.returned, term.fence, tuple(self._others.values())), now)
+            self.feed(TermBegan(term.returned, term.fence, tuple(self._others.values()), term.forgot_until), now)
         self.term = term
         self.left = SweepResult()
         return had_term or term is None
@@ -295,6 +312,8 @@ class Session:
     def _can_resend(self, claim: OpenClaim, now: Instant) -> bool:
         job = self.jobs.get(claim.job)
         if job is None or claim.confirmed or claim.kind is RunKind.OVERDUE or self.mode is CatchUpMode.NONE:
+            return False
+        if is_from_before_rollback(self.state.ledger, claim):
             return False
         deadline, now = job.options.starting_deadline, self.correct(now)
         # An engine may have executed an older run and forgotten it.

@@ -337,6 +337,7 @@ class ClaimState(Struct, frozen=True):
     sets: tuple[JobSet, ...] = ()  # loaded job sets, newest first
     known: KnownJobs | None = None  # set once the log of this term has been read
     remembered: Remembered = Remembered()
+    forgot_until: float | None = None  # as in `HeldTerm`, until a term is open
     full: bool = False  # the last append found the log full
     chunk: int = CLAIMS_PER_APPEND  # halved when the store refuses a record, and doubled when it accepts one
     fence: int = 0  # highest fence seen in any log; the next term exceeds it
@@ -358,6 +359,7 @@ class TermBegan(Struct, frozen=True):
     returned: tuple[str, ...] = ()  # run ids that the previous holder gave back
     fence: int = 0  # the lease's fence, or 0 when the current term is reopened
     others: tuple[tuple[float, float], ...] = ()  # as in `Term`
+    forgot_until: float | None = None  # as in `HeldTerm`
 
 
 class TermEnded(Struct, frozen=True):

@@ -83,6 +83,12 @@ class Waits:
         for wait in self._new.values():
             wait.is_restored = True
 
+    def skip_all(self, ledger: Ledger, reason: str, detail: str) -> None:
+        """Load the waits in the log, and have each one logged as skipped."""
+        self._load(ledger)
+        for job, at in tuple(self._new):
+            self.skip(Skip(job, at, reason, detail))
+
     def _load(self, ledger: Ledger) -> None:
         self._is_loaded = True
         for job in (key.removeprefix(WAIT) for key in ledger.metadata if key.startswith(WAIT)):

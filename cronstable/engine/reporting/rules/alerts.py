@@ -3,53 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import takewhile
 from typing import Any, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Json
-from cronstable.model.job_state import CLOSING, FAILED, add_failed_time
-from cronstable.model.runs import RunRecord
+from cronstable.model.job import JobOptions, Json
+from cronstable.model.job_state import add_failed_time, is_tolerated
+from cronstable.model.policies import AlertPolicy
+from cronstable.model.runs import RunRecord, Trigger
 
-REPEAT_AFTER: Final[Seconds] = 86_400.0
 RESEND_DELAY: Final[Seconds] = 300.0
 """How long a message may stay undelivered before it is sent again. The delay doubles each time."""
 MAX_RESENDS: Final = 8
 GAPS_KEPT: Final = 8
 """How many of its latest rows of missed runs an incident remembers."""
-
-
-class AlertPolicy(Struct, frozen=True):
-    """A job's ``alert`` section. ``tolerated`` failures in a row cause no alert while a retry follows.
-
-    The first message waits until ``after_failures`` occurrences have failed.
-    """
-
-    reporters: Mapping[str, Json]
-    repeat_after: Seconds
-    tolerated: int
-    on_missed: bool = False
-    after_failures: int = 1
-
-
-def parse_policy(keys: Mapping[str, Json]) -> AlertPolicy | None:
-    """Parse the ``alert`` key of a job's raw options. Return None if alerts are off."""
-    section = keys.get("alert")
-    if not isinstance(section, dict) or section.get("enabled") is False:
-        return None
-    report, repeat_after, hook = section.get("report"), section.get("repeatAfter"), keys.get("onFailure")
-    retry = hook.get("retry") if isinstance(hook, dict) else None
-    retries = retry.get("maximumRetries") if isinstance(retry, dict) else None
-    return AlertPolicy(
-        report if isinstance(report, dict) else {},
-        repeat_after if isinstance(repeat_after, int | float) else REPEAT_AFTER,
-        max(retries, 0) if isinstance(retries, int) else 0,
-        section.get("onMissed") is True,
-        int(count) if isinstance(count := section.get("afterFailures"), int | float) else 1,
-    )
 
 
 class Incident(Struct, frozen=True, rename="camel"):
@@ -80,6 +49,11 @@ class Incident(Struct, frozen=True, rename="camel"):
     retries: int = 0
 
     @property
+    def occurrences(self) -> int:
+        """The occurrences and manual runs of the streak."""
+        return self.streak - self.retries
+
+    @property
     def is_failing(self) -> bool:
         """True until a success ends the streak."""
         return self.kind != "recovered" and not self.waits_for_repair
@@ -101,7 +75,14 @@ class Incident(Struct, frozen=True, rename="camel"):
 
 
 def add_failure(
-    incident: Incident, run: Mapping[str, Json], policy: AlertPolicy, now: float, *, final: bool, known: int = 0
+    incident: Incident,
+    run: Mapping[str, Json],
+    options: JobOptions,
+    policy: AlertPolicy,
+    now: float,
+    *,
+    final: bool,
+    known: int = 0,
 ) -> Incident:
     """Count a failed run, unless it is the one counted last. ``final`` means that no retry follows.
 
@@ -110,21 +91,13 @@ def add_failure(
     if any(run.get(key) != incident.run.get(key) for key in ("runId", "scheduledAt")):
         retries = incident.retries + bool(incident.streak and run.get("attempt"))
         incident = replace(incident, run=run, streak=max(incident.streak + 1, known + retries), retries=retries)
-    tolerated = policy.after_failures * (policy.tolerated + 1) - 1
-    if incident.kind is None and _is_enough(incident, policy) and (final or incident.streak > tolerated):
+    ended, runs = incident.occurrences, 0
+    if not final:
+        # The pending retry also stands for the manual runs that have failed meanwhile.
+        ended, runs = min(ended, policy.after_failures) - 1, incident.streak
+    if incident.kind is None and not is_tolerated(options, ended, runs, policy.after_failures):
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
-
-
-def count_failed(rows: Sequence[RunRecord], until: float) -> int:
-    """Return how many occurrences and manual runs had failed in a row at a time. ``rows`` are oldest first."""
-    earlier = (row for row in reversed(rows) if row.finished_at <= until)
-    streak = takewhile(lambda row: row.kind not in CLOSING, earlier)
-    return sum(row.kind in FAILED and not row.key.attempt for row in streak)
-
-
-def _is_enough(incident: Incident, policy: AlertPolicy) -> bool:
-    return incident.streak - incident.retries >= policy.after_failures
 
 
 class MissedRow(Struct, frozen=True):
@@ -135,7 +108,9 @@ class MissedRow(Struct, frozen=True):
     new: int
 
 
-def add_missed(incident: Incident, rows: Sequence[MissedRow], policy: AlertPolicy, now: float) -> Incident:
+def add_missed(
+    incident: Incident, rows: Sequence[MissedRow], options: JobOptions, policy: AlertPolicy, now: float
+) -> Incident:
     """Count missed runs as failures that no retry follows. One message covers all the rows."""
     for row in rows:
         record = row.record
@@ -144,9 +119,14 @@ def add_missed(incident: Incident, rows: Sequence[MissedRow], policy: AlertPolic
         incident = note_failed_time(incident, record)
         if (new := min(row.new, record.occurrences - counted)) > 0:
             gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
-            incident = replace(incident, run=row.stored, streak=incident.streak + new, gaps=gaps)
+            is_retry = record.missed and record.key.trigger is Trigger.RETRY and incident.streak > 0
+            streak, retries = incident.streak + new, incident.retries + is_retry
+            incident = replace(incident, run=row.stored, streak=streak, retries=retries, gaps=gaps)
     # A stuck run has one row, however many occurrences it holds back.
-    if incident.kind is None and (_is_enough(incident, policy) or not all(row.record.missed for row in rows)):
+    is_stuck = not all(row.record.missed for row in rows)
+    if incident.kind is None and (
+        is_stuck or not is_tolerated(options, incident.occurrences, 0, policy.after_failures)
+    ):
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
 

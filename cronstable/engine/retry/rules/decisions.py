@@ -8,7 +8,6 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.engine.retry.rules.policy import MIN_DEFERRAL, RetryPolicy
 from cronstable.engine.retry.rules.records import (
     FailedRun,
     Handoff,
@@ -22,8 +21,9 @@ from cronstable.engine.retry.rules.records import (
     round_to_microseconds,
 )
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.policies import MIN_DEFERRAL, RetryPolicy
 from cronstable.model.results import is_done, stands_for
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger, find_own_exit_code
 
 TAKEOVER_GRACE: Final[Seconds] = 30.0
 """Seconds by which another node's attempt must be overdue for a takeover, if that node could still start it."""
@@ -123,7 +123,7 @@ def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -
     key, ended = failed.key, round_to_microseconds(failed.finished_at)
     if failed.outcome is not Outcome.FAILURE or key.scheduled_at is None:
         return None
-    if not policy.follows(key.attempt, failed.exit_code):
+    if not policy.follows(key.attempt, find_own_exit_code(failed.exit_code, failed.fail_reason)):
         return None
     due, summary = ended + policy.compute_delay(key.attempt + 1, key.run_id), FailedRun.from_record(failed, node)
     times = round_to_microseconds(due), ended

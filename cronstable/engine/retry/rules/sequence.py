@@ -13,8 +13,8 @@ from typing import TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.engine.retry.rules.policy import MIN_DEFERRAL, RetryPolicy
 from cronstable.model.clock import Seconds
+from cronstable.model.policies import MIN_DEFERRAL, RetryPolicy
 from cronstable.model.runs import RunKey, Trigger
 
 

@@ -79,7 +79,7 @@ class RetryLaunching:
         trace = Trace.NONE
         if retry.is_adopted or retry.is_in_doubt:
             # Another daemon may have started the attempt while the store was away.
-            trace = await self._earlier_starts.find(retry.job, retry.planned)
+            trace = await self._earlier_starts.find(retry.job, retry.planned, is_adopted=retry.is_adopted)
             if not self._saved.is_held(retry):
                 return
         if trace is Trace.STARTED:

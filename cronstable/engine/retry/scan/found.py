@@ -14,7 +14,6 @@ from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.decisions import JobFacts, TakeOver, find_failed_run, is_failure
 from cronstable.engine.retry.rules.ownership import ChangeResult, take_over
-from cronstable.engine.retry.rules.policy import NO_RETRIES, read_retry_policy
 from cronstable.engine.retry.rules.records import Handoff, OpenRecord, Pending, PlannedAttempt, SettleReason
 from cronstable.engine.retry.saved.closing import RetryClosing
 from cronstable.engine.retry.saved.saving import SavedRetries
@@ -24,6 +23,7 @@ from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.model.clock import Seconds
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
+from cronstable.model.policies import NO_RETRIES
 from cronstable.model.runs import RunRecord
 
 
@@ -69,7 +69,7 @@ class FoundRetries:
             hash_job(job),
             enabled=job.options.enabled,
             reboot=job.schedule.reboot and not job.schedule.timed,
-            policy=read_retry_policy(job.options.raw),
+            policy=job.options.retry,
             deadline=job.options.starting_deadline,
             runs=runs,
             current=self._retries.get_first_run(name),

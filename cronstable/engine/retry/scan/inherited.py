@@ -14,7 +14,6 @@ from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.decisions import plan_retry
 from cronstable.engine.retry.rules.entry_format import PREFIX, decode_entry, encode_entry, make_entry_key
-from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.records import Handoff
 from cronstable.engine.retry.saved.saving import SavedRetries
 from cronstable.engine.retry.scan.agenda import ScanAgenda
@@ -70,7 +69,7 @@ class InheritedRetries(RunObserver):
         A run with an unknown outcome gets none, because it may have succeeded.
         That daemon may have planned the retry too. The scan then drops this offer, or finds it to be the same retry.
         """
-        offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._current.node)
+        offer = plan_retry(record, hash_job(job), job.options.retry, self._current.node)
         if offer is not None and self._scopes.can_move_retry(job):
             key = make_entry_key(offer)
             self._outbox_store.put_in_log(key, encode_entry(job.name, offer))

@@ -12,7 +12,7 @@ from typing import Final, Literal, TypeAlias, get_args
 
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, JobHistory, Reason, Series, Standing
+from cronstable.api import HostSnapshot, JobHistory, Reason, RepairList, Series, Standing, make_judge
 from cronstable_builtin.answers.audit import (
     AuditCellJson,
     AuditCountsJson,
@@ -27,7 +27,6 @@ from cronstable_builtin.web.documents.account.undone import (
     UndoneSeries,
     describe_cause,
     describe_span,
-    is_owed,
 )
 from cronstable_builtin.web.documents.as_json import format_time, name_zone
 
@@ -66,6 +65,7 @@ class AuditDocument:
         self._jobs: list[AuditJobJson] = []
         self._left_out: list[OmittedJson] = []
         self._older: list[Series] = []
+        self._list = RepairList(make_judge(snapshot))
         self.problems: dict[str, None] = {}
         self.undone = UndoneSeries(snapshot)
         self.needing_each: dict[str, None] = {}
@@ -76,18 +76,19 @@ class AuditDocument:
         for history in histories:
             found = history.judge(self._request.first, self._request.last)
             self.problems |= dict.fromkeys(history.problems)
-            if has_needed_each(history):
+            if history.has_needed_each:
                 self.needing_each[history.job.name] = None
             if found or not history.is_removed:
                 self._counts += _count(found)
-                self.undone.add(history, [each for each in found if each.standing is Standing.NOT_DONE])
+                undone = [each for each in found if each.standing is Standing.NOT_DONE]
+                self._list.add(history, self.undone.add(history, undone))
                 self._left_out += _describe_left_out(history, found)
                 self._jobs.append(self._describe_job(history, found))
 
     def add_older(self, since: int, histories: Sequence[JobHistory]) -> None:
         """Find what is owed between ``since`` and the period."""
         for history in histories:
-            self._older += list_owed(history, since, self._request.first - 1, self._request.last)
+            self._older += history.list_needed(since, self._request.first - 1, self._request.last)
 
     def _describe_job(self, history: JobHistory, found: Sequence[Series]) -> AuditJobJson:
         job, request = history.job, self._request
@@ -118,7 +119,7 @@ class AuditDocument:
             "to": format_time(self._request.last),
             "generated_at": format_time(self._snapshot.at),
             "problems": [*self.problems],
-            **self.undone.describe(),
+            **self.undone.describe(self._list.list_entries()),
             "omitted": sorted(self._left_out, key=lambda each: each["first"]),
             "jobs": self._jobs,
         }
@@ -135,17 +136,6 @@ def list_differences(snapshot: HostSnapshot, patterns: Sequence[str]) -> Iterabl
         if not each.is_complete or any(name == pattern or fnmatchcase(name, pattern) for name, pattern in pairs):
             text = each.describe(snapshot.node_name)
             yield f"{text}; give them the same before a repair"
-
-
-def has_needed_each(history: JobHistory) -> bool:
-    """Return True if any version of the job has needed each occurrence."""
-    return history.needs_each or (history.former is not None and has_needed_each(history.former))
-
-
-def list_owed(history: JobHistory, first: int, last: int, now: int, cuts: Iterable[int] = ()) -> list[Series]:
-    """Return what is owed from ``first`` to ``last``. It begins after lost rows, which may hold a repair."""
-    lost = (each.last for each in history.judge(first, now) if each.cause == "no-history" and each.row is None)
-    return [each for each in history.judge(max(lost, default=first), last, cuts) if is_owed(history, each)]
 
 
 def describe_beginning(
@@ -188,7 +178,7 @@ def _describe_left_out(history: JobHistory, found: Sequence[Series]) -> list[Omi
         root = each.left_out_with
         groups.setdefault(((root or each).text, None if root is None else root.job), []).append(each)
     return [
-        {**describe_span(history, group), "cause": str(group[-1].cause), "text": text, "with": root}
+        {**describe_span(history.job, history.node, group), "cause": str(group[-1].cause), "text": text, "with": root}
         for (text, root), group in [*groups.items()][-SERIES_PER_JOB:]
     ]
 

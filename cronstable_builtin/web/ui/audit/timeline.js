@@ -256,7 +256,7 @@ export class TimelineView {
   }
 
   #explainEmptyGrid() {
-    if (this.#matching.length) return "No occurrence of this period is known to be undone.";
+    if (this.#matching.length) return "No occurrence of this period is listed as not done.";
     return this.#model.jobs.size ? "No matching jobs." : "This node has no jobs yet.";
   }
 

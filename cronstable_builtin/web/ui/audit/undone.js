@@ -11,20 +11,17 @@ export function renderUndoneSummary(model, actions) {
   const all = [...model.jobs.values()].flatMap((job) => model.listUndone(job));
   if (!all.length) return [];
   const newest = all.sort((a, b) => Date.parse(b.last) - Date.parse(a.last)).slice(0, MAX_SUMMARY_SERIES);
-  const more = all.length > newest.length && renderLink("Show all", () => actions.navigate("incidents"));
+  const more =
+    Math.max(all.length, model.incidents.length) > newest.length &&
+    renderLink("Show all", () => actions.navigate("incidents"));
   return [
     h(
       "div",
-      { class: "undone", role: "group", "aria-label": "Not done" },
-      h("header", {}, h("h2", {}, renderIcon("warn"), describeUndoneCount(model.countUndone())), more),
+      { class: "undone", role: "group", "aria-label": "To repair" },
+      h("header", {}, h("h2", {}, renderIcon("warn"), `${model.countToRepair()} to repair`), more),
       newest.map((series) => renderSeries(series, model, actions, { withName: true })),
     ),
   ];
-}
-
-/** Return a text such as "2 occurrences are owed". */
-function describeUndoneCount(count) {
-  return `${formatCount(count, "occurrence")} ${count === 1 ? "is" : "are"} owed`;
 }
 
 /** Render the `series` of a job, and say how many occurrences the node has left off its list. */
@@ -48,7 +45,7 @@ export function renderSeries(series, model, actions, { withName = false, withCom
     isOpen ? null : `${capitalize(text)}.`,
     root && `It needs a rerun of ${root.job}.`,
     blocked.length && `Blocks ${formatNames(blocked)}.`,
-    (repair.force || repair.confirm) && "It may have succeeded, so check before you repeat it.",
+    (repair.force || repair.confirm) && `${nameSubject(series)} may have succeeded, so check before you repeat it.`,
     repair.action === "dismiss" && `${capitalize(repair.note)}.`,
   ];
   const when = [times ?? renderDue(series, first), node && ` on ${node}`];
@@ -74,7 +71,12 @@ export function renderSeries(series, model, actions, { withName = false, withCom
   );
 }
 
-/** Return the buttons of a series. Only a rerun reaches another node, so a link stands for the rest. */
+/** The repair of a child may be that of its ancestor, which is then the job to check. */
+function nameSubject({ job, repair }) {
+  return repair.job === job ? "It" : repair.job;
+}
+
+/** Return the buttons of a series. A manual run does not reach another node, so a link stands for it. */
 function renderRepairs(series, model, actions) {
   const { action, confirm, job, from, node, address } = series.repair;
   const guard = { "aria-disabled": model.refused && "true", title: model.refused };
@@ -82,15 +84,14 @@ function renderRepairs(series, model, actions) {
   // Only a person's check can choose between a confirmation and a rerun, so neither is the primary button.
   const look = confirm ? guard : { ...guard, class: "primary" };
   const rerun = action !== "dismiss" && renderButton("again", verb, () => actions.repair(series), look);
-  if (node && node !== model.summary?.node_name) {
-    const text = `${action === "rerun" ? "Dismiss" : "Repair"} it on ${node}`;
-    const link = /^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text);
-    return [action === "rerun" && rerun, link];
+  if (action === "run" && node && node !== model.summary?.node_name) {
+    const text = `Repair it on ${node}`;
+    return [/^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text)];
   }
   const markDone = () => actions.confirm({ job, at: from, node });
-  const isOneStep = series.count === 1 && !series.blocked_by && action !== "dismiss";
+  const isOneStep = series.count === 1 && job === series.job && action !== "dismiss";
   return [
-    confirm && renderButton("ok", "It succeeded…", markDone, guard),
+    confirm && renderButton("ok", `${nameSubject(series)} succeeded…`, markDone, guard),
     rerun,
     renderButton(null, "Dismiss…", () => actions.dismiss({ ...series, node }), guard),
     !confirm && isOneStep && renderButton(null, "Done by hand…", markDone, { ...guard, quiet: true }),

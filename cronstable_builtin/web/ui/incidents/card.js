@@ -36,7 +36,7 @@ function renderFailure({ name, job, last, series, since, count, output }, model,
   const times =
     count === "1"
       ? ["Once, at ", renderTime(since), ", "]
-      : [`${count} times in a row since `, renderTime(since), ", the last "];
+      : [`${count} runs in a row since `, renderTime(since), ", the last "];
   const isStuck = getRunState(last) === "stuck";
   const when = last.missed ? describeMiss(last) : [times, formatAge(last.finished_at)];
   const reason = last.skip_reason && model.explainReason(last.skip_reason, last.skip_detail);
@@ -58,7 +58,8 @@ function renderFailure({ name, job, last, series, since, count, output }, model,
 }
 
 /** Return the buttons for a job's latest failure. An undone series that includes it has its own. */
-function renderButtons({ name, incident: last, retry, removed, nodes, health_note: note }, series, model, actions) {
+function renderButtons(job, series, model, actions) {
+  const { name, incident: last, next_repair: next, retry, removed, nodes, health_note: note } = job;
   const refused = model.refused ?? (removed ? `only ${last.node} has this job` : null);
   const guard = { "aria-disabled": refused && "true", title: refused };
   const [at, isStuck] = [last.scheduled_at, last.skip_reason === "stuck"];
@@ -69,9 +70,10 @@ function renderButtons({ name, incident: last, retry, removed, nodes, health_not
     actions.dismiss({ job: name, first: at, last: last.skipped_until ?? at, node, orIncident: true });
   const close = () => actions.dismissIncident({ job: name, node });
   const confirm = () => actions.confirm({ job: name, at, node });
+  const rerun = () => (last.missed && next?.node === node ? actions.repair(next) : actions.rerun(name, last));
   const repairs = [
     isOccurrence && isInDoubt ? renderButton("ok", "It succeeded…", confirm, guard) : null,
-    renderButton("again", at ? "Rerun" : "Run now", () => actions.rerun(name, last), guard),
+    renderButton("again", at ? "Rerun" : "Run now", rerun, guard),
     !retry ? renderButton(null, "Dismiss…", isOccurrence ? dismiss : close, guard) : null,
     isOccurrence && !isInDoubt && !retry && !(last.skipped_count > 1)
       ? renderButton(null, "Done by hand…", confirm, guard)
@@ -81,7 +83,7 @@ function renderButtons({ name, incident: last, retry, removed, nodes, health_not
     "div",
     { class: "buttons", data: { run: last.run_id ?? `${at} ${last.skipped_until}` } },
     isStuck ? renderButton("stop", "Cancel the run", () => actions.cancel(name), guard) : !isListed && repairs,
-    note && isOccurrence && !retry ? renderButton(null, "Close the incident…", close, guard) : null,
+    note && isOccurrence && !retry ? renderButton(null, "Release the job…", close, guard) : null,
     retry ? renderButton("stop", "Cancel the retry", () => actions.cancel(name), guard) : null,
     last.run_id && !isListed ? renderButton("log", "Output", () => actions.show(name, "log", last.run_id)) : null,
   );

@@ -1,6 +1,7 @@
-// What the page knows of an incident: its cause, the incidents with the same error, and what a rerun would repeat.
+// What the page knows of an incident: its cause, and the incidents with the same error.
 
 import { formatExit } from "../format.js";
+import { getRunState } from "../health.js";
 
 const MAX_STREAK = 1000; // the node stops counting here
 const MAX_COMPARED_LENGTH = 500;
@@ -20,12 +21,9 @@ function describeUndone(series) {
   return { last: { run_id: run, node, finished_at: series.at(-1).last }, cause: text, since: first, count: `${count}` };
 }
 
-/** The node's streak leaves out interrupted runs, so they are added here. */
-function describeFailure(job) {
-  const { incident: last, failure_streak: streak } = job;
-  const outcomes = (job.nodes?.find(({ node }) => node === last.node) ?? job).history.map((run) => run.outcome);
-  const unknown = outcomes.slice(outcomes.lastIndexOf("success") + 1).filter((outcome) => outcome === "unknown");
-  const count = Math.max(1, (streak?.count ?? 0) + unknown.length);
+function describeFailure({ incident: last, failure_streak: failures }) {
+  const streak = getRunState(last) === "interrupted" ? null : failures; // The streak has only the earlier failures.
+  const count = streak?.count ?? 1;
   return {
     last,
     cause: formatExit(last),
@@ -54,16 +52,4 @@ function identifyError({ name, cause, last, output }) {
   if (last.run_id && (!output || (output.problem && !output.error))) return name;
   const ownName = new RegExp(`(?<!\\w)${name.replace(/\W/g, "\\$&")}(?!\\w)`, "g");
   return [cause, output?.error?.replace(ownName, "").slice(0, MAX_COMPARED_LENGTH).replace(INCIDENTAL, "")];
-}
-
-/** Return the items of POST /rerun that repair an incident. A manual run or a stuck one has none. */
-export function listOccurrences({ name, job, last, series, isUndone }) {
-  if (job.removed) return [];
-  if (isUndone) {
-    const { action, job: root, from, node } = series[0].repair;
-    return ["rerun", "backfill"].includes(action) ? [{ job: root, scheduledAt: from, node }] : [];
-  }
-  if (!last.scheduled_at || last.params || last.skip_reason === "stuck") return [];
-  const nodes = job.nodes ? [last, ...job.nodes.filter((each) => each.failing)].map(({ node }) => node) : [null];
-  return [...new Set(nodes)].map((node) => ({ job: name, scheduledAt: last.scheduled_at, node }));
 }

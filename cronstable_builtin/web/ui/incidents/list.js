@@ -3,7 +3,7 @@
 import { h, renderButton, setChildren, updateChildren, updateTree } from "../dom.js";
 import { Selection } from "../selection.js";
 import { renderBody, renderErrorLine, renderSubject } from "./card.js";
-import { compareNames, groupIncidents, listOccurrences } from "./facts.js";
+import { groupIncidents } from "./facts.js";
 
 const PHONE = "(max-width: 40rem)";
 const MAX_ALWAYS_OPEN = 3; // with more incidents, the cards in a group or on a phone begin closed
@@ -26,11 +26,9 @@ export class IncidentList {
       this.#hovered = type === "pointerenter";
     };
     this.element = h("ol", { class: "decisions incidents", on: { pointerenter: track, pointerleave: track } });
-    this.#selection = new Selection([["again", "Rerun…", (...names) => this.#rerun(names)]], () => this.#drawCards());
+    this.#selection = new Selection([["again", "Rerun…", (...names) => this.#actions.rerunListed(names)]], () => this.#drawCards());
     this.bar = this.#selection.bar;
-    this.rerunAll = renderButton("again", "Rerun all…", () => this.#rerun(listNames(this.#incidents)), {
-      hidden: true,
-    });
+    this.rerunAll = renderButton("again", "Rerun all…", () => this.#actions.rerunListed([]), { hidden: true });
   }
 
   /** True while the pointer or the focus is in the list. */
@@ -51,14 +49,7 @@ export class IncidentList {
   }
 
   #canRerunTogether(incidents) {
-    return this.#model.refused === null && incidents.filter((each) => listOccurrences(each).length).length > 1;
-  }
-
-  #rerun(names) {
-    const wanted = new Set(names);
-    const chosen = this.#incidents.filter(({ name }) => wanted.has(name)).sort(compareNames);
-    const without = chosen.filter((each) => !listOccurrences(each).length);
-    this.#actions.rerunSeveral(chosen.flatMap(listOccurrences), listNames(without));
+    return this.#model.refused === null && incidents.reduce((sum, { job }) => sum + (job.to_repair ?? 0), 0) > 1;
   }
 
   #drawCards() {
@@ -79,7 +70,7 @@ export class IncidentList {
     const look = { class: "primary", data: { key: JSON.stringify(names) } };
     const lines = [
       h("h2", {}, `${names.length} jobs: ${cause}`),
-      this.#canRerunTogether(members) && renderButton("again", "Rerun these…", () => this.#rerun(names), look),
+      this.#canRerunTogether(members) && renderButton("again", "Rerun these…", () => this.#actions.rerunListed(names), look),
       output?.error && renderErrorLine(output),
     ];
     updateTree(group.firstChild, lines.filter(Boolean));

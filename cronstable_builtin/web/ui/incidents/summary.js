@@ -9,7 +9,7 @@ const MAX_LINES = 60;
 export function summarize(incidents, count) {
   const failing = incidents.filter((incident) => !incident.isUndone);
   const total = count && `${count} to repair`;
-  if (!failing.length) return total || "No failing jobs.";
+  if (!failing.length) return total || "Nothing to repair.";
   const since = formatShortTime(Math.min(...failing.map((incident) => Date.parse(incident.since))));
   const causes = new Set(failing.map((incident) => incident.cause));
   const subject = failing.length === 1 ? `${failing[0].name} fails` : `${failing.length} jobs fail`;

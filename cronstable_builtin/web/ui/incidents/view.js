@@ -18,7 +18,7 @@ const DRAW_DELAY_MS = 250;
 const RETRY_MS = 10_000; // missing output may reach the archive later
 
 export class IncidentsView {
-  title = "Incidents";
+  title = "To repair";
   #model;
   #api;
   #actions;
@@ -42,7 +42,7 @@ export class IncidentsView {
     this.tail = h("div", { class: "tail" });
     queueMicrotask(() => this.refresh("jobs"));
     const bar = h("div", { class: "bar" }, this.verdict, this.list.rerunAll, this.copy);
-    return h("section", { "aria-label": "Incidents" }, bar, this.list.element, this.more, this.tail, this.list.bar);
+    return h("section", { "aria-label": "To repair" }, bar, this.list.element, this.more, this.tail, this.list.bar);
   }
 
   refresh(change) {
@@ -127,7 +127,7 @@ export class IncidentsView {
     this.more.hidden = this.#incidents.length <= this.#limit;
     this.list.draw(this.#incidents, this.#limit);
     const lines = mergeOutput(this.#incidents).map(renderLine);
-    const props = { class: "lines static", tabindex: "0", "aria-label": "The last lines of the failing jobs" };
+    const props = { class: "lines static", tabindex: "0", "aria-label": "The last lines of the failed jobs" };
     updateChildren(this.tail, lines.length ? [h("h2", {}, "Latest output"), h("ol", props, lines)] : []);
   }
 
@@ -141,7 +141,7 @@ export class IncidentsView {
       // The clipboard needs HTTPS or localhost. Let the user copy the text by hand.
       const box = h(
         "textarea",
-        { readonly: true, rows: 12, autofocus: true, "aria-label": "The incident as Markdown" },
+        { readonly: true, rows: 12, autofocus: true, "aria-label": "The list as Markdown" },
         text,
       );
       box.addEventListener("focus", () => box.select());

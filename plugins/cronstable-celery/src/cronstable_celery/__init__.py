@@ -72,6 +72,9 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
         parse=parse,
         describe=lambda settings: f"Celery task {settings.task}",
         check=lambda settings, options: settings.check_job(options),
+        ignored_keys=dict.fromkeys(
+            ("successExitCodes", "failsWhen.nonzeroReturn"), "remove it, and catch the exception in the task"
+        ),
     )
 
 

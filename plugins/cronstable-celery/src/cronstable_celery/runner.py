@@ -113,6 +113,14 @@ class CeleryRunner:
         self._revoked[handle] = Revoke(handle.removesuffix(ACCEPTED), "SIGTERM" if grace else "SIGKILL")
         await self._call(self._revoked[handle])
 
+    async def is_run_alive(self, handle: str) -> bool:
+        """Ask the workers, unless the task has a result or was lost. They have denied a lost task several times."""
+        if self._lost is not None or ((record := await self._read(handle)) is not None and record.end is not None):
+            return False
+        is_located = await self._ask_workers(handle)
+        self._questions.pop(handle, None)
+        return is_located
+
     async def find(self, occurrence: Occurrence) -> str | None:
         """Look for the task's record in the result backend. If it has none, ask the workers."""
         task_id = make_task_id(occurrence)

@@ -110,6 +110,11 @@ class ContainerRun:
             return describe_absence(self._handle.container)
         return describe_unknown("the container has been started again since")
 
+    async def is_alive(self) -> bool:
+        """Return True if the container has started this run, and has not ended."""
+        found = await self._inspect()
+        return found is not None and not (found.state.is_new or found.state.has_ended)
+
     async def _has_ended(self) -> bool:
         found = await self._inspect()
         return found is None or found.state.has_ended

@@ -188,6 +188,12 @@ class ExecRun:
             self._host_pid = found.pid
         return found
 
+    async def is_alive(self) -> bool:
+        """Return True if the command runs, or if a stop has not ended all its processes yet."""
+        if (stop := self._shared.stops.get(str(self.handle))) is not None and not stop.done.is_set():
+            return await self._has_processes()
+        return not self._is_result_gone and await self._is_running(await self._inspect())
+
     async def _has_ended(self) -> bool:
         """An error counts as no, because the stream may still work."""
         with suppress(RunnerUnavailable):

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-import math
 import zlib
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Final
 
 import anyio
 from msgspec import Struct
 
-from cronstable.api import Seconds, WriteOutput
+from cronstable.api import RunnerUnavailable, Seconds, TransferLimit, WriteOutput
 from cronstable_docker.client import Engine, Refusal
+from cronstable_docker.connection import Response
 from cronstable_docker.objects import Container
 from cronstable_docker.output import DamagedOutput, Output, Stream, copy_frames
 from cronstable_docker.shared import Shared
@@ -23,6 +24,9 @@ LOG_TIMEOUT: Final[Seconds] = 60.0
 END_CHECK: Final[Seconds] = 0.25
 BATCH: Final = 262_144
 """The bytes of an ended log that are passed on at once. The host has a fixed cost for each piece."""
+LAST_LINES: Final = 100
+LAST_LINES_TIMEOUT: Final[Seconds] = 5.0
+_CUT: Final = b"[... lines were cut ...]\n"
 _ROTATED: Final = "the engine has rotated the log during the run"
 
 
@@ -49,27 +53,29 @@ class ContainerLog:
         self._engine, self._shared, self._write = engine, shared, write
         self._since, self._is_overdue = since, is_overdue
         self._written, self._read = defaultdict[str, _Extent](_Extent), defaultdict[str, _Extent](_Extent)
+        self._limit = TransferLimit()
         self.gap: str | None = None
 
     async def copy_live(self, container: Container, has_ended: Callable[[], Awaitable[bool]]) -> None:
         """Copy the log until its stream ends. That says nothing about the run, and neither does an error."""
+
+        async def should_leave() -> bool:
+            if not await has_ended():
+                return False
+            self._limit.start()
+            # The log of a user's container may be rotated or removed, so its stream may be the only whole copy.
+            return self._engine.is_podman or not self._since
+
         if self.gap is not None:
             return
         output = Output()
         self._read.clear()
         self._shared.spawn(partial(output.fill, partial(self._fetch, container, follow=True)))
         try:
-            await output.drain(self._pass_on, has_ended, check_every=self._choose_check_interval())
+            # Podman skips lines of a followed log once the container has ended.
+            await output.drain(self._pass_on, has_ended, should_leave, 0 if self._engine.is_podman else END_CHECK)
         except DamagedOutput as error:
             self.gap = str(error)
-
-    def _choose_check_interval(self) -> Seconds:
-        """Return how soon ``copy_live`` should notice the end, and leave the backlog to ``copy_rest``."""
-        # Podman skips lines of a followed log once the container has ended.
-        if self._engine.is_podman:
-            return 0
-        # The log of a user's container may be rotated or removed, so its stream may be the only whole copy.
-        return math.inf if self._since else END_CHECK
 
     async def copy_rest(self, container: Container) -> None:
         """Read the log of an ended container, because a followed one can end before the last lines."""
@@ -80,6 +86,7 @@ class ContainerLog:
             silence.deadline = anyio.current_time() + LOG_TIMEOUT
 
         self._read.clear()
+        self._limit.start()
         try:
             with anyio.fail_after(LOG_TIMEOUT) as silence:
                 await self._fetch(container, write, follow=False)
@@ -88,11 +95,45 @@ class ContainerLog:
             self.gap = f"the container's log cannot be read, because {refusal}"
         except DamagedOutput as error:
             self.gap = str(error)
+            if self._limit.is_exceeded:
+                await self._copy_last_lines(container)
+            if container.state.exit_code == 0 and (self._limit.is_exceeded or self._is_overdue()):
+                for stream in ("stdout", "stderr"):
+                    await self._mark_if_lost(container, stream)
+
+    async def _copy_last_lines(self, container: Container) -> None:
+        async def write(stream: Stream, data: bytes) -> None:
+            await self._write(stream, data if stream in marked else _CUT + data)
+            self._written[stream] = self._written[stream].add(data)
+            marked.add(stream)
+
+        marked: set[Stream] = set()
+        with anyio.move_on_after(LAST_LINES_TIMEOUT), suppress(RunnerUnavailable):
+            async with self._open(container, stdout=1, stderr=1, tail=LAST_LINES) as response:
+                await copy_frames(response, write, is_terminal=container.config.tty)
+
+    async def _mark_if_lost(self, container: Container, stream: Stream) -> None:
+        """Write a notice to a stream whose lines were all cut, because ``failsWhen`` judges whether it has any."""
+
+        async def look(found: Stream, data: bytes) -> None:
+            if found == stream:
+                search.cancel()
+
+        if not self._written[stream].size:
+            with anyio.fail_after(LOG_TIMEOUT), anyio.CancelScope() as search, suppress(DamagedOutput):
+                async with self._open(container, **{stream: 1}) as response:
+                    await copy_frames(response, look, is_terminal=container.config.tty)
+            if search.cancel_called:
+                await self._write(stream, _CUT)
 
     async def _fetch(self, container: Container, write: WriteOutput, *, follow: bool) -> None:
-        query = {"stdout": 1, "stderr": 1, "follow": int(follow)} | ({"since": self._since} if self._since else {})
-        async with self._engine.open("GET", f"/containers/{container.id}/logs", None, None, **query) as response:
-            await copy_frames(response, write, is_terminal=container.config.tty, batch=1 if follow else BATCH)
+        async with self._open(container, stdout=1, stderr=1, follow=int(follow)) as response:
+            batch = 1 if follow else BATCH
+            await copy_frames(response, write, is_terminal=container.config.tty, batch=batch, limit=self._limit)
+
+    def _open(self, container: Container, **query: int) -> AbstractAsyncContextManager[Response]:
+        query |= {"since": self._since} if self._since else {}
+        return self._engine.open("GET", f"/containers/{container.id}/logs", None, None, **query)
 
     async def _pass_on(self, stream: Stream, data: bytes) -> None:
         if self._is_overdue():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import struct
 from collections.abc import Awaitable, Callable
 from itertools import groupby
@@ -11,7 +10,7 @@ from typing import Final, Literal, TypeAlias
 
 import anyio
 
-from cronstable.api import RunnerUnavailable, Seconds, WriteOutput
+from cronstable.api import RunnerUnavailable, Seconds, TransferLimit, WriteOutput
 from cronstable_docker.connection import Response
 
 Stream: TypeAlias = Literal["stdout", "stderr"]
@@ -30,13 +29,20 @@ class DamagedOutput(RunnerUnavailable):
     """The rest of the output cannot be had. The text says why."""
 
 
-async def copy_frames(response: Response, write: WriteOutput, *, is_terminal: bool = False, batch: int = 1) -> None:
+async def copy_frames(
+    response: Response,
+    write: WriteOutput,
+    *,
+    is_terminal: bool = False,
+    batch: int = 1,
+    limit: TransferLimit | None = None,
+) -> None:
     """Pass on the content of the frames, with neighbours of one stream joined. A terminal's output has no frames.
 
     Output is held back until there are ``batch`` bytes of it, or the response ends.
     """
     rest = b""
-    while data := await _gather(response, batch):
+    while data := await _gather(response, batch, limit or TransferLimit()):
         frames, rest = ([(1, data)], b"") if is_terminal else _split_frames(rest + data)
         for number, neighbours in groupby(frames, key=itemgetter(0)):
             if number not in _STREAMS:
@@ -46,10 +52,14 @@ async def copy_frames(response: Response, write: WriteOutput, *, is_terminal: bo
         raise RunnerUnavailable("the output broke off")
 
 
-async def _gather(response: Response, size: int) -> bytes:
-    data = bytearray()
+async def _gather(response: Response, size: int, limit: TransferLimit) -> bytes:
+    data, asked_at = bytearray(), anyio.current_time()
     while len(data) < size and (piece := await response.receive()):
+        if limit.is_exceeded:
+            raise DamagedOutput("the connection to the engine was too slow")
         data += piece
+        limit.count(len(piece), anyio.current_time() - asked_at)
+        asked_at = anyio.current_time()
     return bytes(data)
 
 
@@ -84,19 +94,23 @@ class Output:
                 return
 
     async def drain(
-        self, write: WriteOutput, has_ended: Callable[[], Awaitable[bool]], *, check_every: Seconds = math.inf
+        self,
+        write: WriteOutput,
+        has_ended: Callable[[], Awaitable[bool]],
+        should_leave: Callable[[], Awaitable[bool]] | None = None,
+        check_every: Seconds = 0,
     ) -> bool:
         """Pass the output on until the source ends, or stays silent after the run's end. Then close it.
 
         Return True if the source has ended without an error.
-        With ``check_every``, it stops once it sees the run's end. With 0, it passes on nothing that came after it.
+        It also stops if ``should_leave`` says so. With a ``check_every`` of 0, it asks that before each piece.
         """
         was_over, check_at = False, anyio.current_time() + check_every
         try:
             while True:
                 if frames := await self._receive():
-                    if anyio.current_time() >= check_at:
-                        if await has_ended():
+                    if should_leave is not None and anyio.current_time() >= check_at:
+                        if await should_leave():
                             return False
                         check_at = anyio.current_time() + check_every
                     for stream, neighbours in groupby(frames, key=lambda frame: frame[0]):

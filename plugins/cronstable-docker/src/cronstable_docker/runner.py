@@ -9,7 +9,6 @@ from typing import Final
 import anyio
 
 from cronstable.api import (
-    ConcurrencyPolicy,
     Host,
     JobOptions,
     Occurrence,
@@ -48,14 +47,11 @@ class DockerRunner:
     def __init__(self, settings: Settings, host: Host, shared: Shared) -> None:
         self._settings, self._host, self._shared = settings, host, shared
         self._engine: Engine | None = None
-        self._job: str | None = None
         self._launches: dict[str, Launch] = {}
         self._runs: dict[str, ExecRun | ContainerRun] = {}
 
     async def start(self, request: StartRequest) -> str:
         """Start the run. If a pull takes longer than the host waits, it goes on during ``follow``."""
-        self._job = request.occurrence.job
-        self._check_unended_runs(self._job)
         clock, deadline = self._host.clock, anyio.current_time() + START_TIMEOUT
         try:
             with anyio.fail_after(PREPARE_TIMEOUT):
@@ -118,13 +114,6 @@ class DockerRunner:
             raise StartRefused(launch.refusal)
         return name
 
-    def _check_unended_runs(self, job: str) -> None:
-        """Refuse to start beside a run that the host has given up, and that may still be working."""
-        if self._get_options(job).concurrency_policy is not ConcurrencyPolicy.ALLOW:
-            for handle, stop in self._shared.stops.items():
-                if stop.job == job and not stop.done.is_set() and (earlier := ExecHandle.parse(handle)):
-                    raise StartRefused(f"run {earlier.run_id} could not be ended, and is still running")
-
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
         """Copy both streams, and return the run's end."""
         engine = await self._open()
@@ -140,14 +129,17 @@ class DockerRunner:
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """Begin to end the run. ``follow`` returns only when the end is confirmed."""
-        self._shared.stop(handle, self._job, grace, self._get_run(handle, await self._open()).end)
+        self._shared.stop(handle, grace, self._get_run(handle, await self._open()).end)
+
+    async def is_run_alive(self, handle: str) -> bool:
+        """Return True if the container or one of the command's processes still runs."""
+        return await self._get_run(handle, await self._open()).is_alive()
 
     async def find(self, occurrence: Occurrence) -> str | None:
         """Look the attempt up on this node's engine. None does not mean that it has not run on another.
 
         The start of a stopped container is never found, because the engine does not know which attempt it was.
         """
-        self._job = occurrence.job
         engine, project = await self._open(), await self._open_project()
         name, settings = self._name(occurrence, project), self._settings
         if settings.image is not None:

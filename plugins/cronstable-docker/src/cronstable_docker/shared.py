@@ -98,7 +98,7 @@ class Shared:
         self.launches[name] = launch
         self.spawn(run)
 
-    def stop(self, handle: str, job: str | None, grace: Seconds, end: Callable[[Stop], Awaitable[None]]) -> None:
+    def stop(self, handle: str, grace: Seconds, end: Callable[[Stop], Awaitable[None]]) -> None:
         """End a run by calling ``end``, or shorten the grace period if it is already being ended."""
 
         async def run(stop: Stop) -> None:
@@ -108,7 +108,7 @@ class Shared:
             del self.stops[handle]
 
         if handle not in self.stops:
-            self.stops[handle] = Stop(job, self._host.clock)
+            self.stops[handle] = Stop(self._host.clock)
             self.spawn(partial(run, self.stops[handle]))
         self.stops[handle].limit(grace)
 

@@ -19,8 +19,7 @@ class Stop:
     ``has_signalled`` stays False if the run ends by itself. ``kill_at`` is the boot time at which SIGKILL is due.
     """
 
-    def __init__(self, job: str | None, clock: Clock) -> None:
-        self.job = job
+    def __init__(self, clock: Clock) -> None:
         self.done = anyio.Event()
         self.has_signalled = False
         self.kill_at = math.inf

@@ -61,6 +61,22 @@ async def test_a_cancel_reaches_the_program_and_no_later_step_starts(world, imag
     assert run.output["stdout"].replace(b"Terminated\n", b"") == b"begun\ncleaned up\n"
 
 
+@pytest.mark.parametrize("image", ["busybox:1", "debian:1"])
+@pytest.mark.parametrize("target", ["$$", "0"])
+async def test_a_command_that_aborts_itself_fails(world, image, target):
+    run = await world.start(image=image, command=f"kill {target}; echo went on")
+    assert ((await world.wait_for_end(run)).exit_code, run.output["stdout"]) == (143, b"")
+
+
+async def test_a_pod_that_ignores_a_cancel_is_alive(world):
+    run = await world.start(command="trap '' TERM; echo begun; sleep 200")
+    await world.until(lambda: run.output["stdout"])
+    await run.runner.cancel(run.handle, 15)
+    assert await run.runner.is_run_alive(run.handle)
+    await world.wait_for_end(run)
+    assert not await run.runner.is_run_alive(run.handle)
+
+
 async def test_kubernetes_enforces_the_timeout_if_no_daemon_does(world):
     end = await world.wait_for_end(await world.start(options=JobOptions(execution_timeout=1)))
     assert (end.exit_code, end.failure) == (-100, "executionTimeout of 1 s expired; Kubernetes ended the Job")
@@ -71,6 +87,18 @@ async def test_a_rotated_log_is_whole_for_its_follower_and_a_later_one_names_the
     await world.wait_for_end(run)
     assert run.output["stdout"].count(b"\n") == 200_001
     assert "has rotated the log" in (await world.wait_for_end(world.follow(run.handle))).missing_output
+
+
+@pytest.mark.parametrize(("lines", "cause"), [(50_000, "the connection to Kubernetes was too slow"), (3, None)])
+async def test_a_slow_log_is_cut_but_keeps_its_last_lines_and_the_result(world, monkeypatch, lines, cause):
+    first = await world.start(command=f"seq {lines}; exit 3")
+    await world.wait_for_end(first)
+    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", -1)
+    run = world.follow(first.handle)
+    assert await world.wait_for_end(run) == RunEnd(3, missing_output=cause)
+    whole, (head, mark, tail) = first.output["stdout"], run.output["stdout"].partition(b"[... lines were cut ...]\n")
+    assert (whole.startswith(head), whole.endswith(tail), bool(mark)) == (True, True, bool(cause))
+    assert (tail or head).count(b"\n") == min(lines, 100)
 
 
 async def test_a_missing_program_is_named(world):

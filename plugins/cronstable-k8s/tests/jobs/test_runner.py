@@ -36,7 +36,27 @@ def condition(kind, status, reason, message):
 
 
 class TestContract(RunnerContract):
-    pass
+    @pytest.fixture
+    def harness(self, harness, monkeypatch):
+        """Start the pods when they are counted, because no kubelet does."""
+
+        async def count_running(count=harness.count_running):
+            number = await count()
+            for pod in harness.list_active_pods():
+                harness.kubelet.start(pod)
+            return number
+
+        monkeypatch.setattr(harness, "count_running", count_running)
+        return harness
+
+
+@pytest.mark.anyio
+async def test_a_pod_on_a_silent_node_is_not_known_to_live(harness):
+    run = await harness.start()
+    for ready in (True, False):
+        conditions = [{"type": "Ready", "status": str(ready)}, {"type": "ContainersReady", "status": "True"}]
+        harness.kubelet.set_status(await harness.find_pod(), "Running", [RUNNING], conditions=conditions)
+        assert await run.runner.is_run_alive(run.handle) is ready
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,10 @@
-"""The hook of the ``ssh`` runner. Every command imports this module, so it does not import the runner."""
+"""The hooks of the ``ssh`` runner. Every command imports this module, so it does not import the runner."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from cronstable.api import RunnerBackend, hookimpl
+from cronstable.api import RuleProvider, RunnerBackend, hookimpl
 from cronstable_ssh.settings import SCHEMA, check_job, describe, parse
 
 
@@ -19,8 +19,15 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
         parse=parse,
         describe=describe,
         interrupted_if_unknown=True,
+        enforces_timeout=True,
         capture_stdout=True,
         secret_variables=True,
         verbatim=frozenset({"command"}),
         check=check_job,
     )
+
+
+@hookimpl
+def cronstable_admission_rules() -> Iterable[RuleProvider]:
+    """Register the check of parents and children. It never holds a run back."""
+    yield RuleProvider(name="ssh-chains", factory="cronstable_ssh.chains:ChainCheck", keys=frozenset({"jobs[].ssh"}))

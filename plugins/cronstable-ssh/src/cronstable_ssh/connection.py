@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import signal
-from collections.abc import Mapping
-from contextlib import suppress
+import socket
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 import anyio
@@ -34,7 +37,8 @@ _OPTIONS: Final = (
     "PermitLocalCommand=yes",
     f"LocalCommand=echo {AUTHENTICATED}",
 )
-_VARIABLES: Final = {"SHELL": "/bin/sh", "SSH_ASKPASS_REQUIRE": "never"}
+_SHELL: Final = str(Path(__file__).with_name("shell.sh"))
+_VARIABLES: Final = {"SHELL": _SHELL if os.access(_SHELL, os.X_OK) else "/bin/sh", "SSH_ASKPASS_REQUIRE": "never"}
 """``LocalCommand`` and ``ProxyJump`` run in ``$SHELL``, which is ``nologin`` for a service's account."""
 _LOGIN: Final = (
     "exec /bin/sh -c 'read cronstable_login _ </proc/uptime; export cronstable_login; "
@@ -42,19 +46,19 @@ _LOGIN: Final = (
 )
 """Works in any login shell. The blank line ends whatever that shell has printed."""
 _NOISE: Final = re.compile(
-    r"^(kex_exchange_identification|ssh: connect to host \S+ port \d+|ssh): |.* by UNKNOWN port.*"
+    r"^(kex_exchange_identification|ssh: connect to host \S+ port \d+|ssh|\S+@\S+): |.* by UNKNOWN port.*"
 )
 
 
 class Connection:
     """A login. The caller limits the time of each read and write."""
 
-    def __init__(self, process: Process) -> None:
-        assert process.stdin is not None
+    def __init__(self, process: Process, stdin: socket.socket) -> None:
         assert process.stdout is not None
         assert process.stderr is not None
-        self._process, self._input, self._errors = process, process.stdin, process.stderr
+        self._process, self._input, self._errors = process, stdin, process.stderr
         self._output = BufferedByteReceiveStream(process.stdout)
+        self._skipped = b""  # the last line since an answer, with which ``nologin`` gives its reason
 
     @classmethod
     async def open(cls, target: str, config_file: str | None, environ: Mapping[str, str]) -> Connection:
@@ -62,19 +66,24 @@ class Connection:
         config = () if config_file is None else ("-F", config_file)
         argv = ("ssh", *config, *(f"-o{option}" for option in _OPTIONS), "--", target, _LOGIN)
         try:
+            # With a pipe, asyncio of Python 3.11.2 logs a traceback for a write to a client that has just ended.
+            ours, theirs = socket.socketpair()
             # A cancelled call would hide whether the client has logged in.
-            with anyio.CancelScope(shield=True):
-                process = await anyio.open_process(argv, env={**environ, **_VARIABLES}, start_new_session=True)
+            with theirs, ExitStack() as on_error, anyio.CancelScope(shield=True):
+                on_error.enter_context(ours).setblocking(False)
+                env = {**environ, **_VARIABLES}
+                process = await anyio.open_process(argv, stdin=theirs.fileno(), env=env, start_new_session=True)
+                on_error.pop_all()
         except FileNotFoundError:
             raise RunnerUnavailable("the daemon's PATH has no `ssh`, so install openssh-client") from None
         except OSError as error:
             raise RunnerUnavailable(f"the daemon cannot run `ssh`: {error.strerror}") from None
-        return cls(process)
+        return cls(process, ours)
 
     async def send(self, data: bytes) -> None:
         """Write to the shell. A broken connection shows at the next read."""
-        with suppress(anyio.BrokenResourceError, OSError):
-            await self._input.send(data)
+        with suppress(OSError):
+            await asyncio.get_running_loop().sock_sendall(self._input, data)
 
     async def expect(self, *words: str) -> tuple[str, str]:
         """Skip to a line that begins with one of ``words``. Return that word and the rest, or blanks at the end."""
@@ -87,45 +96,53 @@ class Connection:
                 return "", ""
             word, _, rest = line.decode(errors="replace").partition(" ")
             if word in words:
-                return word, shorten(rest)
+                self._skipped = b""
+                return word, rest
+            self._skipped = line.strip() or self._skipped
 
-    async def receive(self, limit: int) -> bytes:
-        """Return up to ``limit`` bytes, or none at the end."""
+    async def read_answer(self, *words: str) -> str:
+        """Return the rest of the next line that begins with one of ``words``, or raise ``RunnerUnavailable``."""
+        word, rest = await self.expect(*words)
+        if not word:
+            raise RunnerUnavailable(await self.read_error())
+        return rest
+
+    async def receive(self, length: int) -> bytes:
+        """Return ``length`` bytes, or raise ``RunnerUnavailable``."""
         try:
-            return await self._output.receive(min(limit, MAX_BYTES))
-        except anyio.EndOfStream:
-            return b""
+            return await self._output.receive_exactly(length)
+        except anyio.IncompleteRead:
+            raise RunnerUnavailable(await self.read_error()) from None
+
+    @contextmanager
+    def limit_silence(self, heartbeat: Seconds) -> Iterator[None]:
+        """Raise ``RunnerUnavailable`` if the block takes far longer than two heartbeats."""
+        with anyio.move_on_after(2 * heartbeat + 3) as scope:
+            yield
+        if scope.cancelled_caught:
+            raise RunnerUnavailable("the connection has gone silent")
 
     async def read_error(self) -> str:
         """Return the last words of a client that has ended."""
-        text = b""
+        text = self._skipped + b"\n"
         with anyio.move_on_after(EXIT_TIMEOUT):
             async for data in self._errors:
                 text = (text + data)[-MAX_BYTES:]
         lines = (_NOISE.sub("", line).strip(" .") for line in text.decode(errors="replace").splitlines())
         return shorten(", ".join([line for line in lines if line][-3:])) or "Connection closed"
 
-    async def wait(self) -> None:
-        """Give the client a moment to log out, so that sshd logs no broken connection."""
+    async def wait(self) -> int | None:
+        """Give the client a moment to log out, so that sshd logs no broken connection. Return its exit code."""
         with anyio.move_on_after(EXIT_TIMEOUT):
             await self._process.wait()
+        return self._process.returncode
 
-    async def abort(self) -> bool:
-        """End a login. Return True if it got through at the last moment, and may have run another program."""
-        self._kill()
-        with anyio.move_on_after(EXIT_TIMEOUT):
-            return bool((await self.expect(AUTHENTICATED))[0]) and not (await self.expect(READY))[0]
-        return True
-
-    def _kill(self) -> None:
-        """End the client and its proxies. What it has printed can still be read."""
+    async def close(self) -> None:
+        """End the client and its proxies, and release its pipes."""
         if self._process.returncode is None:
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(self._process.pid, signal.SIGKILL)
-
-    async def close(self) -> None:
-        """End the client, and release its pipes."""
-        self._kill()
+        self._input.close()
         with anyio.move_on_after(EXIT_TIMEOUT, shield=True):
             await self._process.aclose()
 

@@ -27,8 +27,8 @@ CLEANUP_INTERVAL: Final[Seconds] = 600.0
 _DROPPED: Final = re.compile("(read: |banner exchange: )?Connection (closed|reset|to .*: Broken pipe)")
 
 
-class Unanswered(RunnerUnavailable):
-    """The host accepted the key, but the shell did not answer. Another program may have run in its place."""
+class ForcedCommand(RunnerUnavailable):
+    """A login has ended with 0, but no shell answered. Another program has run in its place."""
 
 
 class _Queue:
@@ -71,20 +71,28 @@ class Logins:
         self._queues = defaultdict[tuple[str, str | None], _Queue](_Queue)
         self._open: set[Connection] = set()
 
-    async def open(self, target: str, config_file: str | None, timeout: Seconds, limit: Seconds) -> Connection:
-        """Return a connection whose shell is ready, within ``limit`` seconds. The host may be silent for ``timeout``.
+    async def open(
+        self, target: str, config_file: str | None, timeout: Seconds, limit: Seconds, *, has_fallback: bool
+    ) -> Connection:
+        """Return a connection whose shell is ready within ``limit`` seconds, or raise ``RunnerUnavailable``.
 
-        Raise ``Unanswered`` if something may have run on the host, and otherwise ``RunnerUnavailable``.
+        The host may be silent for ``timeout``. Its shell may take longer, unless there is another host to ask.
         """
         deadline = anyio.current_time() + limit
         connection = await self._authenticate(target, config_file, timeout, limit - SHELL_TIMEOUT)
         try:
-            with anyio.CancelScope(deadline=deadline):
+            wait = min(deadline - anyio.current_time(), timeout if has_fallback else math.inf)
+            with anyio.move_on_after(wait) as silence:
                 if (await connection.expect(READY))[0]:
                     return connection
-            raise Unanswered(
-                f"{target} accepted the login, but no shell answered; keys with a forced command are not supported"
-            )
+            if silence.cancelled_caught:
+                raise RunnerUnavailable(f"it accepted the key, but no shell answered within {wait:.0f} s")
+            if (code := await connection.wait()) == 0:
+                raise ForcedCommand(
+                    f"{target} accepted the login, but no shell answered; keys with a forced command are not supported"
+                )
+            how = "ended" if code is None else f"ended with exit code {code}"
+            raise RunnerUnavailable(f"the login {how}: {await connection.read_error()}")
         except BaseException:
             await self.close(connection)
             raise
@@ -106,8 +114,6 @@ class Logins:
                             raise RunnerUnavailable(reason)
                         # Other clients, or other names of this host, have used up the logins that sshd allows.
                         await self._host.clock.sleep(tries * RETRY_DELAY)
-            if connection is not None and await connection.abort():
-                raise Unanswered(f"{target} accepted the login too late")
             raise RunnerUnavailable("the time for the login ran out" if overall.cancel_called else reason)
         except BaseException:
             if connection is not None:

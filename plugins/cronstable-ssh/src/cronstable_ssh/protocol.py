@@ -1,20 +1,29 @@
-"""The handle of a run, the requests that ``target.sh`` executes, and the result that it sends."""
+"""The handle of a run, the requests that ``target.sh`` executes, and the status that it sends."""
 
 from __future__ import annotations
 
 import re
 import shlex
+from bisect import insort
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from importlib.resources import files
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.api import Occurrence, RunEnd, StartRefused
+from cronstable.api import Occurrence, RunEnd, Seconds, StartRefused
 from cronstable_ssh.settings import HOST, VARIABLE
+
+StreamName: TypeAlias = Literal["stdout", "stderr"]
+STREAMS: Final[tuple[StreamName, ...]] = ("stdout", "stderr")
+MAX_SECONDS: Final[Seconds] = 1e9
+"""A far longer time would overflow the arithmetic of a shell."""
 
 _SCRIPT: Final = shlex.quote(files("cronstable_ssh").joinpath("target.sh").read_text("ascii"))
 _HANDLE: Final = re.compile(rf"({HOST})/([0-9a-f]+-[0-9]+)(?: \((.*)\))?")
+_RESULT: Final = re.compile(r"([0-9]{1,3}) (-|[0-9]{1,12}) (whole|cut)(?: (no|yes|timeout) (\w+) (\w+) ([0-9]{1,12}))?")
+_PART: Final = re.compile(r" ((stdout|stderr)(?:\.([0-9]{1,18}))?)=([0-9]{1,18})")
 
 
 class Handle(Struct, frozen=True):
@@ -60,16 +69,59 @@ def format_command(argv: Sequence[str], variables: Mapping[str, str]) -> str:
     return f"{{ {exports}exec {shlex.join(argv)} </dev/null; }}\n"
 
 
-def parse_result(target: str, text: str, *, is_shortened: bool) -> RunEnd:
-    """Convert the line of a run's file ``result``. ``is_shortened``: one of its output files has shrunk."""
-    if (match := re.match(r"([0-9]{1,3}) (-|[0-9]{1,12}) (whole|cut)", text)) is None:
-        return RunEnd(1, f"the run's result on {target} is damaged", interrupted=True)
-    code, centiseconds, output = match.groups()
-    missing = f"it was deleted on {target}" if is_shortened else None
-    if output == "cut":
-        missing = f"{target} could not store it, and its disk may be full"
-    if centiseconds == "-":
+def format_time(seconds: Seconds | None) -> str:
+    """Return a time in the target's unit, which is centiseconds."""
+    return "-" if seconds is None else str(round(100 * min(seconds, MAX_SECONDS)))
+
+
+class Part(Struct, frozen=True, order=True):
+    """A file with the bytes from ``start`` to ``end`` of a stream."""
+
+    start: int
+    end: int
+    file: str
+
+
+class Status(Struct, frozen=True):
+    """What the target says of a run. ``end`` is None while it lives. ``stored`` has the state of each ended stream."""
+
+    line: str = ""
+    word: str = ""
+    end: RunEnd | None = None
+    parts: Mapping[StreamName, Sequence[Part]] = {}
+    stored: Mapping[StreamName, str] = {}
+
+
+def parse_status(target: str, line: str) -> Status:
+    """Convert a line of the script's ``read_status``."""
+    word, _, rest = line.partition(" ")
+    parts: dict[StreamName, list[Part]] = {name: [] for name in STREAMS}
+    for file, name, offset, size in _PART.findall(line):
+        start = int(offset or 0)
+        insort(parts[name], Part(start, start + int(size), file))
+    end: RunEnd | None = None
+    stored: dict[StreamName, str] = {}
+    if word == "lost":
+        end = RunEnd(1, f"{target} has restarted, or the run's supervisor there was killed", lost=True)
+    elif word == "unknown":
+        end = RunEnd(1, f"{target} has no record of the run", lost=True)
+    elif word == "ended":
+        end, stored = _parse_result(target, rest)
+    return Status(line, word, end, parts, stored)
+
+
+def _parse_result(target: str, text: str) -> tuple[RunEnd, dict[StreamName, str]]:
+    if (match := _RESULT.match(text)) is None:
+        return RunEnd(1, f"the run's result on {target} is damaged", interrupted=True), {}
+    code, centiseconds, first_parts, cancelled, *states, total = match.groups("")
+    if cancelled == "timeout":
+        end = RunEnd(int(code), duration=int(total) / 100, timed_out=True)
+    elif centiseconds == "-":
         # The next leader knows nothing of the cancel, and must not take exit code 0 for a success.
-        cause = f"a cancel or a timeout ended it on {target}"
-        return RunEnd(int(code), cause, missing_output=missing, interrupted=True)
-    return RunEnd(int(code), duration=int(centiseconds) / 100, missing_output=missing)
+        end = RunEnd(int(code), f"it was cancelled or timed out on {target}", interrupted=True)
+    else:
+        end = RunEnd(int(code), duration=int(centiseconds) / 100)
+    # A result of 2.6 does not say which stream was cut.
+    if "cut" in (states if cancelled else [first_parts]):
+        end = replace(end, missing_output=f"{target} could not store it, and its disk may be full")
+    return end, dict(zip(STREAMS, states, strict=True))

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 
@@ -20,11 +19,10 @@ from cronstable.api import (
     WriteOutput,
 )
 from cronstable_ssh.connection import Connection, shorten
-from cronstable_ssh.logins import Logins, Unanswered
-from cronstable_ssh.protocol import Handle, format_command, format_request, parse_result
+from cronstable_ssh.follower import Follower
+from cronstable_ssh.logins import ForcedCommand, Logins
+from cronstable_ssh.protocol import Handle, format_command, format_request, format_time, parse_status
 from cronstable_ssh.settings import Settings
-
-T = TypeVar("T")
 
 START_TIMEOUT: Final[Seconds] = 28.0
 FIND_TIMEOUT: Final[Seconds] = 4.5
@@ -36,8 +34,11 @@ LAST_LOGIN_TIMEOUT: Final[Seconds] = 20.0
 REQUEST_TIMEOUT: Final[Seconds] = 120.0
 """The limit of any login but a start's, with its wait behind other logins."""
 MAX_HEARTBEAT: Final = 15
-MAX_GRACE: Final[Seconds] = 1e9
-"""A far longer one would overflow the arithmetic of a shell."""
+RECONNECT_DELAY: Final[Seconds] = 2.0
+MAX_STATUS_AGE: Final[Seconds] = 3.0
+"""How long a status proves that the run lives."""
+DISCARD_WAIT: Final[Seconds] = 30.0
+"""How long the connection of an ended run stays open, so that removing its output needs no login."""
 
 
 class _Question:
@@ -47,6 +48,7 @@ class _Question:
         self.done = anyio.Event()
         self.word = ""  # blank without an answer
         self.text = ""  # the rest of the answer, or why there is none
+        self.done_at = math.inf
 
 
 class SshRunner:
@@ -58,7 +60,9 @@ class SshRunner:
         self._logins = logins
         self._heartbeat = math.ceil(min(settings.lost_after / 5, MAX_HEARTBEAT))
         self._created_at = self._heard_at = self._now()
-        self._connections: dict[Handle, Connection] = {}  # from the start, until ``follow`` takes it
+        self._connections: dict[Handle, Connection] = {}  # those that wait for ``follow`` or ``discard_output``
+        self._following: dict[Handle, tuple[Follower, Connection]] = {}
+        self._has_output = True
         self._questions: dict[bytes, _Question] = {}
         self._answered: set[str] = set()  # the hosts whose shell has answered, so their key has no forced command
         self._barred: dict[str, str] = {}  # the hosts that get no further login, and why
@@ -76,10 +80,10 @@ class SshRunner:
         reasons: list[str] = []
         for target in hosts[first:] + hosts[:first]:
             run = Handle.of(target, occurrence, shorten(f"passed over {'; '.join(reasons)}") if reasons else "")
-            timeout = LAST_LOGIN_TIMEOUT if target == hosts[first - 1] else LOGIN_TIMEOUT
             try:
-                await self._start_on(run, command, request.options, timeout, deadline)
+                await self._start_on(run, command, request, deadline, has_fallback=target != hosts[first - 1])
             except StartRefused as error:
+                _check_cancel(request)
                 reasons.append(f"{target}: {error}")
                 log.warning("job %s: passed over %s (run %s)", occurrence.job, reasons[-1], run_id)
             except BaseException:
@@ -91,32 +95,38 @@ class SshRunner:
                 return str(run)
         raise StartRefused(f"no host took the run: {'; '.join(reasons)}")
 
-    async def _start_on(self, run: Handle, command: str, job: JobOptions, timeout: Seconds, deadline: float) -> None:
+    async def _start_on(
+        self, run: Handle, command: str, request: StartRequest, deadline: float, *, has_fallback: bool
+    ) -> None:
         """Send the start. If the host does not confirm it, ``follow`` learns whether it has arrived."""
+        job, timeout = request.options, LOGIN_TIMEOUT if has_fallback else LAST_LOGIN_TIMEOUT
         try:
-            connection = await self._log_in(run.target, timeout, deadline - self._now())
-        except Unanswered:
+            connection = await self._log_in(run.target, timeout, deadline - self._now(), has_fallback=has_fallback)
+        except ForcedCommand:
             raise
         except RunnerUnavailable as error:
             raise StartRefused(str(error)) from None
         word = text = ""
         try:
+            _check_cancel(request)
             # The daemon may have been frozen, and another leader may have dealt with this run.
             if (left := deadline - self._now()) <= 0:
                 raise StartRefused("the time for the start ran out")
             cleans = "yes" if self._logins.take_cleanup(run.target, self._settings.config_file) else "no"
-            arguments = (command, _list_streams(job), run.note, math.ceil(left), cleans, self._heartbeat)
+            run_id = request.variables.get("CRONSTABLE_RUN_ID", "")
+            limits = format_time(job.execution_timeout), format_time(job.kill_timeout)
+            arguments = (command, _list_streams(job), run.note, math.ceil(left), cleans, run_id, *limits)
             self._heard_at = self._now()
             with anyio.move_on_after(left):
                 await connection.send(format_request("start", run, *arguments))
-                word, text = await connection.expect("started", "refused", "exists")
+                word, text = await connection.expect("following", "refused", "exists")
         finally:
-            if word != "started":
+            if word != "following":
                 await self._logins.close(connection)
-        if word == "started":
+        if word == "following":
             self._connections[run] = connection
         elif word == "refused":
-            raise StartRefused(text)
+            raise StartRefused(shorten(text))
         elif word == "exists":
             raise RunnerUnavailable(
                 f"another daemon has started this occurrence on {run.target}; "
@@ -124,60 +134,112 @@ class SshRunner:
             )
 
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
-        """Follow the run on one connection. After a break, the daemon calls this again."""
+        """Follow the run. Once it has written output, this reconnects by itself, and reads on where it was."""
         if (run := Handle.parse(handle)) is None:
             return RunEnd(1, "the run's handle names no host", interrupted=True)
         if self._lost is not None:
             return self._lost
-        heard_at, connection = self._heard_at, self._connections.pop(run, None)
-        is_new_login = connection is None
-        try:
-            connection = connection or await self._send(run, format_request("follow", run, self._heartbeat))
-            end = await self._read_run(run.target, connection, write)
-            await connection.wait()
-        except RunnerUnavailable as error:
-            # Only a new login shows that the host is silent. The daemon itself may have been frozen.
-            if is_new_login and self._heard_at == heard_at and self._is_silent_for_too_long():
-                cause = f"{run.target} was silent for {self._settings.lost_after:g} s ({error})"
-                return RunEnd(1, cause, lost=True, missing_output=f"the rest is on {run.target}, in ~/{run.folder}")
-            raise RunnerUnavailable(f"{run.target}: {error}") from None
-        finally:
-            if connection is not None:
-                await self._logins.close(connection)
-        if end.lost and self._now() - self._created_at > 2 * START_TIMEOUT:
+        follower = Follower(run.target, write, self._host.clock, self._heartbeat)
+        while (end := await self._try_to_follow(run, follower)) is None:
+            await self._host.clock.sleep(RECONNECT_DELAY)
+        if end.lost and follower.status.end is not None and self._now() - self._created_at > 2 * START_TIMEOUT:
             # No start can still be on its way, so the daemon's questions of the next day need no logins.
             self._lost = end
         return end
 
-    async def _read_run(self, target: str, connection: Connection, write: WriteOutput) -> RunEnd:
-        words, is_shortened = ("stdout", "stderr", "alive", "shortened", "ended", "lost", "unknown"), False
-        while True:
-            word, text = await self._in_time(connection.expect(*words))
-            if not word:
-                raise RunnerUnavailable(await connection.read_error())
-            self._heard_at = self._now()
-            match word:
-                case "stdout" | "stderr" if text.isdecimal():
-                    left = int(text)
-                    while left and (data := await self._in_time(connection.receive(left))):
-                        await write("stdout" if word == "stdout" else "stderr", data)
-                        left, self._heard_at = left - len(data), self._now()
-                case "shortened":
-                    is_shortened = True
-                case "ended":
-                    return parse_result(target, text, is_shortened=is_shortened)
-                case "lost":
-                    return RunEnd(1, f"{target} has restarted, or the run's supervisor there was killed", lost=True)
-                case "unknown":
-                    return RunEnd(1, f"{target} has no record of the run", lost=True)
+    async def _try_to_follow(self, run: Handle, follower: Follower) -> RunEnd | None:
+        """Return the run's end, or None to go on over a new connection."""
+        heard_at, is_new_login = follower.heard_at, run not in self._connections
+        try:
+            return await self._read_run(run, follower)
+        except RunnerUnavailable as error:
+            if is_new_login and follower.status.end is not None:
+                return await follower.finish(follower.status.end)
+            # Only a new login shows that the host is silent. The daemon itself may have been frozen.
+            if is_new_login and follower.heard_at == heard_at and self._is_silent_for_too_long():
+                cause = f"{run.target} was silent for {self._settings.lost_after:g} s ({error})"
+                return RunEnd(1, cause, lost=True, missing_output=f"the rest is on {run.target}, in ~/{run.folder}")
+            if not follower.has_written and follower.status.end is None:
+                raise RunnerUnavailable(f"{run.target}: {error}") from None
+            if follower.heard_at != heard_at:
+                self._host.log.warning("ssh: the connection of the run %s broke, trying again: %s", run, error)
+            return None
+
+    async def _read_run(self, run: Handle, follower: Follower) -> RunEnd:
+        waiting = self._connections.pop(run, None)
+        connection = waiting or await self._send(run, format_request("follow", run))
+        try:
+            if waiting is None:
+                with connection.limit_silence(self._heartbeat):
+                    await connection.read_answer("following")
+            self._following[run] = follower, connection
+            end = await follower.read(connection)
+        except BaseException:
+            await self._logins.close(connection)
+            raise
+        finally:
+            self._following.pop(run, None)
+            self._heard_at = max(self._heard_at, follower.heard_at)
+        self._has_output = follower.has_written
+        if self._has_output and not end.lost:
+            self._connections[run] = connection
+            self._logins.tasks.start_soon(self._log_out_later, run)
+        else:
+            await self._log_out(connection)
+        return end
+
+    async def _log_out_later(self, run: Handle) -> None:
+        await self._host.clock.sleep(DISCARD_WAIT)
+        if (connection := self._connections.pop(run, None)) is not None:
+            await self._log_out(connection)
+
+    async def _log_out(self, connection: Connection) -> None:
+        try:
+            await connection.send(b"exit\n")
+            await connection.wait()
+        finally:
+            await self._logins.close(connection)
+
+    async def discard_output(self, handle: str) -> None:
+        """Remove the run's output from its host. Its result stays."""
+        if (run := Handle.parse(handle)) is None or not self._has_output:
+            return
+        if (connection := self._connections.pop(run, None)) is not None:
+            try:
+                with anyio.move_on_after(LOGIN_TIMEOUT):
+                    await connection.send(b"discard\n")
+                    if (await connection.expect("accepted"))[0]:
+                        return
+            finally:
+                await self._log_out(connection)
+        await self._wait_for_answer(run, format_request("discard", run))
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
-        """Have the host end the run's session."""
-        if (run := Handle.parse(handle)) is not None:
-            question = self._ask(run, format_request("cancel", run, round(100 * min(grace, MAX_GRACE))))
-            await question.done.wait()
-            if not question.word:
-                raise RunnerUnavailable(f"{run.target}: {question.text}")
+        """Have the host end the run's processes."""
+        if (run := Handle.parse(handle)) is None:
+            return
+        centiseconds = format_time(grace)
+        if run in self._following:
+            # This reaches a host that allows no further login. But the connection may have broken unnoticed.
+            _, connection = self._following[run]
+            await connection.send(f"cancel {centiseconds}\n".encode())
+        await self._wait_for_answer(run, format_request("cancel", run, centiseconds))
+
+    async def is_run_alive(self, handle: str) -> bool:
+        """Return whether the run has a process. Without a fresh status from ``follow``, that takes a login."""
+        if (run := Handle.parse(handle)) is None or self._lost is not None:
+            return False
+        if run in self._following:
+            follower, _ = self._following[run]
+            if self._now() - follower.heard_at <= MAX_STATUS_AGE:
+                return follower.status.end is None
+        request = format_request("status", run)
+        if request in self._questions and self._now() - self._questions[request].done_at > MAX_STATUS_AGE:
+            del self._questions[request]
+        line = await self._wait_for_answer(run, request)
+        self._questions.pop(request, None)
+        self._heard_at = self._now()
+        return parse_status(run.target, line).end is None
 
     async def find(self, occurrence: Occurrence) -> str | None:
         """Ask all hosts at once. A silent host may have the run, until ``lostAfter`` is over."""
@@ -196,12 +258,19 @@ class SshRunner:
         for target, question in questions.items():
             if question.word == "found":
                 self._heard_at = self._now()
-                return str(Handle.of(target, occurrence, question.text))
+                return str(Handle.of(target, occurrence, shorten(question.text)))
         silent = [f"{target}: {each.text or 'no answer yet'}" for target, each in questions.items() if not each.word]
         if silent and not self._is_silent_for_too_long():
             raise RunnerUnavailable("; ".join(silent))
         self._questions.clear()
         return None
+
+    async def _wait_for_answer(self, run: Handle, request: bytes) -> str:
+        question = self._ask(run, request)
+        await question.done.wait()
+        if not question.word:
+            raise RunnerUnavailable(f"{run.target}: {question.text}")
+        return question.text
 
     def _ask(self, run: Handle, request: bytes) -> _Question:
         """Send a request in the background, unless it is on its way or has been answered."""
@@ -215,7 +284,8 @@ class SshRunner:
         try:
             connection = await self._send(run, request)
             try:
-                word, text = await self._in_time(connection.expect("found", "unknown", "accepted"))
+                with connection.limit_silence(self._heartbeat):
+                    word, text = await connection.expect("found", "unknown", "accepted", "status")
                 question.word, question.text = word, text if word else await connection.read_error()
                 await connection.wait()
             finally:
@@ -223,35 +293,38 @@ class SshRunner:
         except RunnerUnavailable as error:
             question.text = str(error)
         finally:
+            question.done_at = self._now()
             question.done.set()
 
     async def _send(self, run: Handle, request: bytes) -> Connection:
-        """Log in, and send a request that fits into the pipe's buffer."""
+        """Log in, and send a request that fits into the socket's buffer."""
         timeout = min(max(self._settings.lost_after, LOGIN_TIMEOUT), LAST_LOGIN_TIMEOUT)
         connection = await self._log_in(run.target, timeout, REQUEST_TIMEOUT)
         with anyio.move_on_after(timeout, shield=True):
             await connection.send(request)
         return connection
 
-    async def _log_in(self, target: str, timeout: Seconds, limit: Seconds) -> Connection:
+    async def _log_in(self, target: str, timeout: Seconds, limit: Seconds, *, has_fallback: bool = False) -> Connection:
         if target in self._barred:
-            raise Unanswered(self._barred[target])
+            raise RunnerUnavailable(self._barred[target])
         try:
-            connection = await self._logins.open(target, self._settings.config_file, timeout, limit)
-        except Unanswered as error:
+            connection = await self._logins.open(
+                target, self._settings.config_file, timeout, limit, has_fallback=has_fallback
+            )
+        except ForcedCommand as error:
             if target not in self._answered:
                 self._barred[target] = str(error)
             raise
         self._answered.add(target)
         return connection
 
-    async def _in_time(self, read: Awaitable[T]) -> T:
-        with anyio.move_on_after(2 * self._heartbeat + 3):
-            return await read
-        raise RunnerUnavailable("the connection has gone silent")
-
     def _is_silent_for_too_long(self) -> bool:
         return self._now() - self._heard_at >= self._settings.lost_after
+
+
+def _check_cancel(request: StartRequest) -> None:
+    if request.is_cancelled():
+        raise StartRefused("it was cancelled before a host took it")
 
 
 def _list_streams(job: JobOptions) -> str:

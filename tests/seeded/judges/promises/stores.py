@@ -91,9 +91,11 @@ def judge_rollbacks(evidence):
             yield "rollback-unnamed", f"{witness.node} led through the rollback at {show_time(now)}"
         if len(evidence.find_episodes({*AMNESIA, "clock"}, now - WINDOW, now + 2 * WINDOW)) > 1:
             continue
+        # Only a leader that lives through the rollback knows that no other node has used the lost store for longer.
+        seen = now if witness else min((at for at in warnings if at >= now), default=now)
         for track in evidence.tracks:
             for at in track.owed:
-                if now + 1 < at < now + WINDOW and _is_lost(track, at) and track.find_leader_in_window(at):
+                if max(now + 1, seen) < at < now + WINDOW and _is_lost(track, at) and track.find_leader_in_window(at):
                     text = f"{track.name(at)} was due after the rollback at {show_time(now)}"
                     yield "lost-after-rollback", text, None if track.get_skips(at) else excuses.for_no_fate(track, at)
 

@@ -5,7 +5,7 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 from msgspec.structs import asdict
 
-from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.model.policies import read_retry_policy
 from cronstable_builtin.remote.repair.backfill_plan import PastRuns, Planner
 from cronstable_builtin.remote.repair.backfill_rules import SeenRuns
 from cronstable_builtin.web.documents.as_json import format_time

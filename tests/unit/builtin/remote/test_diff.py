@@ -130,6 +130,17 @@ def test_a_relative_path_is_the_same_in_a_copy(jobs: Any, tmp_path: Path, name: 
     assert set(changes(found).get("a", ())) == expected
 
 
+def test_a_runners_relative_path_is_the_same_in_a_copy(jobs: Any, tmp_path: Path) -> None:
+    def load_jobs(folder: str, *names: str) -> tuple[Job, ...]:
+        (tmp_path / folder).mkdir()
+        (tmp_path / folder / "config").touch()
+        keys = {"schedule": "@daily", "ssh": {"hosts": ["db1"], "command": "true", "configFile": "config"}}
+        return jobs(*({"name": name, **keys} for name in names), folder=folder)
+
+    found = compare(running(load_jobs("etc", "a", "b")), load_jobs("copy", "a", "c"), "new", None)
+    assert (changes(found), found.successors.renamed) == ({}, {"b": "c"})
+
+
 def test_calendars_are_compared_up_to_the_earlier_horizon(jobs: Any) -> None:
     def define(days: list[int], horizon: int, name: str = "closed") -> list[NamedCalendar]:
         entries = tuple(Exclusion(date(2027, 1, day), date(2027, 1, day + 1)) for day in days)

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from cronstable_builtin.remote.history.runs import format_run
-from cronstable_builtin.remote.list_status import _format_status, _join_store_errors
+from cronstable_builtin.remote.list_status import _build_status_table, _format_status, _join_store_errors
 
 SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
 
@@ -76,7 +76,7 @@ def test_an_interrupted_run_has_one_word_and_the_time_of_its_job():
         ({"running_on": [{"started_at": SOON}] * 2, "health": "failing"}, "running again for 1 min 30 s, and 1 more"),
         (
             {"health": "undone", "undone": {"count": 2, "series": [{"first": SOON}]}},
-            "2 not done, see `cronstable audit --since 1970-01-01T00:01:00Z`",
+            "2 to repair",
         ),
     ],
 )
@@ -97,3 +97,16 @@ def test_an_error_of_both_stores_is_named_once(error, lines):
         "state-store": f"the state store fails: {error}",
     }
     assert len(_join_store_errors(conditions)) == lines
+
+
+def test_no_node_with_work_to_repair_is_shown_as_ok():
+    outcomes = {"a": "success", "b": "success", "c": "failure", "d": "success"}
+    entry = {
+        "name": "clean",
+        "health": "undone",
+        "incident": {"node": "a"},
+        "undone": {"count": 3, "series": [{"node": node} for node in "abc"]},
+        "nodes": [{"node": node, "last_run": {"outcome": outcome}} for node, outcome in outcomes.items()],
+    }
+    _, rows = _build_status_table([entry], 0)
+    assert [row[0].text for row in rows] == ["failed", "not done", "not done", "ok"]

@@ -126,7 +126,7 @@ def test_the_end_of_each_stream_is_kept(name):
 @pytest.mark.parametrize("filler", FILLERS)
 def test_the_summary_of_a_report_keeps_the_end_of_the_error(filler):
     _, err = make_output(filler, 100_000)
-    assert "END-ERR" in make_variables(None, err)["message"].partition("\njob: ")[0]
+    assert "END-ERR" in make_variables(None, err)["message"].partition("\n\n")[0]
     message = send_to_sentry(None, err, "message")
     assert message.startswith('"Cron job')
     assert message.endswith('END-ERR"')

@@ -148,6 +148,7 @@ class RunHarness:
         self.failure: str | None = None
         self.specs: list[SpawnSpec] = []
         self.started: list[LiveRun] = []
+        self.stuck: dict[RunKey, float] = {}
         self.job = Job("job", "command", Schedule("* * * * *", ZoneInfo("UTC")), JobOptions(**options))
 
     def may_hang(self, spec: SpawnSpec) -> bool:
@@ -161,7 +162,18 @@ class RunHarness:
 
     async def run(self) -> RunRecord:
         secrets = make_secrets(self.clock, self.threads)
-        tools = RunTools(self, self.clock, self.threads, self.sink, secrets, LOG, {"PATH": "/bin"}, (), self.starts)
+        tools = RunTools(
+            self,
+            self.clock,
+            self.threads,
+            self.sink,
+            secrets,
+            LOG,
+            {"PATH": "/bin"},
+            (),
+            self.stuck.__setitem__,
+            self.starts,
+        )
         request = RunRequest(KEY, self.job, self.cancellation)
         return await run_command(request, tools, on_started=self.started.append)
 
@@ -227,7 +239,9 @@ def test_a_group_that_sigkill_does_not_end_is_warned_of_and_waited_for(caplog: p
         stage = RunHarness(execution_timeout=1.0, kill_timeout=1.0)
         stage.process.ignores |= {signal.SIGTERM, signal.SIGKILL}
         stage.process.lifetime = 100.0
-        return await stage.run()
+        record = await stage.run()
+        assert list(stage.stuck) == [KEY]
+        return record
 
     record = run_scenario(play)
     assert record.duration == 100.0

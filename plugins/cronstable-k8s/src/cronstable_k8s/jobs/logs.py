@@ -9,7 +9,7 @@ from typing import Final
 
 import anyio
 
-from cronstable.api import Clock, RunnerUnavailable, Seconds, WriteOutput
+from cronstable.api import Clock, RunnerUnavailable, Seconds, TransferLimit, WriteOutput
 from cronstable_k8s.jobs import log_gaps
 from cronstable_k8s.jobs.client import STREAM_DURATION, TIMEOUT, NotFound, describe_error
 from cronstable_k8s.jobs.log_position import LogPosition, read_time
@@ -20,7 +20,8 @@ RETRY_DELAY: Final[Seconds] = 1.0
 POLL_INTERVAL: Final[Seconds] = 30.0
 """The pause between reads while all streams are in use, and the longest pause after failures."""
 LAST_READ_TIMEOUT: Final[Seconds] = 120.0
-"""How long the rest of a log may delay the run's result."""
+"""How long the rest of a log may delay the run's result, also while nothing arrives."""
+LAST_LINES: Final = 100
 QUIET: Final[Seconds] = 2.0
 """The silence after which a stream has delivered all that it had."""
 BATCH: Final = 1 << 18
@@ -43,6 +44,8 @@ class ContainerLog:
         self._prefix = f"[{container.name}] ".encode() if len(pod.containers) > 1 else b""
         self._is_marked = pod.metadata.annotations.marked == container.name
         self._position = LogPosition()
+        self._limit = TransferLimit()
+        self._asked_at = 0.0  # when the wait for the next piece began, or the container ended
         self._received = bytearray()
         self._unended = b""  # a last line without a line ending
         self._arrived, self._copied = anyio.Event(), anyio.Event()
@@ -58,7 +61,8 @@ class ContainerLog:
     def end(self) -> None:
         """Note that the container has ended. An open stream goes on, because a deleted pod has no log."""
         if not self.ended:
-            self.ended = True
+            self.ended, self._asked_at = True, anyio.current_time()
+            self._limit.start()
             self._copying.deadline = anyio.current_time() + LAST_READ_TIMEOUT
             self._pause.cancel()
             self._limit_silence()
@@ -74,6 +78,8 @@ class ContainerLog:
                 await self._follow()
                 gap = await self._read_rest() or await self._check_whole()
             await self._flush()
+            if self._limit.is_exceeded:
+                gap = await self._skip_to_end()
             await self._pass_on([self._unended.partition(b" ")[2]] if self._unended else [])
             tasks.cancel_scope.cancel()
         self.gap = self.gap or gap
@@ -93,6 +99,16 @@ class ContainerLog:
             return problem
         await self._clock.sleep(RETRY_DELAY)
         return await self._read(follow=False)
+
+    async def _skip_to_end(self) -> str | None:
+        """Copy only the last lines. Return the cause if that leaves a gap."""
+        position = self._position
+        position.begin_answer()
+        texts = position.take(await self._peek(tailLines=LAST_LINES) or b"")
+        is_whole = position.has_met_last and len(texts) < LAST_LINES and bool(position.last)
+        await self._pass_on(texts if is_whole else [b"[... lines were cut ...]", *texts])
+        self._unended = position.rest
+        return await self._check_whole() if is_whole else "the connection to Kubernetes was too slow"
 
     async def _check_whole(self) -> str | None:
         first = self._position.first or self._unended
@@ -154,11 +170,16 @@ class ContainerLog:
         """Read an answer until it ends or falls silent. While it delivers, it may be the only way to a rotated file."""
         with anyio.CancelScope() as self._stream:
             self._limit_silence()
+            self._asked_at = anyio.current_time()
             async for piece in pieces:
+                self._limit.count(len(piece), anyio.current_time() - self._asked_at)
                 self._received += piece
                 self._arrived.set()
                 if len(self._received) >= BATCH:
                     await self._flush()
+                self._asked_at = anyio.current_time()
+                if self._limit.is_exceeded:
+                    self._copying.cancel()
         if self._stream.cancelled_caught and not self._is_following:
             raise TimeoutError
 

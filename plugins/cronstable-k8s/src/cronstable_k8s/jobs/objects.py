@@ -152,6 +152,12 @@ class Pod(_Part, frozen=True):
         return self.status.phase in ("Succeeded", "Failed")
 
     @property
+    def is_running(self) -> bool:
+        """True if a container runs. The pod of a silent node keeps its last state, and only ``Ready`` changes."""
+        is_silent = self.status.find("Ready", "False") and self.status.find("ContainersReady")
+        return not (self.finished or is_silent) and any(one.state.running for one in self.containers)
+
+    @property
     def containers(self) -> tuple[Container, ...]:
         """All containers, in the order in which they start."""
         return self.status.init_container_statuses + self.status.container_statuses

@@ -108,6 +108,12 @@ class JobRunner:
         if job is not None and not job.finished and not job.metadata.annotations.stopped:
             await namespace.stop_job(name, CANCELLED)
 
+    async def is_run_alive(self, handle: str) -> bool:
+        """Return True if one of the Job's pods is known to run."""
+        space, _, name = handle.partition("/")
+        namespace = await self._open(space)
+        return any(pod.is_running for pod in await namespace.read_pods(name))
+
     async def find(self, occurrence: Occurrence) -> str | None:
         """Look the attempt's Job up by its name."""
         namespace = await self._open(self._settings.namespace)

@@ -3,7 +3,8 @@
 import pytest
 
 from cronstable.api import JobDifference
-from cronstable_builtin.monitors.rules.different_jobs import Comparison, describe
+from cronstable_builtin.monitors.rules.different_jobs import describe
+from cronstable_builtin.monitors.rules.problems import DeploymentFault
 
 SEEN = {"differs": ("b", "", True), "agrees": ("", "b", True), "away": ("", "", True), "cut off": ("", "", False)}
 
@@ -25,12 +26,12 @@ SEEN = {"differs": ("b", "", True), "agrees": ("", "b", True), "away": ("", "", 
     ids=str,
 )
 def test_what_has_lasted(story, expected):
-    comparison, now = Comparison(), 0
+    fault, now = DeploymentFault(), 0
     for different, same, is_in_contact in (SEEN[seen] for seen, seconds in story for _ in range(seconds // 5)):
         now += 5
-        comparison.record(now, different, same, is_in_contact=is_in_contact)
-    assert comparison.has_lasting_difference(now) == (expected == "difference")
-    assert comparison.has_lasting_agreement(now) == (expected == "agreement")
+        fault.record(now, different, same, is_in_contact=is_in_contact)
+    assert fault.is_lasting(now) == (expected == "difference")
+    assert fault.is_over(now) == (expected == "agreement")
 
 
 def test_the_message_names_every_node_and_each_difference_once():

@@ -26,7 +26,7 @@ from cronstable.api import (
     SlotView,
 )
 from cronstable.cron.expression import Schedule
-from cronstable_builtin.web.documents.admission import describe_retry
+from cronstable_builtin.web.documents.admission import add_retries
 from cronstable_builtin.web.documents.as_json import describe_job, describe_run, describe_runs
 
 KEY = RunKey("r1", "a", 60)
@@ -56,7 +56,8 @@ def test_a_plain_job_has_no_optional_fields() -> None:
 
 
 def test_the_next_attempt_has_its_number_limit_time_and_delay() -> None:
-    assert describe_retry(("node-b", PendingRetry(2, None, 160.5, 60.0, 60)))["retry"] == {
+    add_retries(retried := {}, [("node-b", PendingRetry(2, None, 160.5, 60.0, 60))])
+    assert retried["retry"] == {
         "attempt": 2,
         "maxAttempts": None,
         "nextRetryAt": "1970-01-01T00:02:40.500000+00:00",

@@ -44,7 +44,6 @@ from cronstable.engine.retry.rules.ownership import (
     launch_without_lock,
     take_over,
 )
-from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.engine.retry.rules.records import (
     FailedRun,
     Handoff,
@@ -55,6 +54,7 @@ from cronstable.engine.retry.rules.records import (
     SettleReason,
     list_open,
 )
+from cronstable.model.policies import RetryPolicy
 from cronstable.model.runs import Trigger
 
 START = 1_800_000_000.0

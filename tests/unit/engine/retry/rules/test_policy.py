@@ -6,10 +6,8 @@ import pytest
 import yaml
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from cronstable.election.rules.gate import has_job_moved
-from cronstable.engine.retry.rules.policy import RetryPolicy, read_retry_policy
 from cronstable.engine.retry.rules.sequence import (
     Abandon,
     Action,
@@ -34,6 +32,7 @@ from cronstable.engine.retry.rules.sequence import (
     step,
 )
 from cronstable.model.cluster_view import SPREAD, ClusterView
+from cronstable.model.policies import RetryPolicy, read_retry_policy
 from cronstable.model.runs import RunKey, Trigger
 from tests.case_files import CASES
 
@@ -92,7 +91,7 @@ def test_jitter_is_bounded_and_spreads_delays() -> None:
     assert 9.8 < max(delays) <= 10.0
     assert len(set(delays)) == 500
     assert policy.compute_delay(1, "run7") == delays[7]
-    assert replace(policy, jitter=0.0).compute_delay(1, "run7") == 10.0
+    assert RetryPolicy(3, 10.0).compute_delay(1, "run7") == 10.0
 
 
 def test_first_run_id_seeds_the_jitter() -> None:

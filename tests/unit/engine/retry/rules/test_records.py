@@ -20,7 +20,6 @@ from cronstable.engine.retry.rules.decisions import (
     decide_at_startup,
     decide_in_scan,
 )
-from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.engine.retry.rules.records import (
     FailedRun,
     Handoff,
@@ -36,6 +35,7 @@ from cronstable.engine.retry.rules.records import (
     round_to_microseconds,
 )
 from cronstable.engine.retry.rules.trimming import plan_trim
+from cronstable.model.policies import RetryPolicy
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
 NOW = 1_800_000_000.0

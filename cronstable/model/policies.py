@@ -1,21 +1,25 @@
-"""Reads a job's retry settings, and computes the number and the delay of each retry."""
+"""A job's retry and alert settings, and the number and the delay of each retry."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from hashlib import sha256
+from types import MappingProxyType
 from typing import Any, Final
 
-from msgspec import Struct
-
 from cronstable.model.clock import Seconds
-from cronstable.model.job import RETRY_DEFAULTS, Json
 
+RETRY_DEFAULTS: Final[Mapping[str, int]] = MappingProxyType(
+    {"maximumRetries": 0, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2}
+)
+"""The values of the keys that ``onFailure.retry`` leaves out."""
 MIN_DEFERRAL: Seconds = 1.0
 """The shortest wait before a deferred attempt is checked again."""
 
 
-class RetryPolicy(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class RetryPolicy:
     """The settings of ``onFailure.retry``. ``maximum`` is the number of retries, -1 if unlimited.
 
     ``jitter`` is the largest fraction by which a delay is shortened. It spreads out jobs that failed together.
@@ -69,8 +73,8 @@ class RetryPolicy(Struct, frozen=True):
 NO_RETRIES: Final = RetryPolicy()
 
 
-def read_retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
-    """Read the retry policy from ``JobOptions.raw``. The default is no retries."""
+def read_retry_policy(keys: Mapping[str, Any]) -> RetryPolicy:
+    """Read the retry policy from a job's keys. The default is no retries."""
     hook = keys.get("onFailure")
     retry = hook.get("retry") if isinstance(hook, dict) else None
     if not isinstance(retry, dict):
@@ -84,4 +88,29 @@ def read_retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
         float(numbers["backoffMultiplier"]),
         float(numbers.get("jitter", NO_RETRIES.jitter)),
         tuple(numbers.get("exceptExitCodes", ())),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class AlertPolicy:
+    """The settings of ``alert``. ``reporters`` has the section of each reporter, by its name.
+
+    The first message waits until ``after_failures`` occurrences have failed in a row.
+    """
+
+    reporters: Mapping[str, Any]
+    repeat_after: Seconds
+    on_missed: bool
+    after_failures: int
+
+
+def read_alert_policy(section: object) -> AlertPolicy | None:
+    """Read a job's ``alert`` section. Return None if alerts are off."""
+    if not isinstance(section, dict) or section.get("enabled") is False:
+        return None
+    return AlertPolicy(
+        section.get("report") or {},
+        section.get("repeatAfter", 86_400.0),
+        section.get("onMissed", False),
+        int(section.get("afterFailures", 1)),
     )

@@ -1,0 +1,37 @@
+"""Reads ``notify.minNodes``, and checks that it can cause a message."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from cronstable.config.model import ClusterConfig
+from cronstable.config.validation.peers import has_peers
+from cronstable.model.finding import Problem, Severity
+from cronstable.model.job import Json
+from cronstable.plugin.manager import Plugins
+
+
+def read_min_nodes(notify: Mapping[str, Json], plugins: Plugins) -> int:
+    """Return the number, or 0 if the key is absent or belongs to another plugin."""
+    value = None if "notify.minNodes" in plugins.overridden else notify.get("minNodes")
+    return int(value) if isinstance(value, int | float) else 0
+
+
+def check_min_nodes(
+    notify: Mapping[str, Json], cluster: ClusterConfig | None, sections: Collection[str], plugins: Plugins
+) -> Iterator[Problem]:
+    """Yield an advisory if the key, its event or a way to count the nodes is missing."""
+    events, minimum = notify.get("events"), read_min_nodes(notify, plugins)
+    is_selected = isinstance(events, list) and "node_count_low" in events
+    can_count = cluster is not None and ("state" in sections or has_peers(cluster) or bool(cluster.service_sections))
+    if is_selected and not minimum:
+        yield _advise("events", "`node_count_low` never happens without `minNodes`", "add `minNodes` beside `events`")
+    elif minimum and not can_count:
+        yield _advise("minNodes", "this node cannot count the others", "it needs `cluster` and a shared `state`")
+    elif minimum and not is_selected:
+        hint = "add `node_count_low` and `node_count_recovery` to `events`"
+        yield _advise("minNodes", "no message is sent if fewer nodes are up", hint)
+
+
+def _advise(key: str, message: str, hint: str) -> Problem:
+    return Problem(("notify", key), message, Severity.ADVISORY, hint=hint)

@@ -1,0 +1,34 @@
+"""Reads the error of an earlier run for a reminder. A stored alert and the history have no output."""
+
+from __future__ import annotations
+
+from contextlib import aclosing, suppress
+from dataclasses import replace
+from typing import Final
+
+import anyio
+
+from cronstable.model.clock import Seconds
+from cronstable.model.output import shorten_output
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable.plugin.contract.host import Host
+
+READ_TIMEOUT: Final[Seconds] = 40.0
+"""An idle node can take half a minute to answer."""
+LINES_READ: Final = 50
+
+
+async def add_output(host: Host, record: RunRecord) -> RunRecord:
+    """Return a failed run with the end of its output, if a node or a store still has it."""
+    is_wanted = record.outcome is Outcome.FAILURE and record.stdout is None and record.stderr is None
+    if not is_wanted or (logs := host.snapshot().run_logs) is None:
+        return record
+    with anyio.move_on_after(READ_TIMEOUT), suppress(OSError):
+        log = await logs.open(record.key.job, record.key.run_id, record.node)
+        async with aclosing(log.read(max(0, log.total - LINES_READ), "")) as pages:
+            lines = [line async for page in pages for line in page]
+        stdout, stderr = (
+            "".join(f"{each.text}\n" for each in lines if each.stream == name) for name in ("stdout", "stderr")
+        )
+        return shorten_output(replace(record, stdout=stdout or None, stderr=stderr or None))
+    return record

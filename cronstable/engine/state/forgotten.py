@@ -1,0 +1,62 @@
+"""Tells the work that needs no claim whether a rollback may have removed its start from the state store.
+
+Only a leader reads the claim log, which has that time too. A node that starts after the next term has begun does not
+see the rollback itself. So the nodes that have seen it keep its time in a document.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import define
+
+from cronstable.election.manager import ClusterManager
+from cronstable.election.seen_writes import SeenWrites
+from cronstable.engine.state.client import StateClient, Stored
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decoding import decode_as
+
+DOCUMENT: Final = "forgotten"
+ELECTION_WAIT: Final[Seconds] = 15.0
+"""How much later than the state store the election may reach a database that has returned."""
+POLL_INTERVAL: Final[Seconds] = 0.5
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class ForgottenPeriod:
+    """The end of the last period that a shared state store may have forgotten."""
+
+    _state: StateClient
+    _cluster: ClusterManager
+    _seen_writes: SeenWrites
+    _clock: Clock
+
+    async def read_end(self) -> EpochSeconds:
+        """Return that time, or 0. Stored work from before it may have started."""
+        is_restarting = self._cluster.elects and self._cluster.view() is None
+        if not self._state.shared or (self._cluster.claims is None and not is_restarting):
+            return 0
+        while self._awaits_election():
+            await self._clock.sleep(POLL_INTERVAL)
+        found = await self._state.get(DOCUMENT)
+        stored = decode_as(EpochSeconds, found.data.get("until")) if isinstance(found, Stored) else None
+        return max(stored or 0, self._seen_writes.forgot_until)
+
+    def _awaits_election(self) -> bool:
+        """Return True if the state store has just been opened, and the election cannot yet rule out a rollback."""
+        if not self._state.is_open or self._clock.now().boot >= self._state.opened_at + ELECTION_WAIT:
+            return False
+        return (view := self._cluster.view()) is None or not view.quorate or self._seen_writes.is_undecided
+
+    async def run(self) -> None:
+        """Store the time of each rollback that this node finds, until cancelled."""
+        while True:
+            await self._seen_writes.wait_for_rollback()
+            await self._state.wait_open()
+            while self._state.shared and not await self._store():
+                await self._clock.sleep(POLL_INTERVAL)
+
+    async def _store(self) -> bool:
+        found = await self._state.get(DOCUMENT)
+        version = found.version if isinstance(found, Stored) else None
+        return isinstance(await self._state.put(DOCUMENT, {"until": self._seen_writes.forgot_until}, version), Stored)

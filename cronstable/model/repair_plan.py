@@ -1,0 +1,115 @@
+"""Decides which entries of the list a rerun repairs without a person's check, and in which order."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from graphlib import CycleError, TopologicalSorter
+from typing import TypeAlias
+
+from cronstable.model.cluster_facts import ClusterFacts
+from cronstable.model.repairs import Repair, RepairEntry
+
+_Links: TypeAlias = Mapping[str, Sequence[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class RepairPlan:
+    """The order of the reruns that work through a ``RepairList``.
+
+    ``queues``: one for each chain or single job, which does not depend on the others. Each of its steps has the entries
+    whose repairs are for one time, and begins when the step before it has ended.
+    ``left_out``: the other entries, each with the reason.
+    ``paused``: by the job of a rerun, the descendants that a pause may hold back. The rerun ends without them.
+    """
+
+    queues: Sequence[Sequence[Sequence[RepairEntry]]]
+    left_out: Sequence[tuple[RepairEntry, str]]
+    paused: Mapping[str, Sequence[str]]
+
+
+def make_plan(facts: ClusterFacts, entries: Sequence[RepairEntry]) -> RepairPlan:
+    """Return the plan for ``entries``, which are oldest first and parents first."""
+    children = _list_children(facts)
+    chains = _name_chains(facts, children)
+    queues: dict[tuple[str, str | None], dict[int, list[RepairEntry]]] = {}
+    left_out = []
+    reasons: dict[tuple[str, Repair], str] = {}
+    for entry in entries:
+        repair = entry.repair
+        inherited = filter(None, (reasons.get((name, repair)) for name in facts.list_parents(entry.job.name)))
+        if reason := _explain_omission(facts, entry) or next(inherited, None):
+            left_out.append((entry, reason))
+            reasons[entry.job.name, repair] = reason
+        else:
+            steps = queues.setdefault((chains.get(repair.job, repair.job), repair.node), {})
+            steps.setdefault(repair.first, []).append(entry)
+    ordered = [[steps[at] for at in sorted(steps)] for steps in queues.values()]
+    rerun = {each.repair.job: None for queue in ordered for step in queue for each in step}
+    return RepairPlan(ordered, left_out, _find_paused(facts, children, [*rerun]))
+
+
+def _find_paused(facts: ClusterFacts, children: _Links, rerun: Sequence[str]) -> _Links:
+    """Return ``RepairPlan.paused``. The parents that a rerun's own job requires are done, so they hold nothing back."""
+    held = _reach(children, (name for name in _reach(children, rerun) if name in facts.paused))
+    found = {}
+    for job in rerun if held else ():
+        own, first = _reach(children, [job]), []
+        for name in own:
+            awaited = set(facts.list_parents(name)).difference(facts.list_required(job) if name == job else ())
+            if name in facts.paused or any(each in held and each not in own for each in awaited):
+                first.append(name)
+        if first:
+            found[job] = [*_reach(children, first)]
+    return found
+
+
+def _explain_omission(facts: ClusterFacts, entry: RepairEntry) -> str | None:
+    repair = entry.repair
+    if repair.force or repair.confirm:
+        return f"{repair.job} may have succeeded, so check that first"
+    if paused := [name for name in (repair.job, entry.job.name) if name in facts.paused]:
+        return f"{paused[0]} is paused"
+    if repair.action not in ("rerun", "backfill"):
+        return f"{entry.text}; {repair.note or 'only a manual run repairs it'}"
+    job = facts.jobs.get(repair.job)
+    return None if job is not None and job.options.enabled else f"{repair.job} is disabled"
+
+
+def rank_jobs(facts: ClusterFacts) -> dict[str, int]:
+    """Return the jobs of all chains, parents first. Each has a number that is higher than those of its parents."""
+    parents = {name: facts.list_parents(name) for name in facts.scopes}
+    ranks: dict[str, int] = {}
+    with suppress(CycleError):  # Only a third party's rule can have one.
+        for name in TopologicalSorter(parents).static_order():
+            ranks[name] = max((ranks[parent] + 1 for parent in parents.get(name, ())), default=0)
+    return ranks
+
+
+def _name_chains(facts: ClusterFacts, children: _Links) -> dict[str, str]:
+    """Return one name for all jobs that are connected as parents and children."""
+    neighbours = {name: [*facts.list_parents(name), *children.get(name, ())] for name in (*facts.scopes, *children)}
+    chains: dict[str, str] = {}
+    for first in neighbours:
+        if first not in chains:
+            chains |= dict.fromkeys(_reach(neighbours, [first]), first)
+    return chains
+
+
+def _list_children(facts: ClusterFacts) -> _Links:
+    children: dict[str, list[str]] = {}
+    for child in facts.scopes:
+        for parent in facts.list_parents(child):
+            children.setdefault(parent, []).append(child)
+    return children
+
+
+def _reach(links: _Links, jobs: Iterable[str]) -> dict[str, None]:
+    """Return the jobs, and all that the links lead to."""
+    found: dict[str, None] = {}
+    for name in (queue := [*jobs]):
+        if name not in found:
+            found[name] = None
+            queue += links.get(name, ())
+    return found

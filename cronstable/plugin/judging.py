@@ -1,0 +1,59 @@
+"""Applies the rules of health and repairs to a snapshot."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from cronstable.model.cluster_facts import ClusterFacts
+from cronstable.model.cluster_runs import JobRuns, Member
+from cronstable.model.health import HealthJudge
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.plugin.contract.host import HostSnapshot
+from cronstable.plugin.contract.state_store import Topology
+
+
+def make_judge(snapshot: HostSnapshot, node: str | None = None) -> HealthJudge:
+    """Return the judge of a snapshot's jobs, by the runs of all nodes or of ``node``. Call it on the event loop."""
+    runs, state, me = snapshot.cluster_runs, snapshot.state, snapshot.node_name
+    source = "local" if runs is None else runs.get_coverage().source
+    members = {each.name: each for each in (() if runs is None else runs.list_members())}
+    members[me] = replace(members.get(me, Member(me, "up")), waiting=snapshot.waiting, retries=snapshot.retries)
+    info = None if state is None else state.info
+    facts = ClusterFacts(
+        node=me,
+        now=int(snapshot.at),
+        jobs=snapshot.jobs,
+        scopes=snapshot.scopes,
+        paused=snapshot.paused,
+        undone=snapshot.undone,
+        blocked_jobs=snapshot.blocked_jobs,
+        get_runs=partial(_get_own_runs, snapshot) if runs is None else runs.get_job,
+        members=[*members.values()],
+        cluster=snapshot.cluster,
+        source=source,
+        only_elsewhere={name for each in snapshot.different_jobs for name in each.only_there},
+        stopped_policies=_list_stopped_policies(snapshot),
+        has_history=info is not None and (source == "local" or info.topology is Topology.SHARED),
+        rows_kept=None if state is None else state.max_runs_per_job,
+    )
+    return HealthJudge(facts, node)
+
+
+def _get_own_runs(snapshot: HostSnapshot, job: Job, _node: str | None) -> JobRuns:
+    running = tuple((snapshot.node_name, run) for run in snapshot.live.get(job.name, ()))
+    return JobRuns(snapshot.history.get(job.name, ()), snapshot.last_runs.get(job.name), running)
+
+
+def _list_stopped_policies(snapshot: HostSnapshot) -> tuple[ClusterPolicy, ...]:
+    """Return the policies whose jobs no node can start, as far as this node sees."""
+    view = snapshot.cluster
+    if not snapshot.election_configured or snapshot.stopping:
+        return ()
+    if view is not None and view.distribution == "spread":
+        return () if view.quorate else (ClusterPolicy.LEADER,)
+    leader = None if view is None else view.leader
+    if leader is None and snapshot.drained:
+        return ClusterPolicy.LEADER, ClusterPolicy.PREFER_LEADER
+    is_blocked = snapshot.blocked is not None and leader == snapshot.node_name
+    return (ClusterPolicy.LEADER,) if leader is None or is_blocked else ()

@@ -1,0 +1,49 @@
+"""Has the skips of a pause judged again when it ends, for the jobs with ``onPaused: repair``."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.model.clock import Clock, Seconds
+from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.audit.undone import UndoneList
+
+MAX_WAIT: Final[Seconds] = 60.0
+"""A pause ends by the wall clock, which may jump."""
+
+
+class PauseWatch:
+    """Notices a resume and an expiry, neither of which writes a row."""
+
+    def __init__(self, *, pauses: Pauses, undone: UndoneList, clock: Clock) -> None:
+        self._pauses = pauses
+        self._undone = undone
+        self._clock = clock
+        self._changed = EventWakeup()
+        pauses.watch(self._changed.set)
+
+    async def run(self) -> None:
+        """Follow the pauses until cancelled. A node may also hear of a pause only after its first skip."""
+        before: dict[str, float] = {}
+        while True:
+            self._changed.clear()
+            now = self._clock.now().wall
+            ends = {name: pause.until for name, pause in self._pauses.active.items() if pause.until > now}
+            starts = {name: find_pause_start(self._pauses, name, now) for name in ends}
+            for name, start in sorted(before.items() ^ starts.items()):
+                self._undone.review_pause(name, int(start))
+            before = starts
+            await self._changed.wait(math.ceil(min(MAX_WAIT, min(ends.values()) - now)) if ends else None)
+
+
+def find_pause_start(pauses: Pauses, job: str, now: float) -> float:
+    """Return the second before the job's present pause, or infinity. A pause that was extended counts as one."""
+    if (pause := pauses.active.get(job)) is None or pause.until <= now:
+        return math.inf
+    start = pause.since or 0
+    for each in reversed(pauses.list_intervals(job)):
+        if each.since < start <= each.until + 1:
+            start = each.since
+    return max(0, start - 1)

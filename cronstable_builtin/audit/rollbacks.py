@@ -1,0 +1,77 @@
+"""Tells the operator of a store that went back in time, and corrects its history."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import MAX_SEARCHED_ROWS, RunHistory
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.runs import RunRecord
+from cronstable.plugin.contract.cluster_runs import Histories
+from cronstable.plugin.contract.notifier import HealthChange
+from cronstable.system.background_tasks import BackgroundTasks
+from cronstable_builtin.audit.rules.rollbacks import list_lost_rows, make_doubts
+from cronstable_builtin.audit.versions import JobVersions
+from cronstable_builtin.cluster_view.runs.replica import Replica
+
+TEXT: Final = (
+    "The store has forgotten what happened from {} to {}, as after a restore. The work of that time may have run, "
+    "and does not start by itself. Check each entry of `cronstable audit --to-repair` before you repair it."
+)
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Rollbacks(RunObserver):
+    """The leader's steps after the forgotten times have got their rows."""
+
+    _current: Current
+    _state: StateClient
+    _history: RunHistory
+    _histories: Histories
+    _versions: JobVersions
+    _journal: Journal
+    _replica: Replica
+    _missed: MissedRuns
+    _reports: Reports
+    _background: BackgroundTasks
+    _clock: Clock
+    _log: logging.Logger
+
+    def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
+        text, current = TEXT.format(format_scheduled_at(after), format_scheduled_at(until)), self._current
+        self._log.warning("cluster: %s", text)
+        message = HealthChange("store_rollback", current.node, self._clock.now().wall, text, current.hostname)
+        self._reports.announce(message)
+        if self._state.shared:
+            self._background.start(partial(self._correct, after, until))
+
+    async def _correct(self, after: EpochSeconds, until: EpochSeconds) -> None:
+        """Mark the old failures that may have been repaired. Then store the lost rows that this node still has."""
+        doubts: list[RunRecord] = []
+        for name in tuple(self._versions.counted):
+            with suppress(TimeoutError):
+                for history in await self._histories.read([name], 0):
+                    doubts += make_doubts(history, after, self._clock.now().wall)
+        for row in doubts:
+            await self._missed.wait_for_capacity()
+            self._journal.add_row(row)
+        own = self._journal.recent.get_history()
+        for name in tuple(self._current.jobs):
+            rows = (*self._replica.table.list_rows(name), *own.get(name, ()))
+            if recent := [row for row in rows if after <= int(row.finished_at) <= until]:
+                await self._missed.wait_for_capacity()
+                stored = await self._history.read_stored(name, MAX_SEARCHED_ROWS)
+                for row in () if stored is None else list_lost_rows(recent, stored):
+                    self._history.store(row)

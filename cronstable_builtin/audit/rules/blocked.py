@@ -1,0 +1,59 @@
+"""Finds the occurrence of a child that a parent has blocked, and that no later success has made up for.
+
+A failure under a job's former name counts too, because the rows of its present name do not show it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from cronstable.model.account import JobHistory, Series, Standing
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import Reason
+from cronstable.model.job_state import CLOSING, FAILED, covers
+from cronstable.model.runs import RowKind
+from cronstable_builtin.audit.rules.undone import replace_all
+
+
+def has_recovered(history: JobHistory) -> bool:
+    """Return True if a history is empty, or ends with the success of an occurrence at its first attempt."""
+    newest = history.rows[-1:]
+    return all(row.kind is RowKind.SUCCESS and row.key.scheduled_at and not row.key.attempt for row in newest)
+
+
+def update_blocked(
+    history: JobHistory, known: Sequence[Series], since: EpochSeconds, now: EpochSeconds
+) -> list[Series]:
+    """Return the newest blocked occurrence, if any. The arguments are those of ``update_undone``.
+
+    Its standing is unknown if the parent's rows are gone. It then counts too, because the work is not done either way.
+    """
+    history = replace_all(history, active={})
+    found = [each for each in known if each.first < since]
+    for each in history.judge(since, now):
+        # The required parents have succeeded, and another condition has not asked for a run.
+        is_needless = (
+            each.cause == Reason.NOT_ADMITTED and each.standing is Standing.LEFT_OUT and not each.left_out_with
+        )
+        if each.standing is Standing.DONE or each.is_dismissed or is_needless:
+            found = []
+        elif each.standing is Standing.UNKNOWN and history.problems:
+            found = [old for old in known if each.first <= old.first <= each.last] or found
+        elif _counts(history, each):
+            found = [each]
+    if found and found[0].count > 1:
+        found = history.judge(found[0].last, found[0].last)
+    return [each for each in found if not _is_closed(history, each)]
+
+
+def _counts(history: JobHistory, series: Series) -> bool:
+    if series.cause == Reason.NOT_ADMITTED:
+        return series.standing is not Standing.LEFT_OUT
+    row = series.row if series.standing is Standing.NOT_DONE else None
+    return row is not None and row.kind in FAILED and row.key.job != history.job.name
+
+
+def _is_closed(history: JobHistory, series: Series) -> bool:
+    """A success or a dismissal without a time is no occurrence, but counts too."""
+    later = (row for row in history.rows if series.row is not None and row.order > series.row.order)
+    return any(row.kind in CLOSING and covers(row, series.last) for row in later)

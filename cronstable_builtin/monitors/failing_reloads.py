@@ -1,0 +1,37 @@
+"""Finds that nodes keep failing to reload their files, and that all have loaded them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from cronstable.config.current import Current
+from cronstable.daemon.reload import Reloader
+from cronstable_builtin.cluster_view.rules.node_status import NodeStatus
+from cronstable_builtin.monitors.rules.problems import DeploymentFault, Problem, Verdict
+
+MAX_ERROR_LENGTH: Final = 300
+"""The error travels in a node status, which must stay small."""
+
+
+class FailingReloads:
+    """Watches the error that ``status`` shows for the last reload. Each node shares its own as its symptom."""
+
+    topic: Final = "failing-reloads"
+    events: Final = ("reload_failure", "reload_recovery")
+
+    def __init__(self, current: Current, reloader: Reloader) -> None:
+        self._current = current
+        self._reloader = reloader
+        self._fault = DeploymentFault()
+
+    def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
+        own = (self._reloader.health.error or "").partition("\n")[0][:MAX_ERROR_LENGTH]
+        errors = {each.node: each.symptoms.get(self.topic, "") for each in others} | {self._current.node: own}
+        failing = sorted(node for node, error in errors.items() if error)
+        self._fault.record(now, failing, errors.keys() - failing, is_in_contact=is_in_contact)
+        if not self._fault.is_lasting(now):
+            return Verdict(own, is_over=self._fault.is_over(now))
+        first, *rest = failing
+        also = f"; the reload also fails on {', '.join(rest)}" if rest else ""
+        return Verdict(own, Problem(first, errors[first] + also))

@@ -1,0 +1,115 @@
+"""Announces a problem that several nodes can see, and its end. The cluster sends each message once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from attrs import define
+from msgspec import to_builtins
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL
+from cronstable.engine.state.client import StateClient, Stored, Unavailable
+from cronstable.model.clock import Clock, time_until_next_tick
+from cronstable.model.decoding import decode_as
+from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
+from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.cluster_view.rules.node_status import NodeStatus, Notice
+from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.monitors.rules.problems import Verdict
+
+
+class Watch(Protocol):
+    """Looks for one kind of problem."""
+
+    @property
+    def topic(self) -> str:
+        """The name of its notice in the node statuses and in the state store."""
+
+    @property
+    def events(self) -> tuple[HealthEvent, HealthEvent]:
+        """The event of the problem, and that of its end."""
+
+    def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
+        """Look at this node and at the statuses of the others. ``now`` is a boot time."""
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Notices:
+    """Sends the messages of one ``Watch``.
+
+    Of the nodes that select its events, the first by name sends them. It need not lead: the leader's old files may
+    lack the events, and gossip nodes that differ may have no leader. The last notice travels in the node statuses.
+    A state store keeps it through a restart of all nodes.
+    """
+
+    _make_watch: Callable[[], Watch]
+    _current: Current
+    _cluster: ClusterManager
+    _state: StateClient
+    _statuses: StatusExchange
+    _reports: Reports
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._notice = Notice()
+        self._stored: Notice | None = None
+        self._loaded = EventWakeup()
+
+    def load(self) -> None:
+        """Begin to check, if the new configuration asks for these events."""
+        self._loaded.set()
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        while True:
+            self._loaded.clear()
+            watch = self._make_watch()
+            try:
+                while any(map(self._reports.is_selected, watch.events)):
+                    self._check(watch)
+                    if self._state.is_open and self._stored != self._notice:
+                        await self._merge_stored(watch.topic)
+                    await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
+            finally:
+                self._statuses.share_notice(watch.topic, None, "")
+            await self._loaded.wait()
+
+    def _check(self, watch: Watch) -> None:
+        others = [each.status for each in self._statuses.list_received() if each.is_alive]
+        verdict = watch.check(self._clock.now().boot, others, is_in_contact=self._is_in_contact())
+        notices = [(each.node, notice) for each in others if (notice := each.get_notice(watch.topic)) is not None]
+        self._notice = max([self._notice, *(notice for _, notice in notices)])
+        if all(self._current.node <= node for node, _ in notices):
+            problem_event, end_event = watch.events
+            if self._notice.is_open and verdict.is_over:
+                self._send(end_event, self._notice.node, "")
+            elif not self._notice.is_open and verdict.problem is not None:
+                self._send(problem_event, verdict.problem.node, verdict.problem.detail)
+        self._statuses.share_notice(watch.topic, self._notice, verdict.symptom)
+
+    def _is_in_contact(self) -> bool:
+        """Return False while this node may fail to hear of the others."""
+        if not self._cluster.configured:
+            return True
+        return self._cluster.is_quorate and (self._statuses.is_reading or self._statuses.find_transport() is None)
+
+    def _send(self, event: HealthEvent, node: str, detail: str) -> None:
+        wall = self._clock.now().wall
+        self._notice = Notice(max(int(wall), self._notice.order + 1), not self._notice.is_open, node)
+        self._reports.announce(HealthChange(event, node, wall, detail, self._current.hostname))
+
+    async def _merge_stored(self, topic: str) -> None:
+        """Keep the later of this node's notice and the stored one, in both places. The next check confirms a write."""
+        # Daemons that share only a store exchange no statuses, so each has its own notice.
+        name = f"{topic}/{self._current.node}" if self._state.shared and not self._cluster.configured else topic
+        if isinstance(found := await self._state.get(name), Unavailable):
+            return
+        data, version = (found.data, found.version) if isinstance(found, Stored) else (None, None)
+        self._stored = decode_as(Notice, data) or Notice()
+        self._notice = max(self._notice, self._stored)
+        if self._notice != self._stored:
+            await self._state.put(name, to_builtins(self._notice), version)

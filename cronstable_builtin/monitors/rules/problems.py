@@ -1,0 +1,57 @@
+"""The result of a look for a problem. Decides when a fault is more than a deployment, and when it is over."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.model.clock import Seconds
+
+DEPLOYMENT_TIME: Final[Seconds] = 300.0
+"""How long a fault may last without a message."""
+REBOOT_TIME: Final[Seconds] = 300.0
+"""How long a node with the fault still counts after it has left, because it may come back with it."""
+RECOVERY_TIME: Final[Seconds] = 30.0
+"""How long a problem must be gone. A node that has just started hears from the others in less."""
+
+
+class Problem(Struct, frozen=True):
+    """The content of a message."""
+
+    node: str
+    detail: str
+
+
+class Verdict(Struct, frozen=True):
+    """The result of one check."""
+
+    symptom: str = ""  # for the other nodes: what this node sees now, however briefly
+    problem: Problem | None = None  # set if it has lasted long enough for a message
+    is_over: bool = False
+
+
+class DeploymentFault(Struct):
+    """How long some node has had a fault, such as other jobs, or how long none has. Times are boot times."""
+
+    present_since: float = math.inf
+    absent_since: float = math.inf
+    seen_at: dict[str, float] = {}  # by node
+
+    def record(self, now: float, faulty: Collection[str], sound: Collection[str], *, is_in_contact: bool) -> None:
+        """Take the nodes that are seen with the fault, and those that are seen without it."""
+        self.seen_at = {
+            node: at if is_in_contact else now
+            for node, at in self.seen_at.items()
+            if node not in sound and now < at + REBOOT_TIME
+        } | dict.fromkeys(faulty, now)
+        self.present_since = min(self.present_since, now) if faulty else math.inf
+        self.absent_since = min(self.absent_since, now) if is_in_contact and not self.seen_at else math.inf
+
+    def is_lasting(self, now: float) -> bool:
+        return now >= self.present_since + DEPLOYMENT_TIME
+
+    def is_over(self, now: float) -> bool:
+        return now >= self.absent_since + RECOVERY_TIME

@@ -1,0 +1,176 @@
+"""``cronstable rerun --to-repair``, which carries out the node's plan step by step."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from datetime import tzinfo
+from typing import Final, TypeAlias
+
+import click
+
+from cronstable.cli.registry import FAILED, OK
+from cronstable.cli.terminal import format_time, sanitize, show_json
+from cronstable.model.printable import format_count
+from cronstable_builtin.answers.audit import PlannedRepairJson, RepairPlanJson, RerunKeyJson, SpanJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.history.period import fetch_period, find_common_zone
+from cronstable_builtin.remote.repair.rerun_plans import (
+    MAX_FAILURES,
+    MIN_POLL,
+    RerunEnds,
+    RerunRow,
+    RerunWatch,
+    describe_status,
+    format_batch,
+    list_distinct,
+    name_row,
+    post_batch,
+    sleep,
+)
+from cronstable_builtin.remote.repair.rerun_selection import MAX_JOBS
+
+PATH: Final = "/audit/repair-plan"
+QUEUES_AT_ONCE: Final = 20
+MAX_LINES: Final = 40
+"""The most lines of each part of a plan. A dry run has all."""
+
+_Key: TypeAlias = tuple[str, str, str | None]
+"""A job, a time and a node."""
+
+
+def rerun_listed(node: NodeClient, patterns: Sequence[str], *, dry_run: bool, asks: bool, as_json: bool) -> int:
+    """Rerun what is to repair of the jobs that match, or of all. Return the exit code."""
+    plan = _fetch_plan(node, patterns)
+    zone = find_common_zone([*_list_planned(plan), *plan["left_out"]])
+    for line in _format_plan(plan, zone, dry_run=dry_run):
+        click.echo(line, err=as_json)
+    if patterns and plan["queues"]:
+        click.echo("the jobs that these reruns unblock run too", err=as_json)
+    progress = _Progress(node, plan["generated_at"], zone, as_json=as_json)
+    if plan["queues"] and not dry_run:
+        if asks and not click.confirm("Rerun?", err=True):
+            raise click.ClickException("nothing was rerun")
+        # A repair can bring up another, as for a job with two parents. A long list also takes several plans.
+        while progress.carry_out(plan):
+            plan = _fetch_plan(node, patterns)
+    if as_json:
+        show_json(plan if dry_run else {**plan, "occurrences": [*progress.ended.values()]})
+    else:
+        hint = ", see `cronstable audit --to-repair`" if plan["to_repair"] and not dry_run else ""
+        scope = f" in {sanitize(', '.join(patterns))}" if patterns else ""
+        click.echo(f"{plan['to_repair']:,} to repair{scope}{hint}")
+    return FAILED if plan["to_repair"] and not dry_run else OK
+
+
+def _fetch_plan(node: NodeClient, patterns: Sequence[str]) -> RepairPlanJson:
+    try:
+        plan = fetch_period(node, RepairPlanJson, PATH, [("job", each) for each in patterns])
+    except ErrorResponse as error:
+        if error.document.get("error") != f"there is no {PATH}":
+            raise
+        raise NodeError(f"{node.label} is older than 2.7: upgrade it, or paste the repairs of the audit") from None
+    if not plan.keys() >= RepairPlanJson.__required_keys__:
+        raise NodeError(f"{node.label} has sent no plan: is this the API of a cronstable 2?")
+    return plan
+
+
+def _list_planned(plan: RepairPlanJson) -> list[PlannedRepairJson]:
+    entries = (each for queue in plan["queues"] for step in queue for each in step)
+    return sorted(entries, key=lambda each: each["rerun"]["scheduledAt"])
+
+
+def _format_plan(plan: RepairPlanJson, zone: tzinfo | None, *, dry_run: bool) -> Iterator[str]:
+    def name(span: SpanJson) -> str:
+        until = f" to {format_time(span['last'], zone)}" if span["count"] > 1 else ""
+        place = f" on {span['node']}" if span["node"] else ""
+        return f"{span['job']} for {format_time(span['first'], zone)}{until}{place}"
+
+    def shorten(lines: Sequence[str]) -> Iterator[str]:
+        yield from (shown := lines if dry_run else lines[:MAX_LINES])
+        if len(shown) < len(lines):
+            yield f"  and {len(lines) - len(shown):,} more; --dry-run lists them"
+
+    planned, lines = _list_planned(plan), []
+    listed = {(each["job"], each["first"]) for each in planned}
+    for each in planned:
+        job, at, _ = _get_key(each["rerun"])
+        first = "" if (job, at) in listed else f", after a rerun of {job} for {format_time(at, zone)}"
+        lines.append("  " + sanitize(f"{name(each)} ({each['text']}){first}"))
+    if planned:
+        yield f"the plan has {format_count(len(_collect_keys(plan)), 'occurrence')}, oldest first:"
+    yield from shorten(lines)
+    yield from shorten([sanitize(f"left out: {name(each)} ({each['reason']})") for each in plan["left_out"]])
+    yield from (f"the list is incomplete: {sanitize(each)}" for each in plan["problems"])
+
+
+def _get_key(rerun: RerunKeyJson) -> _Key:
+    return rerun["job"], rerun["scheduledAt"], rerun["node"]
+
+
+def _collect_keys(plan: RepairPlanJson) -> set[_Key]:
+    """Return the occurrences that a plan runs. That includes a parent that is not to repair itself."""
+    planned = _list_planned(plan)
+    own = {(each["job"], each["first"], each["rerun"]["node"]) for each in planned}
+    return own | {_get_key(each["rerun"]) for each in planned}
+
+
+class _Progress:
+    """Sends each rerun at most once, and only for the times up to ``until``. So the command comes to an end."""
+
+    def __init__(self, node: NodeClient, until: str, zone: tzinfo | None, *, as_json: bool) -> None:
+        self._node, self._until, self._zone, self._as_json = node, until, zone, as_json
+        self._tried: set[_Key] = set()
+        self._expected: set[_Key] = set()
+        self.ended: dict[_Key, RerunRow] = {}
+
+    def carry_out(self, plan: RepairPlanJson) -> bool:
+        """Work through the queues side by side. Return False if they had nothing new."""
+        self._expected |= _collect_keys(plan)
+        waiting = deque(self._follow_queue(queue, plan) for queue in plan["queues"])
+        active, pause, tried = list[Iterator[bool]](), MIN_POLL, len(self._tried)
+        while waiting or active:
+            active += [waiting.popleft() for _ in range(min(len(waiting), QUEUES_AT_ONCE - len(active)))]
+            before = len(self._tried)
+            if active := [queue for queue in active if next(queue, False)]:
+                pause = sleep(pause if len(self._tried) == before else MIN_POLL)
+        return len(self._tried) > tried
+
+    def _follow_queue(self, queue: Sequence[Sequence[PlannedRepairJson]], plan: RepairPlanJson) -> Iterator[bool]:
+        """Yield True whenever the queue must wait."""
+        for step in queue:
+            keys = [*dict.fromkeys(_get_key(each["rerun"]) for each in step)]
+            for start in range(0, len(keys), MAX_JOBS):
+                new = [
+                    key for key in keys[start : start + MAX_JOBS] if key not in self._tried and key[1] <= self._until
+                ]
+                self._tried.update(new)
+                yield from self._follow_step(new, plan)
+
+    def _follow_step(self, keys: Sequence[_Key], plan: RepairPlanJson) -> Iterator[bool]:
+        """A passing refusal, as in a failover, is tried again. A newer time would otherwise come first."""
+        for _ in range(MAX_FAILURES):
+            if not keys:
+                return
+            answer = post_batch(self._node, [{"job": job, "scheduledAt": at, "node": node} for job, at, node in keys])
+            if refused := to_rows(answer.get("left_out")):
+                click.echo(format_batch({**answer, "reruns": []}, "", self._zone), err=True)
+            yield True
+            for response in to_rows(answer.get("reruns")):
+                watch = RerunWatch(self._node, response, self._zone)
+                while (ends := watch.poll(plan["paused"].get(response["job"], ()))) is None:
+                    yield True
+                self._show(ends)
+            keys = [key for key in keys if any(each.get("temporary") and each["job"] == key[0] for each in refused)]
+
+    def _show(self, ends: RerunEnds) -> None:
+        rows = {(row["job"], row["scheduled_at"], row.get("node") or None): row for row in list_distinct([ends])}
+        self._expected.update(rows)
+        for key, row in rows.items():
+            if self.ended.get(key) == row:
+                continue
+            self.ended[key] = row
+            if row["status"] != "skipped":
+                self._tried.add(key)
+            count = f"[{len(self.ended):,}/{len(self._expected):,}]"
+            click.echo(f"{count} {name_row(row, self._zone)}: {describe_status(row)}", err=self._as_json)

@@ -1,0 +1,94 @@
+"""With gossip and no shared store, a job's next owner follows its remote run."""
+
+import anyio
+import pytest
+
+from tests.daemons import DUE, REPORT, virtual
+from tests.gossip import Gossip, GossipNode
+from tests.scenarios.runners import RETRY, Engine
+
+pytestmark = pytest.mark.slow
+
+
+def make_world(seconds="0", *, state="local", lasts=90, exit_code=0, **keys):
+    job = {"name": "job", "schedule": f"{seconds} 0 8 * * * *", "engine": {"lasts": lasts, "exit": exit_code}}
+    job |= {"timezone": "UTC", "onSuccess": REPORT, "onFailure": REPORT | RETRY, "onUnfinishedClaim": "rerun"}
+    world = Gossip(job | keys, state=state, interval=5, timeout=2)
+    return world, Engine(world)
+
+
+def list_results(world):
+    rows = (each.record for each in world.messages if each.event in ("onSuccess", "onFailure") and not each.alert)
+    return [(row.key.scheduled_at - DUE, row.key.attempt, row.exit_code) for row in rows]
+
+
+async def lose_leader(world, event):
+    a, _, _ = await world.start_all()
+    await world.wait_until(3)
+    assert a.snapshot().live
+    if event == "stop":
+        with anyio.fail_after(5):
+            await a.stop()
+    else:
+        getattr(a, event)()
+    return a
+
+
+@pytest.mark.parametrize("event", ["kill", "stop", "freeze"])
+@pytest.mark.parametrize(("state", "back_at"), [("local", 6), ("local", 55), ("local", 120), (None, 120)])
+@virtual
+async def test_each_attempt_is_reported_once_whenever_the_first_node_returns(state, event, back_at):
+    world, engine = make_world(state=state, lasts=[90, 1, 1], exit_code=3)
+    async with world.running():
+        a = await lose_leader(world, event)
+        await world.wait_until(back_at)
+        a.heal() if event == "freeze" else await world.start("a")
+        await world.wait_until(160)
+        assert (list_results(world), engine.has_overlap()) == ([(0, attempt, 3) for attempt in range(3)], False)
+
+
+@virtual
+async def test_a_follower_whose_job_has_moved_on_reports_the_failure_as_permanent():
+    world, _ = make_world(state=None, exit_code=3, onPermanentFailure=REPORT)
+    async with world.running():
+        await lose_leader(world, "kill")
+        await world.wait_until(55)
+        await world.start("a")
+        await world.wait_until(160)
+        assert [each.event for each in world.messages if not each.alert] == ["onFailure", "onPermanentFailure"]
+
+
+@pytest.mark.parametrize("event", ["kill", "stop"])
+@virtual
+async def test_forbid_and_the_timeout_hold_during_and_after_the_takeover(event):
+    world, engine = make_world("*/4", lasts=[900, 1], concurrencyPolicy="Forbid", executionTimeout=70)
+    async with world.running():
+        await lose_leader(world, event)
+        await world.wait_until(90)
+        assert (list_results(world), engine.has_overlap()) == ([(0, 0, -100), (0, 1, 0)], False)
+
+
+@pytest.mark.parametrize("event", ["kill", "stop"])
+@virtual
+async def test_a_run_that_has_ended_unseen_does_not_cost_the_next_occurrence(event):
+    second = 16 if event == "kill" else 5
+    world, _ = make_world(f"0,{second}", lasts=4, concurrencyPolicy="Forbid")
+    async with world.running():
+        await lose_leader(world, event)
+        await world.wait_until(60)
+        assert list_results(world) == [(0, 0, 0), (second, 0, 0)]
+
+
+@virtual
+async def test_a_stop_waits_for_the_run_if_a_peer_would_not_follow_it():
+    class OldNode(GossipNode):
+        async def answer(self, body):
+            return (await super().answer(body)).replace(b',"adopts":true', b"")
+
+    world, _ = make_world(lasts=20)
+    world.node_class = OldNode
+    async with world.running():
+        a, _, _ = await world.start_all()
+        await world.wait_until(3)
+        await a.stop()
+        assert list_results(world) == [(0, 0, 0)]
