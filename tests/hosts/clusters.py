@@ -20,9 +20,9 @@ def start_postgres(database):
     run_as_postgres(database, """pg_ctl -D pg -l pg.log -o "-h '*' -k /tmp -c ssl=on" start""")
 
 
-def set_up_postgres(lab):
+def set_up_postgres(lab, name="db"):
     """Add the host ``lab.database``, with TLS and a password. Return the nodes' sections."""
-    (lab.database,) = lab.add("db")
+    (lab.database,) = lab.add(name)
     create_files = """
         initdb --no-sync -D pg -U postgres -A trust
         echo 'hostssl all all all scram-sha-256' >>pg/pg_hba.conf
@@ -35,7 +35,7 @@ def set_up_postgres(lab):
     run_as_postgres(lab.database, create_files)
     start_postgres(lab.database)
     run_as_postgres(lab.database, create_role)
-    store = {"url": "postgresql://cronstable@db/cronstable?sslmode=require", "password": {"value": "change-me"}}
+    store = {"url": f"postgresql://cronstable@{name}/cronstable?sslmode=require", "password": {"value": "change-me"}}
     return {section: {"backend": "postgres", "postgres": store} for section in ("cluster", "state")}
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts import guest, machines
+from tests.hosts import guest, machines, sites
 from tests.hosts.lab import ENVIRONMENT, Lab
 from tests.hosts.nfs import NfsLab
 
@@ -39,6 +39,13 @@ def lab(request):
     for name, log in logs.items():
         print(f"-- the log of {name}\n{log}")
     assert [name for name, log in logs.items() if "Traceback" in log] == []
+
+
+@pytest.fixture(scope="session")
+def libraries():
+    """Fills the package index of a ``Site``."""
+    if not IS_INSIDE:
+        sites.download_libraries()
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -13,12 +13,13 @@ fi
 
 root="$1.partial"
 rm -rf "$root"
+mkdir -p "$(dirname "$1")"
 sources=/etc/apt/sources.list.d/debian.sources
 [ -e $sources ] || sources=/etc/apt/sources.list
 # The mounts and processes of the installation end with these namespaces.
 unshare --mount --pid --fork --mount-proc mmdebstrap --quiet --variant=apt \
   --include=dbus,iproute2,libpam-systemd,nftables,openssh-server,procps,python3,sudo,systemd-sysv \
-  --customize-hook='APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install -y --download-only ansible-core python3-apt python3-venv' \
+  --customize-hook='APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install -y --download-only ansible-core git python3-apt python3-venv' \
   --customize-hook='mkdir "$1/srv/apt" && mv "$1"/var/cache/apt/archives/*.deb "$1/srv/apt"' \
   bookworm "$root" $sources
 (cd "$root/srv/apt" && apt-ftparchive packages . >Packages)

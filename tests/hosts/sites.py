@@ -5,16 +5,20 @@ import re
 import subprocess
 import sys
 import threading
+import time
 import tomllib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from tests.hosts.guest import TOOLS
-from tests.hosts.lab import RECORDS, call, sh
+from tests.hosts.lab import PATIENCE, RECORDS, call, make_job, sh
 from tests.hosts.machines import Machine
+from tests.integration.daemon import wait_until
 from tests.packaging.pages import REPO, read_blocks
 
 LIBRARIES = TOOLS.parent / "libraries"
 GUIDE = read_blocks("docs/install/production.md")
+REFERENCE = read_blocks("docs/reference/ansible.md")
+EACH_SECOND = {"jobs": [make_job("second", "* * * * * * *")]}
 GIT = f"git -c safe.directory={REPO} -C {REPO}"
 FOLDER = "/home/admin/site/cronstable.d"
 
@@ -29,6 +33,14 @@ def download_libraries():
     subprocess.run(
         [sys.executable, "-m", "pip", "download", *options, "ansible-core", "hatchling", *wanted], check=True
     )
+
+
+def expect_each_second_once(lab):
+    now = time.time()
+    wait_until(lambda: lab.list_starts("second")[-1].due > now + 3, PATIENCE, "further runs")
+    times = sorted(int(start.due) for start in lab.list_starts("second") if start.due < now)
+    assert times == list(range(times[0], int(now) + 1))
+    print(f"{len(times)} occurrences ran once each")
 
 
 class _IndexAndChat(BaseHTTPRequestHandler):
@@ -85,9 +97,9 @@ class Site:
         self.laptop.write(f"{FOLDER}/{name}", content if isinstance(content, str) else json.dumps(content))
         self.laptop.sh(f"chown -R admin: {FOLDER}")
 
-    def write_configuration(self):
+    def write_configuration(self, checkout="~/checkout"):
         """Follow that section of the guide, and do the editor's part."""
-        self.type_in("editor() { :; }\n" + GUIDE["Write the configuration"][0])
+        self.type_in("editor() { :; }\n" + GUIDE["Write the configuration"][0], folder=checkout)
         self.write("secrets/database", "change-me\n")
         self.write("secrets/webhook", f"{self.webhook}\n")
         self.share_token()
@@ -101,7 +113,7 @@ class Site:
 
     def expect_no_change(self, options=""):
         before = self.describe_nodes()
-        assert re.findall(r"changed=(\d+)", self.deploy(options)) == ["0"] * 3
+        assert re.findall(r"changed=(\d+)", self.deploy(options)) == ["0"] * len(self.nodes)
         assert self.describe_nodes() == before
 
     def describe_nodes(self):

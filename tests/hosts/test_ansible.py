@@ -1,7 +1,5 @@
 """Follows the production guide and the role's reference over real SSH, on machines with real systemd."""
 
-import json
-import os
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,29 +10,13 @@ from cronstable import __version__
 from tests.conftest import LAST_RELEASE, RELEASES
 from tests.hosts.clusters import set_up_postgres, wait_for_leader, wait_until_whole
 from tests.hosts.lab import PATIENCE, RECORDS, make_job, sh
-from tests.hosts.sites import FOLDER, GIT, GUIDE, Site, download_libraries
+from tests.hosts.sites import EACH_SECOND, FOLDER, GIT, GUIDE, REFERENCE, Site, expect_each_second_once
 from tests.integration.daemon import wait_until
 from tests.packaging.pages import read_blocks
 
-pytestmark = pytest.mark.machines
+pytestmark = [pytest.mark.machines, pytest.mark.usefixtures("libraries")]
 
-REFERENCE = read_blocks("docs/reference/ansible.md")
-EACH_SECOND = {"jobs": [make_job("second", "* * * * * * *")]}
 LONG_RUN = make_job("long", "@manual", then=f"until [ -e {RECORDS}/finish ]; do sleep 1; done")
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _libraries():
-    if "CRONSTABLE_HOST_TESTS" in os.environ:
-        download_libraries()
-
-
-def expect_each_second_once(lab):
-    now = time.time()
-    wait_until(lambda: lab.list_starts("second")[-1].due > now + 3, PATIENCE, "further runs")
-    times = sorted(int(start.due) for start in lab.list_starts("second") if start.due < now)
-    assert times == list(range(times[0], int(now) + 1))
-    print(f"{len(times)} occurrences ran once each")
 
 
 def list_jobs(node):
@@ -127,22 +109,21 @@ def test_six_commands_give_a_cluster_and_one_deploys_an_edit(lab):
 
 
 def set_up_last_release(site):
-    """Follow the last release's guide, which has no playbook."""
+    """Deploy the last release's example with its own role. node-b follows its steps by hand instead."""
     sh(f"{GIT} archive {RELEASES[LAST_RELEASE]} >{RECORDS}/old.tar; cd {RECORDS}; tar -xf old.tar docs/install")
-    guide = read_blocks(RECORDS / "docs/install/production.md")
-    first = site.nodes[0]
-    for node in site.nodes:
-        node.sh("apt-get update; apt-get install -y python3-venv")
-        site.type_in(
-            f"mkdir checkout; cd checkout; tar -xf {RECORDS}/old.tar\n{guide['Install'][0]}", on=node, folder="~"
-        )
-    site.type_in(guide["Write the configuration"][0].replace("https://chat.example.org/hook", site.webhook), on=first)
-    first.write("/home/admin/cronstable.d/more.yaml", json.dumps({"jobs": [*EACH_SECOND["jobs"], LONG_RUN]}))
-    first.sh(f"tar -cf {RECORDS}/files.tar -C ~admin cronstable.d")
-    for node in site.nodes:
-        site.type_in(f"tar -xf {RECORDS}/files.tar -C ~\n{guide['Start'][0]}", on=node)
-    site.type_in(f"mkdir ~/site; cp example/production/inventory.yml ~/site; tar -xf {RECORDS}/files.tar -C ~/site")
-    site.share_token()
+    unpack = f"mkdir old; cd old; tar -xf {RECORDS}/old.tar\n"
+    site.type_in(unpack, folder="~")
+    site.write_configuration("~/old")
+    site.write("more.yaml", {"jobs": [*EACH_SECOND["jobs"], LONG_RUN]})
+    site.write("outdated.txt", "")
+    for name in ("node-a", "node-c"):
+        site.type_in(f"{GUIDE['Deploy'][0].strip()} --limit {name}", folder="~/old")
+    site.type_in(f"rm {FOLDER}/outdated.txt")
+    site.laptop.sh(f"tar -cf {RECORDS}/site.tar -C ~admin site")
+    by_hand, b = read_blocks(RECORDS / "docs/install/by-hand.md"), site.nodes[1]
+    b.sh("apt-get update; apt-get install -y python3-venv")
+    steps = "".join(by_hand[heading][0] for heading in ("Install", "Copy the files", "Start"))
+    site.type_in(f"tar -xf {RECORDS}/site.tar; {unpack}{steps}", on=b, folder="~")
     wait_until_whole(site.nodes)
 
 
@@ -158,9 +139,10 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     site.type_in("echo '    cronstable_wheels: wheels' >> ~/site/inventory.yml")
     site.requests.clear()
     # Only the new version knows this event.
-    site.type_in(f"sed -i 's/^    - node_silence$/&\\n    - job_set_difference/' {FOLDER}/cluster.yaml")
+    site.type_in(f"echo '    - reload_failure' >>{FOLDER}/_common.yaml")
     before = site.describe_nodes()
-    assert "The daemon restarts" in site.deploy("--check --limit node-b")
+    plan = site.deploy("--check --limit node-b")
+    assert f"WARNING (node-b): The code changes from {LAST_RELEASE} (installed by hand) to {__version__}" in plan
     assert site.describe_nodes() == before
 
     refusal = f"[Service]\nExecStartPre=sh -c 'cronstable --version | grep {LAST_RELEASE}'\n"
@@ -188,6 +170,7 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
         upgrade.result()
     assert site.list_versions() == [__version__] * 3
     assert [run["outcome"] for run in b.ask("/jobs/long/runs")["runs"]] == ["success", "cancelled"]
+    assert a.sh("find /etc/cronstable.d /var/backups -name outdated.txt") == ""
     site.expect_no_change()
     expect_each_second_once(lab)
     assert (site.requests, site.messages) == ([], [])
@@ -208,7 +191,7 @@ def test_a_gossip_cluster_gets_a_plugin_and_its_job_in_one_deployment(lab):
     leader, processes = wait_for_leader(site.nodes), site.list_processes()
     leader.sh("cronstable run long")
     site.write("backup.yaml", {"include": ["_common.yaml"], "jobs": [make_job("backup", "@yearly")]})
-    plugins = "-e '{cronstable_plugins: [gossip, fs, notify-webhook]}'"
+    plugins = f"-e '{{cronstable_plugins: [gossip, fs, notify-webhook]}}' -e cronstable_confirm=code:{__version__}"
     assert "still has active runs" in site.deploy(f"{plugins} -e cronstable_run_timeout=5", fails=True)
     assert [each in processes for each in site.list_processes()] == [node is leader for node in site.nodes]
     (RECORDS / "finish").touch()

@@ -95,7 +95,8 @@ def test_a_job_runs_once_through_the_death_of_the_leader_and_a_silent_cut(lab):
     db1.plug_in()
     wait_for_row(leader, "bill", "success")
     wait_for_row(leader, "report", "success")
-    assert "the rest is on db1" in leader.type_in("logs bill")[1]
+    log = leader.type_in("logs bill")[1]
+    assert ("/session-" in log, "output may be missing" in log) == (True, False)
 
     # An orderly restart interrupts a run.
     leader.ask("/jobs/pay/start", {})

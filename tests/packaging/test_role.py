@@ -1,13 +1,14 @@
 """The parts of the Ansible role that need no machine. tests/hosts/test_ansible.py runs the whole role."""
 
+import base64
 import contextlib
-import importlib
 import json
 import os
 import re
 import subprocess
 import threading
 import zipfile
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -16,10 +17,12 @@ from tests.packaging.pages import REPO
 
 ROLE = REPO / "packaging/ansible/roles/cronstable"
 ANSIBLE = REPO / ".venv/ansible/bin"
+needs_ansible = pytest.mark.skipif(not ANSIBLE.exists(), reason="Ansible is not installed: make lint-ansible")
 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(ROLE / "module_utils")
-    files, steps, upgrade = (importlib.import_module(f"cronstable_role.{n}") for n in ("files", "steps", "upgrade"))
+    from cronstable_role import environments, files, probe, unit, upgrade
+    from cronstable_role.plan import list_risks
 
 
 def write_tree(folder, texts):
@@ -124,10 +127,113 @@ def test_the_output_has_nothing_of_an_encrypted_file(line, shown):
 
 
 def test_the_commands_still_print_the_words_that_the_role_looks_for():
-    sources = "".join(
-        (REPO / "cronstable_builtin" / n).read_text() for n in ("control/draining.py", "remote/node_options.py")
-    )
-    assert [words for words in (*upgrade.NO_DRAIN, steps.NO_API) if words not in sources] == []
+    source = (REPO / "cronstable_builtin/control/draining.py").read_text()
+    assert [words for words in upgrade.NO_DRAIN if words not in source] == []
+
+
+class FakeService:
+    """A single daemon. It starts whatever is installed, and is unhealthy if that has the word "broken"."""
+
+    running = None
+
+    def control(self, verb):
+        self.running = (environments.CURRENT.resolve().name, *unit.Additions.read()) if verb == "start" else None
+
+    def check_health(self):
+        if "broken" in self.running:
+            raise files.Failure("not ready")
+
+    def fetch_summary(self, *_):
+        return {"version": self.running[0], "node_name": "a", "nodes": {"total": 1}, "jobs": {"running": 0}}
+
+    def find_account(self):
+        return SimpleNamespace(group=os.getgid())
+
+
+@pytest.mark.parametrize(
+    ("wanted", "running", "kept"),
+    [
+        (("new", "", "B=1"), ("new", "", "B=1"), "new old"),
+        (("old", "Nice=5", ""), ("old", "Nice=5", ""), "broken new old"),
+        (("broken", "Nice=5", ""), ("old", "", "A=1"), "broken new old"),
+        (("new", "broken", "B=1"), ("old", "", "A=1"), "broken new old"),
+    ],
+)
+def test_a_node_that_fails_goes_back_to_its_version_and_unit(wanted, running, kept, tmp_path, monkeypatch):
+    paths = {environments: ("CURRENT", "VERSIONS", "UNIT"), unit: ("OVERRIDE", "VARIABLES"), upgrade: ("CONFIG",)}
+    for module, names in paths.items():
+        for name in names:
+            monkeypatch.setattr(module, name, tmp_path / name)
+    monkeypatch.setattr(environments, "call", lambda *command: subprocess.CompletedProcess(command, 0, "", ""))
+    service, versions = FakeService(), environments.VERSIONS
+    for name in ("old", "new", "broken"):
+        write_tree(versions / name, {".complete": "", "bin/python": "", "UNIT": name})
+    upgrade.switch(service, versions / "old", unit.Additions("", "A=1"))
+    service.control("start")
+
+    with pytest.raises(files.Failure, match="runs old again") if "broken" in wanted else contextlib.nullcontext():
+        upgrade.upgrade(service, versions / wanted[0], unit.Additions(*wanted[1:]), 0, 0)
+    assert (service.running, environments.UNIT.read_text()) == (running, running[0])
+    assert sorted(os.listdir(versions)) == kept.split()
+
+
+@pytest.mark.parametrize("variables", [{"A B": "1"}, {"A": True}, {"A": None}, {"A": 3.10}, {"A": ["1"]}, "A=1"])
+def test_a_variable_that_would_not_arrive_as_written_is_refused(variables):
+    with pytest.raises(files.Failure, match="cronstable_unit_variables"):
+        unit.decode(base64.b64encode(json.dumps(["", variables]).encode()))
+
+
+def test_the_values_to_hide_can_be_read_from_the_file_of_variables():
+    variables = {"A": 'a="b" $c \\n\\', "B": "two\nlines", "C": ""}
+    assert unit.decode(base64.b64encode(json.dumps(["", variables]).encode())).list_values() == [*variables.values()]
+
+
+SITE = """
+cluster: {backend: postgres, postgres: {url: "postgresql://me:sesame@db/cron?password=sesame&sslmode=require", ttl: 15}}
+state: {path: /var/lib/state}
+jobs:
+  - {name: export, command: "true", schedule: "@daily", onMissed: run-all}
+  - {name: "charge, EU", command: "true", after: [export]}
+  - {name: sync, command: "true", schedule: "@daily"}
+"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "words"),
+    [
+        ("@db/", "@db2/", ["store"]),
+        ("sslmode=require", "port=5433", ["store"]),
+        ("ttl: 15", "electionName: other", ["store"]),
+        ("/lib/state", "/lib/other", ["store"]),
+        ("cluster:", "#", ["store"]),
+        ("ttl: 15", "ttl: 30", []),
+        ("sesame", "sesame2", []),
+        ("=require", "=verify-full", []),
+        ("- {name: sync", "#", []),
+        ('- {name: "charge', "#", ["remove:charge%2C%20EU"]),
+        ("export", "orders", ["remove:export"]),
+    ],
+)
+def test_only_a_harmful_edit_needs_a_confirmation(old, new, words, tmp_path):
+    write_tree(tmp_path, {"old/a.yaml": SITE, "new/a.yaml": SITE.replace(old, new)})
+    before, after = (probe.describe(str(tmp_path / name)) for name in ("old", "new"))
+    risks = dict(list_risks(before, after, is_encrypted=False))
+    assert list(risks) == words
+    assert "sesame" not in str(risks)
+    assert "=" not in str(dict(list_risks(before, after, is_encrypted=True)))
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("jobs: []", "no file sets web.listen"),
+        ("web: {listen: ['https://*:8080'], tls: {cert: a.pem, key: a.key}}", "give the full paths"),
+        ("web: {listen: ['https://*:8080'], tls: {cert: a.pem, key: a.key, clientCa: ca.pem}}", "unix://"),
+    ],
+)
+def test_files_that_would_lock_the_role_out_are_refused(text, problem, tmp_path):
+    write_tree(tmp_path, {"a.yaml": text})
+    assert problem in probe.describe(str(tmp_path))["web_problems"][0]
 
 
 def test_each_variable_has_a_default_a_type_and_a_description():
@@ -137,9 +243,10 @@ def test_each_variable_has_a_default_a_type_and_a_description():
     assert list(defaults) == list(types) == described
 
 
-@pytest.mark.integration
-@pytest.mark.skipif(not ANSIBLE.exists(), reason="Ansible is not installed: make lint-ansible")
-def test_ansible_reads_the_folder_and_names_the_wheels_after_their_code(tmp_path):
+@pytest.fixture
+def run(tmp_path):
+    """Runs a program of Ansible, and returns its output."""
+
     def run(program, *arguments):
         variables = {"HOME": str(tmp_path), "LC_ALL": "C.UTF-8", "ANSIBLE_ROLES_PATH": str(ROLE.parent)}
         command = [ANSIBLE / program, *arguments, "--vault-password-file=key"]
@@ -148,6 +255,37 @@ def test_ansible_reads_the_folder_and_names_the_wheels_after_their_code(tmp_path
         )
         return done.stdout + done.stderr
 
+    write_tree(tmp_path, {"key": "key", "hosts": "localhost ansible_connection=local"})
+    return run
+
+
+@pytest.mark.integration
+@needs_ansible
+def test_the_guard_takes_each_confirmation_only_from_the_command_line(run, tmp_path):
+    def review(deployed, *options, **variables):
+        node = {"cronstable_guard": True, "cronstable_plan": {"risks": {"store": "It moves."}, "commit": deployed}}
+        write_tree(tmp_path, {"host_vars/localhost.json": json.dumps(node | variables)})
+        output = run("ansible-playbook", "-i", "hosts", "play.yml", *options)
+        return "failed=0" in output, output
+
+    play = {"hosts": "all", "gather_facts": False, "tasks": [{"import_role": "name=cronstable tasks_from=review"}]}
+    write_tree(tmp_path, {"play.yml": json.dumps([play]), "cronstable.d/a.yaml": ""})
+    commit = "git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m edit; git rev-parse HEAD;"
+    script = f"git init -q; git add .; {commit * 3} git checkout -q HEAD~"
+    older, _, newer = subprocess.check_output(["sh", "-ec", script], cwd=tmp_path, text=True).split()
+
+    assert review(older, "-e", "cronstable_confirm=store")[0]
+    passes, output = review(newer, "-e", "cronstable_confirm=store")
+    assert (passes, f"-e cronstable_confirm=history:{newer[:8]},store" in output) == (False, True)
+    passes, output = review(older, cronstable_confirm="store")
+    assert (passes, "give it with -e" in output) == (False, True)
+    passes, output = review(newer, cronstable_guard=False)
+    assert (passes, output.count("WARNING (localhost)")) == (True, 2)
+
+
+@pytest.mark.integration
+@needs_ansible
+def test_ansible_reads_the_folder_and_names_the_wheels_after_their_code(run, tmp_path):
     def write_wheel(version, code, readme):
         with zipfile.ZipFile(tmp_path / f"wheels/cronstable-{version}-py3-none-any.whl", "w") as wheel:
             wheel.writestr("cronstable.py", code)
@@ -159,8 +297,7 @@ def test_ansible_reads_the_folder_and_names_the_wheels_after_their_code(tmp_path
         {"debug": {"msg": "<{{ cronstable_bundle.name }} {{ cronstable_files }}>"}},
     ]
     play = {"hosts": "all", "gather_facts": False, "vars": {"cronstable_wheels": "wheels"}, "tasks": tasks}
-    write_tree(tmp_path, {"hosts": "localhost ansible_connection=local", "play.yml": json.dumps([play])})
-    write_tree(tmp_path, {"key": "key", "wheels/README": ""})
+    write_tree(tmp_path, {"play.yml": json.dumps([play]), "wheels/README": ""})
     write_tree(tmp_path / "cronstable.d", {"a.yaml": "{{ a }}", "a.yaml~": "", ".git/HEAD": "", "secrets/b": "sesame"})
     (tmp_path / "cronstable.d/a.yaml").chmod(0o755)
     assert "rror" not in run("ansible-vault", "encrypt", "cronstable.d/secrets/b")

@@ -1,10 +1,18 @@
 ---
+- name: Log in to the state store of the new files
+  cronstable_node:
+    step: log_in
+    environment: "{{ cronstable_before.environment }}"
+    files: "{{ cronstable_files }}"
+    additions: "{{ cronstable_additions }}"
+  when: cronstable_plan.needs_login
+
 # The version comes before the files, because an old daemon refuses new keys. The leader is last, to hand over once.
-- name: Upgrade the running nodes, one at a time
+- name: Restart the running nodes, one at a time
   ansible.builtin.include_tasks: upgrade.yml
   loop: >-
     {{ ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'cronstable_plan'))
-       | selectattr('1.needs_upgrade') | sort(attribute='1.is_leader') | map('first') }}
+       | selectattr('1.needs_restart') | sort(attribute='1.is_leader') | map('first') }}
   loop_control:
     loop_var: cronstable_turn
 
@@ -14,21 +22,30 @@
 - name: Replace the files, and reload
   cronstable_node:
     step: deploy
+    environment: "{{ cronstable_before.environment }}"
+    commit: "{{ cronstable_review.commit }}"
     files: "{{ cronstable_files }}"
+    additions: "{{ cronstable_additions }}"
   register: cronstable_deployed
 
 - name: Start a daemon that is not running
   cronstable_node:
     step: start
-    environment: "{{ cronstable_before.environment }}"
 
 - name: Check the health, and that all nodes run the same jobs
   cronstable_node:
     step: check
     files: "{{ cronstable_files }}"
+    additions: "{{ cronstable_additions }}"
     reloaded_at: "{{ cronstable_deployed.reloaded_at }}"
     health_timeout: "{{ cronstable_health_timeout }}"
   register: cronstable_after
+
+- name: Show what was deployed  # noqa: run-once[task] - the role needs the linear strategy
+  ansible.builtin.debug:
+    msg: "{{ cronstable_review.lines }}"
+  run_once: true
+  when: cronstable_review.lines | length > 0
 
 - name: Show the result
   ansible.builtin.debug:

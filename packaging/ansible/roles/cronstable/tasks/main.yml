@@ -28,17 +28,13 @@
         - name: Validate the files
           ansible.builtin.import_tasks: validate.yml
 
-    - name: Show the warnings and the changes
-      ansible.builtin.debug:
-        msg: "{{ cronstable_plan.report }}"
-      vars:
-        cronstable_reports: >-
-          {{ ansible_play_hosts | map('extract', hostvars, 'cronstable_plan') | map(attribute='report', default='') }}
-      # Of the nodes with the same report, only the first shows it.
-      when:
-        - cronstable_plan.report | default([]) | length > 0
-        - ansible_play_hosts[cronstable_reports.index(cronstable_plan.report)] == inventory_hostname
+    - name: Review the plan
+      ansible.builtin.import_tasks: review.yml
 
+    # An import would print each skipped task, and push the plan of a check off the screen.
     - name: Change the daemons
-      ansible.builtin.import_tasks: apply.yml
+      ansible.builtin.include_tasks:
+        file: apply.yml
+        apply:
+          any_errors_fatal: true
       when: not ansible_check_mode

@@ -1,9 +1,6 @@
 ---
 - name: Work on your own machine, once for all nodes  # noqa: run-once[task] - the role needs the linear strategy
   run_once: true
-  vars:
-    cronstable_folder_path: "{{ [inventory_dir or '.', cronstable_folder | expanduser] | path_join }}"
-    cronstable_wheels_path: "{{ cronstable_wheels and [inventory_dir or '.', cronstable_wheels | expanduser] | path_join }}"
   block:
     - name: Check that all nodes take part
       ansible.builtin.assert:

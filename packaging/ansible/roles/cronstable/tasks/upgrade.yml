@@ -4,6 +4,7 @@
   cronstable_node:
     step: upgrade
     environment: "{{ cronstable_before.environment }}"
+    additions: "{{ cronstable_additions }}"
     run_timeout: "{{ cronstable_run_timeout }}"
     health_timeout: "{{ cronstable_health_timeout }}"
   # The step has its own timeouts. This limit would kill it, so it is a day longer.

@@ -3,7 +3,9 @@
   cronstable_node:
     step: validate
     environment: "{{ cronstable_before.environment }}"
+    bundle: "{{ cronstable_bundle.name }}"
     files: "{{ cronstable_files }}"
+    additions: "{{ cronstable_additions }}"
   register: cronstable_plan
 
 # This module prints each line on its own.

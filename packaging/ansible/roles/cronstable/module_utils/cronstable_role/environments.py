@@ -6,11 +6,11 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from .service import CURRENT, Failure, call, require
+from .service import CURRENT, Failure, Service, call, require
+from .unit import UNIT
 
 VERSIONS = Path("/opt/cronstable-versions")
 FOR_CHECK = Path("/opt/cronstable-check")
-UNIT = Path("/etc/systemd/system/cronstable.service")
 _COMPLETE = ".complete"
 _BY_HAND = "by-hand-"
 
@@ -23,8 +23,36 @@ def locate(bundle: str, python: str) -> Path:
     return VERSIONS / f"{bundle}-{done.stdout.strip()}"
 
 
+def can_start(environment: Path) -> bool:
+    """Return False if the system has replaced or removed the environment's Python."""
+    python = environment / "bin/python"
+    return python.exists() and call(python, "-Ic", "import cronstable").returncode == 0
+
+
 def is_installed(environment: Path) -> bool:
-    return (environment / _COMPLETE).exists()
+    return (environment / _COMPLETE).exists() and can_start(environment)
+
+
+def find_service(new: Path) -> Service:
+    """Return the daemon's unit. Its commands come from the new environment if the one in use cannot start."""
+    return Service(environment=CURRENT if can_start(CURRENT) else new)
+
+
+def has_bundle(bundle: str) -> bool:
+    """Return True if the environment in use has this code, with any Python."""
+    return CURRENT.resolve().name.startswith(f"{bundle}-")
+
+
+def describe_bundle(name: str) -> str:
+    version, build, *_ = name.split("-")
+    return f"{version} (build {build})"
+
+
+def describe_current() -> str:
+    if (CURRENT / _COMPLETE).exists():
+        return describe_bundle(CURRENT.resolve().name)
+    versions = (path.stem.partition("-")[2] for path in CURRENT.glob("lib/*/site-packages/cronstable-*.dist-info"))
+    return f"{next(versions, 'an unknown version')} (installed by hand)"
 
 
 def is_current(environment: Path) -> bool:
@@ -38,6 +66,9 @@ def install(environment: Path, bundle: str, python: str) -> None:
     pip += ["--requirement=requirements.txt", "--constraint=constraints.txt"]
     try:
         shutil.unpack_archive(archive, environment)
+        (environment / _COMPLETE).unlink(missing_ok=True)
+        for link in environment.glob("bin/python*"):  # venv would keep the links to a Python that is gone.
+            link.unlink()
         require(call(python, "-m", "venv", environment))
         # An installation that was killed may have left half of a package.
         pip.append("--force-reinstall")
@@ -52,10 +83,11 @@ def install(environment: Path, bundle: str, python: str) -> None:
     (environment / _COMPLETE).touch()
 
 
-def has_foreign_unit(environment: Path) -> bool:
-    """Return True if the node's unit is neither that of the environment in use nor that of ``environment``."""
-    packaged = (each / UNIT.name for each in (CURRENT, environment))
-    return UNIT.exists() and UNIT.read_bytes() not in [path.read_bytes() for path in packaged if path.exists()]
+def find_unit(environment: Path) -> Path:
+    """Return the unit to use with an environment: the packaged one, unless someone has edited the node's."""
+    new = environment / UNIT.name
+    packaged = [path.read_bytes() for path in (CURRENT / UNIT.name, new) if path.exists()]
+    return new if new.exists() and (not UNIT.exists() or UNIT.read_bytes() in packaged) else UNIT
 
 
 def adopt() -> Path:
@@ -67,8 +99,8 @@ def adopt() -> Path:
 
 def switch(environment: Path) -> None:
     """Make the next start use an environment and its unit."""
-    if (environment / UNIT.name).exists() and not has_foreign_unit(environment):
-        Path(shutil.copyfile(environment / UNIT.name, UNIT.with_name(".cronstable.new"))).replace(UNIT)
+    if (source := find_unit(environment)) != UNIT:
+        Path(shutil.copyfile(source, UNIT.with_name(".cronstable.new"))).replace(UNIT)
     link = CURRENT.with_name(".cronstable.new")
     link.unlink(missing_ok=True)
     link.symlink_to(environment)
@@ -79,6 +111,6 @@ def switch(environment: Path) -> None:
 def remove_older(previous: Path) -> None:
     """Remove the role's environments, except the previous one and the one in use."""
     for path in VERSIONS.iterdir():
-        if is_installed(path) and not is_current(path) and path.resolve() != previous:
+        if (path / _COMPLETE).exists() and not is_current(path) and path.resolve() != previous:
             (path / _COMPLETE).unlink()
             shutil.rmtree(path)

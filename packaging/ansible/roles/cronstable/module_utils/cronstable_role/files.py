@@ -12,14 +12,13 @@ import re
 import shutil
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from .service import CONFIG, Failure, call, require
+from .service import CONFIG, MANIFEST, Failure, call, find_files_group, require
 
-MANIFEST = ".deployed.json"
-"""Has the hash of each file that the role has written."""
+BACKUPS = Path("/var/backups/cronstable")
 _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 _SHORTEST_SECRET = 4
 
@@ -39,17 +38,26 @@ def decode(text: str) -> dict[str, File]:
     }
 
 
-def hide_secrets(text: str, files: Mapping[str, File]) -> list[str]:
-    """Return the lines of a text. A finding or a change in an encrypted file keeps only its position."""
+def hide_secrets(text: str, files: Mapping[str, File], values: Iterable[str] = ()) -> list[str]:
+    """Return a text's lines, without ``values``. A finding or a change in an encrypted file keeps only its position."""
     secrets = {name: file.content.decode(errors="replace") for name, file in files.items() if file.is_secret}
     for name in secrets:
         position = rf"{re.escape(str(CONFIG))}/(?:\S*\./)?{re.escape(name)}(?::\d+)+"
         text = re.sub(rf"(?m)^( *).*?({position}).*", r"\1\2  (not shown, because the file is encrypted)", text)
-    lines = {line.strip() for content in secrets.values() for line in content.splitlines()}
+    lines = {line.strip() for content in (*secrets.values(), *values) for line in content.splitlines()}
     for line in sorted(lines, key=len, reverse=True):
         if len(line) >= _SHORTEST_SECRET:
             text = text.replace(line, "***")
     return [line for line in text.splitlines() if line.strip()]
+
+
+def change_group(folder: Path, group: int) -> None:
+    """Give the service's new group what its old group had."""
+    if (old := find_files_group(folder)) not in (None, group):
+        # The manifest is last, so that the next deployment completes an interrupted change.
+        for path in sorted([folder, *folder.rglob("*")], key=lambda each: each.name == MANIFEST):
+            if path.lstat().st_gid == old:
+                os.lchown(path, -1, group)
 
 
 def _hash(content: bytes) -> str:

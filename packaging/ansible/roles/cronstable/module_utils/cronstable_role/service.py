@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import grp
+import inspect
 import json
 import pwd
 import re
@@ -10,26 +11,14 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
+
+from . import probe
 
 CONFIG = Path("/etc/cronstable.d")
 CURRENT = Path("/opt/cronstable")
-_BEFORE_INSTALLATION = "User=cronstable\nEnvironmentFiles=/etc/default/cronstable (ignore_errors=yes)"
-_OPEN_STORE = f"""
-import asyncio, logging, sys
-from cronstable.api import ConfiguredStore, InvalidSettings, StoreUnavailable
-
-async def main():
-    async with asyncio.timeout(60), ConfiguredStore("{CONFIG}").open(logging.getLogger()):
-        pass
-
-try:
-    asyncio.run(main())
-except InvalidSettings:
-    pass  # The files are valid, so they name no durable store.
-except (StoreUnavailable, TimeoutError) as error:
-    sys.exit("the state store does not work with the new files: " + (str(error) or "no answer"))
-"""
+MANIFEST = ".deployed.json"
+"""Has the hash of each file that the role has written, and belongs to their group."""
 _Result = TypeVar("_Result")
 
 
@@ -37,9 +26,9 @@ class Failure(Exception):
     """A problem that the user must mend."""
 
 
-def call(*command: str | Path, cwd: str | Path = "/") -> subprocess.CompletedProcess[str]:
+def call(*command: str | Path, cwd: str | Path = "/", text: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        command, cwd=cwd, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace", check=False
+        command, cwd=cwd, input=text, capture_output=True, encoding="utf-8", errors="replace", check=False
     )
 
 
@@ -66,11 +55,26 @@ def count_live_nodes(summary: dict[str, Any]) -> int:
     return int(summary.get("nodes", {}).get("up", 1))
 
 
+def find_files_group(folder: Path) -> int | None:
+    """Return the group that was given access to the daemon's files, by the role or by hand."""
+    if (folder / MANIFEST).exists():
+        return (folder / MANIFEST).stat().st_gid
+    return (folder.exists() and folder.stat().st_gid) or None
+
+
+class Account(NamedTuple):
+    user: int
+    group: int
+
+
 class Service:
-    """The unit ``cronstable``, with the user's overrides."""
+    """A unit with its overrides. By default, commands come from ``environment``."""
+
+    def __init__(self, name: str = "cronstable.service", environment: Path = CURRENT) -> None:
+        self._name, self._environment = name, environment
 
     def control(self, *arguments: str) -> str:
-        return require(call("systemctl", *arguments, "cronstable.service")).strip()
+        return require(call("systemctl", *arguments, self._name)).strip()
 
     def read_property(self, name: str) -> str:
         return self.control("show", "--value", f"--property={name}")
@@ -78,37 +82,63 @@ class Service:
     def is_running(self) -> bool:
         return self.read_property("ActiveState") in ("active", "reloading")
 
+    def read_start_time(self) -> float:
+        # An older systemctl prints only whole seconds.
+        bus, path = "org.freedesktop.systemd1", f"/org/freedesktop/systemd1/unit/{self._name.replace('.', '_2e')}"
+        answer = require(call("busctl", "get-property", bus, path, f"{bus}.Service", "ExecMainStartTimestamp"))
+        return int(answer.split()[1]) / 1e6
+
+    def list_variable_files(self) -> list[Path]:
+        return [Path(line.rpartition(" (")[0]) for line in self.read_property("EnvironmentFiles").splitlines()]
+
     def _list_settings(self) -> list[str]:
         """Return the unit's user and variables, in the form of a unit file."""
-        text = _BEFORE_INSTALLATION
-        if self.read_property("LoadState") == "loaded":
-            text = self.control("show", "--property=User,Group,SupplementaryGroups,Environment,EnvironmentFiles")
-        text = re.sub(r"(?m)^EnvironmentFiles=(.*) \(ignore_errors=\w+\)$", r"EnvironmentFile=-\1", text)
-        return [line for line in text.splitlines() if line.partition("=")[2]]
+        lines = self.control("show", "--property=User,Group,SupplementaryGroups,Environment").splitlines()
+        lines += [f"EnvironmentFile=-{path}" for path in self.list_variable_files()]
+        # The files get the group of a new user only at the restart.
+        if (group := find_files_group(CONFIG)) is not None:
+            lines.append(f"SupplementaryGroups={group}")
+        return [line for line in lines if line.partition("=")[2]]
 
-    def find_group(self) -> int:
-        settings = dict(line.split("=", 1) for line in self._list_settings())
-        user, group = settings.get("User", "root"), settings.get("Group")
-        if group:
-            return int(group) if group.isdigit() else grp.getgrnam(group).gr_gid
-        return (pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)).pw_gid
+    def find_account(self) -> Account:
+        """Return the user and the group of the next start."""
+        user, group = self.read_property("User") or "root", self.read_property("Group")
+        try:
+            entry = pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)
+            group = group or str(entry.pw_gid)
+            return Account(entry.pw_uid, int(group) if group.isdigit() else grp.getgrnam(group).gr_gid)
+        except KeyError:
+            names = f"user {user} or its group {group}" if group else f"user {user}"
+            raise Failure(f"this node lacks the unit's {names}; create it, or correct the override") from None
+
+    def find_running_account(self) -> Account:
+        status = Path("/proc", self.read_property("MainPID"), "status").read_text()
+        return Account(*map(int, re.findall(r"(?m)^[UG]id:\s+(\d+)", status)))
 
     def run(
-        self, *arguments: str | Path, environment: Path = CURRENT, staged: Path | None = None, timeout: int = 300
+        self, *arguments: str | Path, environment: Path | None = None, staged: Path | None = None, timeout: int = 300
     ) -> subprocess.CompletedProcess[str]:
         """Run a command of cronstable. For that command, ``staged`` and the daemon's folder change places."""
-        return self._run([environment / "bin/cronstable", *arguments], staged, timeout)
+        return self._run([(environment or self._environment) / "bin/cronstable", *arguments], staged, timeout)
 
-    def open_store(self, environment: Path, staged: Path) -> None:
-        """Log in to the state store of the new files. The daemon's open connections would hide a wrong password."""
-        require(self._run([environment / "bin/python", "-Ic", _OPEN_STORE], staged, 300))
+    def describe_files(self, environment: Path, staged: Path | None = None) -> probe.Facts:
+        return cast("probe.Facts", json.loads(self._probe(probe.describe, environment, staged)))
 
-    def _run(self, command: list[str | Path], staged: Path | None, timeout: int) -> subprocess.CompletedProcess[str]:
+    def log_in(self, environment: Path, staged: Path) -> None:
+        self._probe(probe.log_in, environment, staged)
+
+    def _probe(self, function: Callable[[str], object], environment: Path, staged: Path | None) -> str:
+        command: list[str | Path] = [environment / "bin/python", "-I", "-", function.__name__, CONFIG]
+        return require(self._run(command, staged, 300, inspect.getsource(probe)))
+
+    def _run(
+        self, command: list[str | Path], staged: Path | None, timeout: int, text: str = ""
+    ) -> subprocess.CompletedProcess[str]:
         settings = [*self._list_settings(), "WorkingDirectory=-/var/lib/cronstable", f"RuntimeMaxSec={timeout}"]
         if staged is not None:
             settings.append(f"BindReadOnlyPaths={staged}:{CONFIG} {CONFIG}:{staged}")
         options = ["--quiet", "--pipe", "--wait", "--collect", *(f"--property={each}" for each in settings)]
-        return call("systemd-run", *options, *command)
+        return call("systemd-run", *options, *command, text=text)
 
     def fetch_summary(self, *options: str) -> dict[str, Any]:
         """Return the daemon's answer to GET /summary."""

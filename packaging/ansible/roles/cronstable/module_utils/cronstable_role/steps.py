@@ -5,18 +5,18 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Mapping
 from datetime import datetime
 from pathlib import Path
 
-from . import environments
-from .files import Deployment, File, hide_secrets
-from .service import CONFIG, CURRENT, Failure, Service, call, count_live_nodes, repeat, require
-from .upgrade import upgrade
+from . import environments, unit
+from .files import BACKUPS, Deployment, File
+from .plan import make_plan
+from .service import CONFIG, CURRENT, Failure, Service, call, count_live_nodes, repeat
+from .upgrade import switch, upgrade
 
-BACKUPS = Path("/var/backups/cronstable")
+COMMIT = environments.VERSIONS / "site-commit"
 COMMAND = Path("/usr/local/bin/cronstable")
-NO_API = "has no web.listen"
 DIFFERENT = 3
 Result = dict[str, object]
 
@@ -24,8 +24,11 @@ Result = dict[str, object]
 class Steps:
     """Each public method takes the arguments of its task, and returns the task's result."""
 
-    def __init__(self, service: Service, wanted: Mapping[str, File], *, is_check: bool) -> None:
-        self._service, self._wanted, self._is_check = service, wanted, is_check
+    def __init__(
+        self, wanted: Mapping[str, File], additions: unit.Additions, hide: Callable[[str], list[str]], *, is_check: bool
+    ) -> None:
+        self._wanted, self._additions, self._hide, self._is_check = wanted, additions, hide, is_check
+        self._service = Service()
 
     def inspect(self, bundle: str, python: str, needs_ssh: bool) -> Result:
         """Say what the node lacks."""
@@ -51,78 +54,61 @@ class Steps:
         environments.install(Path(environment), bundle, python)
         return {"changed": True}
 
-    def validate(self, environment: str) -> Result:
-        """Return the ``errors`` of the new files, and a ``report`` of what they change."""
+    def validate(self, environment: str, bundle: str) -> Result:
+        """Return the ``errors`` of the new files and unit, or else the fields of the ``Plan``."""
         try:
-            return self._plan(Path(environment))
+            plan = make_plan(Path(environment), bundle, self._wanted, self._additions)
         except Failure as error:
-            return {"errors": hide_secrets(str(error), self._wanted)}
+            return {"errors": self._hide(str(error))}
         finally:
             shutil.rmtree(environments.FOR_CHECK, ignore_errors=True)
-
-    def _plan(self, environment: Path) -> Result:
-        service = self._service
-        deployment = Deployment(CONFIG, self._wanted, service.find_group())
-        is_running = service.is_running()
-        needs_upgrade = is_running and not environments.is_current(environment)
-        with deployment.stage() as staged:
-            validated = service.run("--validate-config", environment=environment, staged=staged)
-            require(validated)
-            if NO_API in service.run("health", "--live", environment=environment, staged=staged).stderr:
-                raise Failure("no file sets web.listen; add it, because the role checks each node through its API")
-            job_set_id = require(service.run("--job-set-id", environment=environment, staged=staged)).strip()
-            report = [validated.stderr, *_describe_files(deployment, environment)]
-            if is_running and deployment.has_changes:
-                if not self._is_check:  # Opening a new store creates it.
-                    service.open_store(environment, staged)
-                diff = service.run("diff", CONFIG, "--config", staged, environment=environment, staged=staged)
-                report += [diff.stdout, diff.stderr.replace(validated.stderr, "")]
-        if needs_upgrade:
-            self._validate_files_in_use(environment)
-            report.append("The daemon restarts, with a new version or other plugins.")
-        elif not is_running:
-            report.append("The daemon starts.")
         return {
-            "changed": self._is_check and (deployment.has_changes or needs_upgrade or not is_running),
+            **plan._asdict(),
+            "changed": self._is_check and plan.has_changes,
             "errors": [],
-            "report": hide_secrets("\n".join(report), self._wanted),
-            "job_set_id": job_set_id,
-            "foreign": deployment.foreign,
-            "needs_upgrade": needs_upgrade,
-            "is_leader": needs_upgrade and bool(service.fetch_summary()["cluster"].get("is_leader")),
+            "report": self._hide("\n".join(plan.report)),
+            "risks": {word: " ".join(self._hide(text)) for word, text in plan.risks.items()},
+            "commit": COMMIT.read_text().strip() if COMMIT.exists() else "",
         }
 
-    def _validate_files_in_use(self, environment: Path) -> None:
-        if (done := self._service.run("--validate-config", environment=environment)).returncode:
-            raise Failure(
-                f"The new version first starts with the node's present files, and refuses them:\n{done.stderr}"
-                "Deploy your edit with the old version and plugins first, or correct the files on the node."
-            )
+    def log_in(self, environment: str) -> Result:
+        """Open the state store of the new files. That creates a new store, so it comes after the confirmation."""
+        with unit.try_out(environments.find_unit(Path(environment)), self._additions) as planned:
+            deployment = Deployment(CONFIG, self._wanted, planned.find_account().group)
+            with deployment.stage() as staged:
+                planned.log_in(Path(environment), staged)
+        return {}
 
     def upgrade(self, environment: str, run_timeout: int, health_timeout: int) -> Result:
-        upgrade(self._service, Path(environment), run_timeout, health_timeout)
+        service = environments.find_service(Path(environment))
+        upgrade(service, Path(environment), self._additions, run_timeout, health_timeout)
         return {"changed": True}
 
-    def deploy(self) -> Result:
-        deployment, reloaded_at = Deployment(CONFIG, self._wanted, self._service.find_group()), 0.0
+    def deploy(self, environment: str, commit: str) -> Result:
+        """Replace the files. A running daemon reloads, and a stopped one gets the new version and unit."""
+        if not self._service.is_running():
+            # systemd must not start a failing daemon again before it has the new files.
+            if self._service.read_property("LoadState") == "loaded":
+                self._service.control("stop")
+            environments.adopt()
+            switch(self._service, Path(environment), self._additions)
+        elif not environments.is_current(Path(environment)) or self._additions != unit.Additions.read():
+            raise Failure("the daemon has just been started with another version or unit; deploy again")
+        deployment, reloaded_at = Deployment(CONFIG, self._wanted, self._service.find_account().group), 0.0
         if deployment.has_changes:
             deployment.apply(BACKUPS)
+        COMMIT.write_text(commit)
         if self._service.is_running() and (deployment.has_changes or self._has_other_jobs()):
             reloaded_at = time.time()
             self._service.control("reload")
         return {"changed": deployment.has_changes or bool(reloaded_at), "reloaded_at": reloaded_at}
 
-    def start(self, environment: str) -> Result:
+    def start(self) -> Result:
         """Start a daemon that is not running, now and at each boot."""
         service = self._service
         is_running, has_command = service.is_running(), os.path.lexists(COMMAND)
-        if is_running and not environments.is_current(Path(environment)):
-            raise Failure("the daemon has just been started with another version; deploy again")
         if not has_command:
             COMMAND.symlink_to(CURRENT / "bin/cronstable")
-        if not is_running:
-            environments.adopt()
-            environments.switch(Path(environment))
         is_enabled = service.read_property("UnitFileState") == "enabled"
         if not is_enabled:
             service.control("enable")
@@ -153,15 +139,3 @@ class Steps:
 
     def _has_other_jobs(self) -> bool:
         return self._service.run("diff", CONFIG).returncode == DIFFERENT
-
-
-def _describe_files(deployment: Deployment, environment: Path) -> Iterator[str]:
-    groups = {
-        "Files to write": deployment.written,
-        "Files to remove": deployment.removed,
-        f"Files to save in {BACKUPS} first, because the role did not write them": deployment.saved,
-        "Files that stay, although they are not from your folder": deployment.foreign,
-    }
-    yield from (f"{heading}: {', '.join(names)}" for heading, names in groups.items() if names)
-    if environments.has_foreign_unit(environment):
-        yield f"{environments.UNIT} stays, although it differs from the packaged unit."
