@@ -59,8 +59,8 @@ class _Loader(_PythonComposer, SafeLoader):
             return _fit_to_key(node, index.value)
         return node
 
-    def resolve(self, kind: type[yaml.Node], value: str | None, implicit: Any) -> str:
-        tag: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]  # the stubs lack its type
+    def resolve(self, kind: type[Any], value: Any, implicit: Any) -> str:
+        tag = super().resolve(kind, value, implicit)
         # Kubernetes has no dates, and no numbers to the base 60 such as 12:30.
         return f"{_TAG}str" if tag.endswith((":timestamp", ":value")) or ":" in (value or "") else tag
 
