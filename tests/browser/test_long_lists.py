@@ -30,7 +30,10 @@ def test_show_more_adds_incidents_with_their_output_and_moves_the_focus_there(bu
         more.press("Enter")
     expect(more).to_be_hidden()
     assert set(names.all_inner_texts()) == FAILING
-    expect(page.locator(".error-line")).to_have_text([f"code {name[4:]}" for name in names.all_inner_texts()])
+    errors = page.locator(".error-line")
+    for index in range(len(FAILING)):  # The page fetches one log at a time, so each gets its own timeout.
+        expect(errors.nth(index)).to_be_attached()
+    expect(errors).to_have_text([f"code {name[4:]}" for name in names.all_inner_texts()])
     expect(names.nth(40)).to_be_focused()
 
 

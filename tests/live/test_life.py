@@ -7,12 +7,13 @@ import signal
 import pytest
 
 from cronstable.election.rules.lease import RESTART_MESSAGE
-from tests.integration.daemon import wait_until
+from tests.integration.daemon import DEADLINE, wait_until
 from tests.live.backends import on_backends
 
 pytestmark = pytest.mark.integration
 
-TTL = 60
+TTL = 900
+"""The lease outlasts each test."""
 TAKEOVER_TIMEOUT = 15.0
 """Seconds to wait for a takeover: enough for a busy machine, and well below the ttl."""
 DEAD_HOLDER_MESSAGE = " died; its lease is free for the next one"
@@ -91,6 +92,7 @@ def test_a_restarted_single_daemon_leads_before_the_ttl(start_fleet, tmp_path):
     before = fetch_fence(node)
     node.kill()
     node.start()
+    wait_until(node.cluster, DEADLINE, "the daemon to start")
     wait_until(lambda: fleet.leaders() == [node], TAKEOVER_TIMEOUT, "the daemon to lead again")
     assert fetch_fence(node) > before
     count = len(fleet.occurrences())

@@ -2,7 +2,6 @@
 
 import json
 import socket
-import threading
 from contextlib import ExitStack
 from datetime import datetime, timedelta
 
@@ -108,10 +107,12 @@ MAX_BYTES_PER_READER = 512 * 1024
 """Bytes of memory allowed per stream, including buffers and Python's overhead."""
 
 
-def drain(reader, received):
-    """Read a stream to its end."""
+def drain(reader):
+    """Read a stream to its end, however long that takes. Only silence times out."""
+    received = bytearray()
     while b"event: end" not in received[-200:] and (got := reader.recv(1 << 16)):
         received += got
+    return received
 
 
 def test_two_hundred_stalled_readers_use_bounded_memory(daemon):
@@ -129,15 +130,12 @@ def test_two_hundred_stalled_readers_use_bounded_memory(daemon):
             reader.sendall(head.encode())
         for reader in readers:
             assert reader.recv(12) == b"HTTP/1.1 200"
-        received = bytearray()
         # Stalled readers are dropped, so one active reader is needed to see the end of the run.
         taker = open_now.enter_context(socket.create_connection(address, 30))
         taker.sendall(head.encode())
-        reading = threading.Thread(target=drain, args=(taker, received))
-        reading.start()
+        received = drain(taker)
         node.wait_until(lambda: len(node.http.get("/jobs/a/runs").json()["runs"]) == 2, "the end of the run")
         grown = node.read_peak_memory() - before
-        reading.join(60)
     print(f"{READERS} readers: {grown / READERS / 1024:.0f} KiB each, of {WRITTEN / 1024:.0f} KiB written")
     assert first != second
     assert f"id: {second}:".encode() in received
