@@ -47,6 +47,10 @@ class OverlapAdviser(Adviser):
         """Ask the peers, and return such a run."""
         return None
 
+    def is_unfinished(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if a peer has started the occurrence, and that run has no row yet. The peer may be lost."""
+        return False
+
     def replace(self, run: OpenRun) -> None:
         """Ask the run's node to end it, if that node is a peer."""
 

@@ -74,7 +74,8 @@ class RepairList:
         known = [series for node, series in placed if node == history.node]
         placed[:] = [pair for pair in placed if pair[0] != history.node]
         starts, ends = [each.first for each in known], [each.last + 1 for each in known]
-        found = history.list_needed(0, now, now, [*starts, *ends])
+        # The rows that cannot be read may hold a repair.
+        found = [] if history.problems else history.list_needed(0, now, now, [*starts, *ends])
         others = (each for each in found if bisect_right(starts, each.first) == bisect_right(ends, each.first))
         return [*_drop_done(history, known), *others]
 
@@ -121,6 +122,7 @@ def _drop_done(history: JobHistory, known: Sequence[Series]) -> list[Series]:
 def _split(history: JobHistory, found: Sequence[Series], limit: int) -> list[Series]:
     """Return the oldest ``limit`` occurrences one by one. A series that may have run stays whole and is extra."""
     singles = []
+    history = replace(history, active={})  # A repair that is under way keeps its place in the order.
     for series in found:
         if (series.blocked_by or series).may_have_run:
             singles.append(series)

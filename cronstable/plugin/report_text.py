@@ -267,8 +267,9 @@ def _format_end(report: Report, alert: Alert) -> str:
 
 
 def _list_undone(report: Report, listed: Sequence[RepairEntry], error: str) -> Iterator[_Line]:
-    """Describe the occurrences, and their repair. A blocked child has no command, because it follows its parent."""
-    roots = [each for each in listed if each.series.blocked_by is None] or listed
+    """Describe the occurrences, and their repair. A descendant that they block follows that repair."""
+    own = report.job.name
+    roots = [each for each in listed if each.series.blocked_by is None or each.job.name == own] or listed
     is_single = sum(each.series.count for each in roots) == 1
     for entry in roots[:NAMED_SERIES]:
         yield from _list_entry(report, entry, error, is_single=is_single)
@@ -277,7 +278,7 @@ def _list_undone(report: Report, listed: Sequence[RepairEntry], error: str) -> I
     if len(roots) > NAMED_SERIES:
         yield "to list all", "cronstable audit --to-repair"
     blocked = {each.job.name: None for each in listed if each.series.blocked_by}
-    yield "blocks", _join_names([name for name in blocked if name != report.job.name])
+    yield "blocks", _join_names([name for name in blocked if name != own])
     yield "details", report.url or ""
 
 

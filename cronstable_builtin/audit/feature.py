@@ -12,6 +12,7 @@ from cronstable_builtin.audit.drops import DroppedOccurrences
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.audit.own_history import OwnHistory
 from cronstable_builtin.audit.pause_watch import PauseWatch
+from cronstable_builtin.audit.peer_repairs import PeerRepairs
 from cronstable_builtin.audit.rollbacks import Rollbacks
 from cronstable_builtin.audit.rules.messages import AskHistory
 from cronstable_builtin.audit.undone import UndoneList
@@ -36,18 +37,21 @@ class AuditFeature:
         self.undone_list = UndoneList(current=core.current, versions=self._versions)
         self._build_unrecorded_watch(core, view)
         self._build_rollbacks(core, view)
-        view.replica.observers.append(self.undone_list)
         self._undone_watch = UndoneWatch(
             current=core.current,
             versions=self._versions,
             undone=self.undone_list,
             histories=self.cluster_histories,
+            peer_repairs=PeerRepairs(current=core.current, state=core.state_client, history=core.run_history),
             alerts=core.alerts,
             threads=core.daemon_host.threads,
             clock=core.clock,
             log=core.log,
         )
-        self._pause_watch = PauseWatch(pauses=core.pauses, undone=self.undone_list, clock=core.clock)
+        self._pause_watch = PauseWatch(
+            pauses=core.pauses, statuses=view.status_exchange, undone=self.undone_list, clock=core.clock
+        )
+        view.replica.observers += [self._pause_watch, self.undone_list]
         self._versions.watchers += (self.undone_list.load, self._undone_watch.load)
         self._drops = DroppedOccurrences(
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log

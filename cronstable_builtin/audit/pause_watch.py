@@ -9,20 +9,28 @@ from cronstable.engine.gate.pauses import Pauses
 from cronstable.model.clock import Clock, Seconds
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.cluster_view.runs.replica import ReplicaObserver
+from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 
 MAX_WAIT: Final[Seconds] = 60.0
 """A pause ends by the wall clock, which may jump."""
 
 
-class PauseWatch:
+class PauseWatch(ReplicaObserver):
     """Notices a resume and an expiry, neither of which writes a row."""
 
-    def __init__(self, *, pauses: Pauses, undone: UndoneList, clock: Clock) -> None:
+    def __init__(self, *, pauses: Pauses, statuses: StatusExchange, undone: UndoneList, clock: Clock) -> None:
         self._pauses = pauses
+        self._statuses = statuses
         self._undone = undone
         self._clock = clock
         self._changed = EventWakeup()
         pauses.watch(self._changed.set)
+
+    async def wait_until_current(self) -> None:
+        """Look for a resume on another node, if it would add to the list."""
+        if any(map(self._undone.list_owing_pause, self._pauses.in_force)):
+            await self._statuses.refresh()
 
     async def run(self) -> None:
         """Follow the pauses until cancelled. A node may also hear of a pause only after its first skip."""

@@ -167,11 +167,15 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         return (row.key.job in self.counted or row.key.job in self._current.renames.by_former) and may_leave_undone(row)
 
     def review_pause(self, job: str, since: EpochSeconds) -> None:
-        """Request a read of a job and its descendants, if one of them has ``onPaused: repair``."""
+        """Request a read of the jobs for which a pause of ``job`` can leave work to repair."""
+        for name in self.list_owing_pause(job):
+            self.request(name, since)
+
+    def list_owing_pause(self, job: str) -> list[str]:
+        """Return a job and its descendants, if one of them has ``onPaused: repair``."""
         names = [name for name in (job, *self._list_blocked(job)) if name in self.counted]
-        if any(each.options.repairs_paused for each in filter(None, map(self._current.jobs.get, names))):
-            for name in names:
-                self.request(name, since)
+        jobs = filter(None, map(self._current.jobs.get, names))
+        return names if any(each.options.repairs_paused for each in jobs) else []
 
     def request(self, job: str, since: EpochSeconds) -> None:
         """Have a job's rows read back to ``since``. Its history is not trimmed meanwhile."""

@@ -19,6 +19,7 @@ from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.system import Threads
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.own_history import PARSE_TIMEOUT, ROWS_ON_THE_LOOP
+from cronstable_builtin.audit.peer_repairs import PeerRepairs
 from cronstable_builtin.audit.rules.blocked import has_recovered, update_blocked
 from cronstable_builtin.audit.rules.undone import find_reach, is_trimmed, update_undone
 from cronstable_builtin.audit.undone import UndoneList
@@ -39,6 +40,7 @@ class UndoneWatch:
     _versions: JobVersions
     _undone: UndoneList
     _histories: Histories
+    _peer_repairs: PeerRepairs
     _alerts: Alerts
     _threads: Threads
     _clock: Clock
@@ -114,6 +116,8 @@ class UndoneWatch:
         has_changed = name in self._undone.counted and self._undone.get(name) != known
         own = next((each.rows for each in histories if each.node in (None, self._current.node)), ())
         self._alerts.review_undone(job, own, has_changed=has_changed)
+        for history in histories:
+            await self._peer_repairs.store(history)
 
     async def _read_histories(self, name: str, since: EpochSeconds) -> Sequence[JobHistory]:
         """Most children have succeeded last time. Their first read then needs only that row."""

@@ -8,6 +8,7 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.advisers import OverlapAdviser
+from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.open_run import OpenRun
 from cronstable_builtin.cluster_view.own_work import OwnWork
@@ -16,6 +17,7 @@ from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica, ReplicaObserver
 from cronstable_builtin.leaseless.peer_runs import PeerRuns
 from cronstable_builtin.leaseless.rules.departures import Departures
+from cronstable_builtin.leaseless.rules.messages import OrphanedRun
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -58,6 +60,14 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
         self._fetched_for = roles
         return self._find(job)
 
+    def is_unfinished(self, job: Job, at: EpochSeconds) -> bool:
+        if not self._cluster.has_peers or self._own.is_per_node(job.name):
+            return False
+        running = self._replica.table.get(job.name).running
+        if any(node != self._replica.node and run.key.scheduled_at == at for node, run in running):
+            return True
+        return any(each.key.nominal_time == at and not each.key.params for each in self._list_orphans(job))
+
     def replace(self, run: OpenRun) -> None:
         # A run from a run list names its daemon. It is taken over first, and then replaced here.
         if run.node is not None and run.daemon is None and not run.left:
@@ -87,7 +97,10 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
             return None
         known = {self._replica.node, *self._feed.list_peers()}
         left = [OpenRun(run.key, node, run.started_at, left=True) for node, run in running if node not in known]
-        names = (job.name, *self._current.renames.list_former(job.name))
-        orphans = (each for name in names for each in self._departures.orphans.get(name, ()) if not each.has_failed)
-        left += [OpenRun(each.key, each.node, each.started_at, left=True) for each in orphans]
+        left += [OpenRun(each.key, each.node, each.started_at, left=True) for each in self._list_orphans(job)]
         return next(iter(left), None)
+
+    def _list_orphans(self, job: Job) -> list[OrphanedRun]:
+        """Return the job's runs whose daemons are gone, also those under a former name."""
+        names = (job.name, *self._current.renames.list_former(job.name))
+        return [each for name in names for each in self._departures.orphans.get(name, ()) if not each.has_failed]

@@ -11,6 +11,7 @@ from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.lookups import OccurrenceReader, RetryReader, StatusLookups
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
@@ -39,6 +40,7 @@ class Endings:
     _lookups: StatusLookups
     _claims: LocalClaims
     _active: ActiveRuns
+    _advisers: Advisers
     _journal: Journal
     _occurrences: OccurrenceReader
     _retries: RetryReader
@@ -48,8 +50,14 @@ class Endings:
         self._active.ends.flush(job.name)
         if any(stands_for(run.key, name_occurrence(job.name, at)) for run in self._active.list_runs(job.name)):
             return True
+        if self.is_on_peer(job, at):
+            return True
         log = self._claims.open_log if self._claims.needs_claim(job) else None
         return (log is not None and log.is_running(job.name, at)) or self._lookups.is_open(job, at)
+
+    def is_on_peer(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if a peer's run of the occurrence has no row yet. A follower knows that too."""
+        return self._advisers.overlap.is_unfinished(job, at)
 
     def find_last_attempt(self, name: str, at: EpochSeconds) -> int:
         """Return the highest attempt number of an occurrence in this node's memory and the claim log, or 0."""

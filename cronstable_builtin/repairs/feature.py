@@ -32,6 +32,7 @@ class RepairsFeature:
             lookups=core.status_lookups,
             claims=core.local_claims,
             active=core.active_runs,
+            advisers=core.advisers,
             journal=core.journal,
             occurrences=core.occurrence_lookup,
             retries=core.retry_lookup,

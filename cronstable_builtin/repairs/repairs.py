@@ -242,7 +242,7 @@ class Repairs(RunObserver, RetryAdviser):
         return UnfinishedWork(
             has_waiting_retry=bool(waiting),
             has_active_retry=has_active_retry,
-            has_active_run=bool(triggers),
+            has_active_run=bool(triggers) or (not request.params and self._endings.is_on_peer(job, at)),
             has_manual_run=any(each.covers(work) for each in others),
             is_in_progress=is_in_progress,
         )

@@ -5,15 +5,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
+from cronstable.engine.journal.rules.row_order import TOLERANCE
 from cronstable.model.account import NO_HISTORY, RULED_OUT, JobHistory, Series, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.job_rules import JobRules
+from cronstable.model.results import is_done
 from cronstable.model.runs import RowKind, RunRecord
 
 _UNSETTLED: Final = (Standing.NOT_DONE, Standing.UNKNOWN)
@@ -79,6 +81,30 @@ def update_undone(history: JobHistory, known: Sequence[Series], since: EpochSeco
         if is_new or any(old.first <= each.last and each.first <= old.last for old in touched):
             undone.append(replace(each, standing=Standing.NOT_DONE))
     return undone
+
+
+def is_repair(row: RunRecord) -> bool:
+    """Return True if a row dismisses occurrences, or is a success that can follow another row for its time."""
+    is_further_try = row.key.attempt > 0 or row.key.requested_for is not None
+    return row.key.nominal_time is not None and (row.kind is RowKind.DISMISSAL or (is_done(row) and is_further_try))
+
+
+def select_settling(repairs: Iterable[RunRecord], stored: Sequence[RunRecord]) -> Iterator[RunRecord]:
+    """Yield the repairs of the times that a ``stored`` row leaves undone.
+
+    Those from before the newest stored row are left out, because a store's rows must stay in order.
+    """
+    undone = [_get_span(row) for row in stored if may_leave_undone(row) or row.skip_reason == Reason.PAUSED]
+    since = max((row.order for row in stored), default=0) - TOLERANCE
+    for row in repairs:
+        first, last = _get_span(row)
+        if row.order >= since and any(begin <= last and first <= end for begin, end in undone):
+            yield row
+
+
+def _get_span(row: RunRecord) -> tuple[EpochSeconds, EpochSeconds]:
+    first = row.key.nominal_time or 0
+    return first, row.skipped_until or first
 
 
 def is_trimmed(history: JobHistory, series: Series) -> bool:

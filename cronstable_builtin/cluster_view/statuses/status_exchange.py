@@ -142,6 +142,14 @@ class StatusExchange:
                 await self._clock.sleep(interval)
         return is_done()
 
+    async def refresh(self) -> None:
+        """On a follower, read the statuses now, and wait briefly for that."""
+        began = self._boot()
+        if self.find_transport() is not None and not self._claims.had_lease_last_round:
+            self._quick_until = max(self._quick_until, began + 2 * QUICK_INTERVAL)
+            self.wake()
+            await self.wait_until(lambda: self._read_at >= began, 3 * QUICK_INTERVAL, QUICK_INTERVAL / 10)
+
     def share_retries(self, pending: Mapping[str, PendingRetry]) -> None:
         """Put the earliest of these retries into this node's status."""
         earliest = dict(heapq.nsmallest(MAX_LISTED, pending.items(), key=lambda pair: pair[1].at))

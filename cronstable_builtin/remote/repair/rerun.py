@@ -87,7 +87,7 @@ def rerun_command(jobs: tuple[str, ...], node: NodeClient, when: str | None, ran
 
     Exit code: 0 on success, 1 if a request fails or nothing can be rerun, 2 for wrong usage. With --wait, it is also 1
     if one of the repeated jobs has still not succeeded, unless a parent's success rules it out. With --to-repair, it
-    is 1 if anything is still to repair at the end.
+    is 1 if anything is still to repair at the end, and 3 if the list is empty but incomplete.
     """
     options = _Options(None if when is None else parse_moment(when), ran_on, **flags)
     if options.to_repair:

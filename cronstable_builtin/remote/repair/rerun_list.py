@@ -11,9 +11,12 @@ import click
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.terminal import format_time, sanitize, show_json
+from cronstable.model.job import Json
 from cronstable.model.printable import format_count
+from cronstable_builtin.answers.actions import RerunsJson
 from cronstable_builtin.answers.audit import PlannedRepairJson, RepairPlanJson, RerunKeyJson, SpanJson
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import fetch_period, find_common_zone
 from cronstable_builtin.remote.repair.rerun_plans import (
     MAX_FAILURES,
@@ -60,7 +63,13 @@ def rerun_listed(node: NodeClient, patterns: Sequence[str], *, dry_run: bool, as
         hint = ", see `cronstable audit --to-repair`" if plan["to_repair"] and not dry_run else ""
         scope = f" in {sanitize(', '.join(patterns))}" if patterns else ""
         click.echo(f"{plan['to_repair']:,} to repair{scope}{hint}")
-    return FAILED if plan["to_repair"] and not dry_run else OK
+    return OK if dry_run else _choose_exit_code(plan)
+
+
+def _choose_exit_code(plan: RepairPlanJson) -> int:
+    if plan["to_repair"]:
+        return FAILED
+    return INCOMPLETE if plan["problems"] else OK
 
 
 def _fetch_plan(node: NodeClient, patterns: Sequence[str]) -> RepairPlanJson:
@@ -153,15 +162,28 @@ class _Progress:
             if not keys:
                 return
             answer = post_batch(self._node, [{"job": job, "scheduledAt": at, "node": node} for job, at, node in keys])
-            if refused := to_rows(answer.get("left_out")):
-                click.echo(format_batch({**answer, "reruns": []}, "", self._zone), err=True)
+            refused = to_rows(answer.get("left_out"))
+            names = {each["job"] for each in refused if not each.get("temporary")}
+            under_way = [found for key in keys if key[0] in names and (found := self._find_under_way(key))]
+            if refused := [each for each in refused if all(each["job"] != other["job"] for other in under_way)]:
+                click.echo(format_batch({**answer, "reruns": [], "left_out": refused}, "", self._zone), err=True)
             yield True
-            for response in to_rows(answer.get("reruns")):
+            for response in (*to_rows(answer.get("reruns")), *under_way):
                 watch = RerunWatch(self._node, response, self._zone)
                 while (ends := watch.poll(plan["paused"].get(response["job"], ()))) is None:
                     yield True
                 self._show(ends)
             keys = [key for key in keys if any(each.get("temporary") and each["job"] == key[0] for each in refused)]
+
+    def _find_under_way(self, key: _Key) -> RerunsJson | None:
+        """Return the statuses of a rerun that was refused because an earlier one has not ended."""
+        job, at, node = key
+        body: dict[str, Json] = {"scheduledAt": at, "node": node, "dryRun": True}
+        try:
+            found = self._node.post(RerunsJson, build_job_path(job, "/rerun"), body)
+        except ErrorResponse:
+            return None
+        return found if found["occurrences"][0]["status"] == "pending" else None
 
     def _show(self, ends: RerunEnds) -> None:
         rows = {(row["job"], row["scheduled_at"], row.get("node") or None): row for row in list_distinct([ends])}

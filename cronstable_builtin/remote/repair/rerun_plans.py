@@ -96,7 +96,7 @@ class RerunWatch:
             self._failures += 1
             is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
             if is_final or self._failures > MAX_FAILURES:
-                raise NodeError(f"{error.message}; the reruns go on") from None
+                raise NodeError(f"the started reruns go on, but cannot be followed: {error.message}") from None
             return None
         self._failures = 0
         found = {name_row(row): row for row in (*_list_rows(plan), *to_rows(plan.get("spared")))}

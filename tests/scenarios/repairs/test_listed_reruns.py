@@ -330,3 +330,25 @@ async def test_a_restarted_node_counts_its_run_that_the_new_leader_has_closed(aw
         fleet.nodes[0].kill()
         await anyio.sleep(away)
         await expect(await fleet.start("a", wait=60), 2)
+
+
+@rotating
+@with_stores
+@virtual
+async def test_it_waits_for_a_time_that_another_person_is_repairing(setup):
+    jobs = job("charge", THRICE, onMissed="run-all"), job("mail", after="charge")
+    async with running(setup, *jobs, failures={("charge", 0), ("charge", 1)}) as (fleet, node):
+        await fleet.wait_until(135)
+        fleet.lasts = 20
+        await succeed(node, "rerun charge --scheduled-at 2027-01-15T08:00:00Z")
+        assert await rerun(node) == [("mail", 0), ("charge", 1), ("mail", 1)]
+
+
+@pytest.mark.parametrize("second", [21, 23])
+@virtual
+async def test_each_node_lists_a_paused_time_as_soon_as_the_resume_is_confirmed(second):
+    async with running("shared store", job("charge", ONCE, **KEPT)) as (fleet, node):
+        await succeed(node, "pause charge --for 1h")
+        await fleet.wait_until(second)
+        assert (await type_in(fleet.nodes[0], "resume charge")).code == 0
+        assert await rerun(node) == [("charge", 0)]

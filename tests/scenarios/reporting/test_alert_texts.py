@@ -117,6 +117,8 @@ async def test_each_alert_of_a_chain_has_only_its_own_nights():
         await fleet.wait_until(135)
         assert read_last("bill")[0].endswith(" 3 occurrences are not done")
         assert "blocks: mail" in read_last("pay")
+        assert f"not done: pay, {SECOND}: blocked: bill failed" in read_last("pay")
+        assert "to repair: cronstable rerun --to-repair pay bill" in read_last("pay")
         await type_in(node, "rerun --to-repair bill")
         await anyio.sleep(10)
         assert read_last("bill")[0] == "Cron job 'bill' has recovered"

@@ -61,10 +61,21 @@ export class Repairing {
       if (tries) await sleep(MAX_POLL_MS);
       for (const each of occurrences) this.#tried.add(identify(each));
       const { reruns, left_out: refused } = await this.#api.post("rerun", { occurrences });
-      for (const { job, reason } of refused) this.refused.set(job, reason);
+      for (const { job, reason, temporary } of refused) {
+        const own = temporary ? [] : occurrences.filter((each) => each.job === job);
+        const underWay = (await Promise.all(own.map((each) => this.#findUnderWay(each)))).filter(Boolean);
+        if (underWay.length) reruns.push(...underWay);
+        else this.refused.set(job, reason);
+      }
       for (const rerun of reruns) await this.#waitFor(rerun, paused.get(rerun.job) ?? []);
       occurrences = occurrences.filter(({ job }) => refused.some((each) => each.temporary && each.job === job));
     }
+  }
+
+  /** Return the statuses of a rerun that was refused because an earlier one has not ended. */
+  async #findUnderWay({ job, scheduledAt, node }) {
+    const found = await this.#api.post(jobPath(job, "/rerun"), { dryRun: true, scheduledAt, node }).catch(() => null);
+    return found?.occurrences[0].status === "pending" ? found : null;
   }
 
   async #waitFor({ job, node, occurrences }, paused) {

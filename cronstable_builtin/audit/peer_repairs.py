@@ -1,0 +1,40 @@
+"""Stores a peer's repair beside the row that it settles, where each node has its own store.
+
+That row would otherwise count as not done again while the peer is away, and a rerun would do the work twice.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import RunHistory
+from cronstable.model.account import JobHistory
+from cronstable.model.clock import Seconds
+from cronstable_builtin.audit.rules.rollbacks import list_lost_rows
+from cronstable_builtin.audit.rules.undone import is_repair, select_settling
+
+STORE_TIMEOUT: Final[Seconds] = 5.0
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class PeerRepairs:
+    """Gets each history that ``UndoneWatch`` reads."""
+
+    _current: Current
+    _state: StateClient
+    _history: RunHistory
+
+    async def store(self, history: JobHistory) -> None:
+        """Store the repairs in a history that this node's store needs and lacks."""
+        if self._state.shared or not self._state.is_open or history.node is not None:
+            return
+        name, node = history.job.name, self._current.node
+        if repairs := [row for row in history.rows if row.node != node and row.key.job == name and is_repair(row)]:
+            await self._history.wait_stored(STORE_TIMEOUT)
+            stored = await self._history.read_stored(name, len(history.rows)) or ()
+            for row in select_settling(list_lost_rows(repairs, stored), stored):
+                self._history.store(row)
