@@ -46,6 +46,7 @@ class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
     first_run_id: str | None = None  # of attempt 0, if this is the retry of a durable run
     takeovers: int = 0  # how often a durable run without a claim has moved to another daemon
     left: bool = False  # its daemon is stopping and no longer follows it
+    cancelled_by: str | None = None  # the daemon that adopts it cancels it again
 
     def make_interrupted_record(self, now: float) -> RunRecord:
         """Return the history row for an interruption that was noticed at wall time ``now``."""

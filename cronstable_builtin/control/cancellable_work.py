@@ -66,7 +66,7 @@ class CancellableWork:
     def _cancel_runs(self, name: str, ids: Collection[str] | None, by: str) -> int:
         runs = [run for run in self._active.list_runs(name) if ids is None or _get_work_id(run) in ids]
         for run in runs:
-            run.cancellation.request("cancelled", by=by)
+            self._active.cancel_for(run, by)
         return len(runs)
 
 

@@ -69,7 +69,7 @@ class PeerRuns(RunObserver, ReplicaObserver):
     def resolve(self, job: Job, orphan: OrphanedRun) -> None:
         """Adopt the run of a daemon that is gone, or else record it as interrupted."""
         handle = (job.runner, orphan.handle) if job.runner and orphan.handle else None
-        run = OpenRun(orphan.key, orphan.node, orphan.started_at, handle=handle)
+        run = OpenRun(orphan.key, orphan.node, orphan.started_at, handle=handle, cancelled_by=orphan.cancelled_by)
         if self.can_move(job):
             self._launcher.adopt(self._durable_runs.prepare_adoption(job, run, self))
         else:
@@ -81,7 +81,10 @@ class PeerRuns(RunObserver, ReplicaObserver):
         """Return the runs that this daemon can leave at its stop, as the orphans that they will be."""
         node, instance, now = self._replica.node, self._replica.sender().instance + LEFT, self._clock.now().wall
         runs = (run.live for run in self._list_own() if run.live is not None)
-        return [OrphanedRun(run.key, node, instance, now, run.started_at, handle=run.handle) for run in runs]
+        return [
+            OrphanedRun(run.key, node, instance, now, run.started_at, handle=run.handle, cancelled_by=run.cancelled_by)
+            for run in runs
+        ]
 
     def leave(self, run_ids: Iterable[str]) -> None:
         """Stop following runs that a peer has taken or will take."""

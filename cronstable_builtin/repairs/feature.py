@@ -91,7 +91,9 @@ class RepairsFeature:
             occurrences=core.occurrence_lookup,
             standings=standings,
             rerunning=self.rerunning,
+            retries=core.retries,
             journal=core.journal,
+            ids=core.ids,
             clock=core.clock,
             log=core.log,
         )

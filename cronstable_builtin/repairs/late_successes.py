@@ -1,4 +1,4 @@
-"""Starts the children of a parent that was presumed interrupted or lost, and then turns out to have succeeded."""
+"""Ends the retries and starts the children of a run that was presumed interrupted or lost, but has succeeded."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.retry.retries import Retries
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.winners import Winners
-from cronstable.model.account import JobHistory
+from cronstable.model.account import JobHistory, judge_row
 from cronstable.model.admission import ParentOccurrence
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -27,6 +28,8 @@ from cronstable.model.job import Job
 from cronstable.model.results import find_result, is_done
 from cronstable.model.runs import LATE_SUCCESS, Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.commands import Rerun
+from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.audit.rules.dismissals import make_confirmation
 from cronstable_builtin.repairs.rerunning import Rerunning
 from cronstable_builtin.repairs.rules.reruns import list_descendants, list_occurrences
 from cronstable_builtin.repairs.standings import Standings
@@ -55,13 +58,32 @@ class LateSuccesses(RunObserver):
     _occurrences: OccurrenceReader
     _standings: Standings
     _rerunning: Rerunning
+    _retries: Retries
     _journal: Journal
+    _ids: Ids
     _clock: Clock
     _log: logging.Logger
 
     def on_corrected(self, record: RunRecord) -> None:
+        self._retries.end_if_done(record, is_new=True)  # This ends only the retries of a manual run.
+        if is_done(record) and self._has_further_attempt(record.key):
+            self._confirm(record)
         if (at := self._find_awaited_time(record)) is not None:
             self._tasks.start_soon(self._start_children, record.key.job, at)
+
+    def _has_further_attempt(self, key: RunKey) -> bool:
+        """Return True if a retry of the run's work waits, or a later attempt has failed."""
+        if key.scheduled_at is None:
+            return False
+        last = find_result(self._journal.recent.get_history().get(key.job, ()), key.scheduled_at)
+        return self._retries.find_waiting(key) is not None or (last is not None and not is_done(last))
+
+    def _confirm(self, success: RunRecord) -> None:
+        """Confirm the occurrence as a person would. Its last attempt would otherwise decide whether it is done."""
+        reason, now = f"run {success.key.run_id} has succeeded", self._clock.now().wall
+        row = make_confirmation(judge_row(success), None, LATE_SUCCESS, reason, now, self._ids.token(8))
+        self._journal.add_row(row)
+        self._retries.end_if_done(row, is_new=True)
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
         if (at := self._find_awaited_time(record)) is None or not self._state.shared:

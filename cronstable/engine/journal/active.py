@@ -94,8 +94,16 @@ class ActiveRuns:
     def set_handle(self, key: RunKey, handle: str) -> None:
         """Add a runner's handle to a run, and later to its record."""
         if (active := self.find(key.job, key.run_id)) is not None:
-            active.run, self._live_view = replace(active.as_live(), handle=handle), None
+            active.run = replace(active.as_live(), handle=handle, cancelled_by=active.cancellation.by)
+            self._live_view = None
             self._observers.notify(RunObserver.on_confirmed, active.job, active.run)
+
+    def cancel_for(self, active: ActiveRun, by: str) -> None:
+        """Cancel a run for the caller with the label ``by``. A daemon that adopts the run learns of that."""
+        active.cancellation.request("cancelled", by=by)
+        if active.run is not None and active.run.handle is not None:
+            active.run, self._live_view = replace(active.run, cancelled_by=active.cancellation.by), None
+            self._observers.notify(RunObserver.on_cancelled, active.run)
 
     def set_stuck(self, key: RunKey, now: float) -> None:
         """Record that a run cannot be ended. Calls may be repeated."""

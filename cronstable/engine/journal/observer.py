@@ -44,6 +44,9 @@ class RunObserver(Observer):
     def on_confirmed(self, job: Job, run: LiveRun) -> None:
         """Handle a started or adopted run whose runner has named it in ``run.handle``."""
 
+    def on_cancelled(self, run: LiveRun) -> None:
+        """Handle a caller's cancel of a run that has a handle. The run is still active."""
+
     def on_stuck(self, job: Job, run: LiveRun) -> None:
         """Handle a run that a timeout or a cancel cannot end. It stays active."""
 

@@ -141,6 +141,8 @@ class DurableRuns(RunObserver):
             listed = self._lists.get_own(run.id) or await self._lists.find(run.id) or found
         if not has_row:
             self._lists.add(replace(listed, node=self._current.node, left=False))
+            if listed.cancelled_by is not None:
+                run.request.cancellation.request("cancelled", by=listed.cancelled_by)
             handle = listed.handle[1] if listed.handle and listed.handle[0] == job.runner else None
             record = await self._resume(run.request, handle, listed.started_at or started_at)
         if record is None:

@@ -24,6 +24,8 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.results import stands_for
+from cronstable.model.runs import RunKey
 
 MAX_SLEEP: Final[Seconds] = 60.0
 """The longest single sleep. The event loop's clock may stop while the machine is suspended."""
@@ -87,7 +89,7 @@ class RetryTimer:
         elif self._advisers.retries.holds_retry(sequence.first):
             if self._sequences.get(name) is not None:
                 self._reservations.hold(name)
-        elif answer is GateAnswer.NOT_NOW or self._would_overlap(job):
+        elif answer is GateAnswer.NOT_NOW or self._would_overlap(job) or self._has_living_run(sequence.first):
             self._sequences.apply(name, RetryDue(GateAnswer.NOT_NOW))
         else:
             attempt = self._make_attempt(job, sequence)
@@ -98,6 +100,10 @@ class RetryTimer:
         """Return True if the launcher would refuse the attempt, so that its "launched" record would be in vain."""
         is_forbidden = job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._active.is_active(job.name)
         return is_forbidden and self._state.configured
+
+    def _has_living_run(self, work: RunKey) -> bool:
+        """Return True if an earlier attempt was given up as lost, and is active again."""
+        return any(run.as_live().was_lost and stands_for(run.key, work) for run in self._active.list_runs(work.job))
 
     def _has_consent(self, attempt: Attempt) -> bool:
         """Return True if the admission rules and the state store both allow the start. Otherwise ask them."""

@@ -107,7 +107,11 @@ class RunLists(RunObserver):
 
     def on_confirmed(self, job: Job, run: LiveRun) -> None:
         if (listed := self._runs.get(run.key.run_id)) is not None and job.runner and run.handle is not None:
-            self.add(replace(listed, handle=(job.runner, run.handle)))
+            self.add(replace(listed, handle=(job.runner, run.handle), cancelled_by=run.cancelled_by))
+
+    def on_cancelled(self, run: LiveRun) -> None:
+        if (listed := self._runs.get(run.key.run_id)) is not None:
+            self.add(replace(listed, cancelled_by=run.cancelled_by))
 
     def on_recorded(self, record: RunRecord) -> None:
         run, job = self._runs.get(record.key.run_id), self._current.jobs.get(record.key.job)

@@ -82,6 +82,9 @@ class RunSharing(RunObserver):
         self._listening.wake()
         self._announce(job.name)
 
+    def on_cancelled(self, run: LiveRun) -> None:
+        self._announce(run.key.job)
+
     def on_stuck(self, job: Job, run: LiveRun) -> None:
         self._announce(job.name)
 

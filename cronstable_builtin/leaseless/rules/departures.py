@@ -48,7 +48,10 @@ class Departures:
         node, instance = last.sender.name, last.sender.instance
         for run in last.running:
             if not run.was_lost:
-                self.add(OrphanedRun(run.key, node, instance, last.at, run.started_at, handle=run.handle), boot)
+                orphan = OrphanedRun(
+                    run.key, node, instance, last.at, run.started_at, handle=run.handle, cancelled_by=run.cancelled_by
+                )
+                self.add(orphan, boot)
         for rows in retried:
             if failed := next((row for row in reversed(rows) if row.outcome is Outcome.FAILURE), None):
                 self.add(OrphanedRun(failed.key, node, instance, last.at, failed.started_at, has_failed=True), boot)

@@ -26,6 +26,7 @@ class OrphanedRun(Struct, frozen=True):
     started_at: float | None
     has_failed: bool = False
     handle: str | None = None
+    cancelled_by: str | None = None
 
 
 class OpenWork(Struct, frozen=True):

@@ -62,6 +62,13 @@ async def test_a_login_to_a_jump_host_is_not_one_to_the_host_behind_it(node, tar
     assert jump.count_logins() == 2
 
 
+async def test_the_reason_names_a_jump_host_that_is_down(node, targets, db1, free_ports):
+    (port,) = free_ports(1)
+    targets.configure("db1", f"ProxyJump 127.0.0.1:{port}")
+    with pytest.raises(StartRefused, match=f"db1: jump host 127.0.0.1 port {port}: Connection refused"):
+        await node.run(WHERE, ["db1"])
+
+
 async def run_together(node, count, hosts):
     async def run():
         results.append((await node.run(WHERE, hosts))[1]["stdout"])

@@ -3,6 +3,7 @@
 import anyio
 import pytest
 
+from cronstable.api import CancelRun, Outcome
 from tests.daemons import DUE, REPORT, virtual
 from tests.gossip import Gossip, GossipNode
 from tests.scenarios.runners import RETRY, Engine
@@ -92,3 +93,19 @@ async def test_a_stop_waits_for_the_run_if_a_peer_would_not_follow_it():
         await world.wait_until(3)
         await a.stop()
         assert list_results(world) == [(0, 0, 0)]
+
+
+@virtual
+async def test_a_cancel_outlasts_the_leader():
+    world, engine = make_world(exit_code=3)
+    async with world.running():
+        a, b, _ = await world.start_all()
+        await world.wait_until(3)
+        engine.delay = None
+        await a.do(CancelRun("job"))
+        await anyio.sleep(2)
+        a.kill()
+        engine.delay = 0.01
+        await world.wait_until(120)
+        assert [row.outcome for row in b.get_runs("job").history] == [Outcome.CANCELLED]
+        assert [run.exit_code for run in engine.list_runs()] == [143]

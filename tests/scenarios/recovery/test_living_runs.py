@@ -33,6 +33,15 @@ async def cancel(self, handle, grace):
     await self.reach()
 
 
+async def follow(self, handle, write, follow=Runner.follow):
+    """Give the run up as lost if the engine is down."""
+    await anyio.sleep(2)
+    try:
+        return await follow(self, handle, write)
+    except RunnerUnavailable:
+        return RunEnd(1, "its host is silent", lost=True)
+
+
 def get_runs(node):
     return node.snapshot().cluster_runs.get_job(node.snapshot().jobs["job"])
 
@@ -104,13 +113,6 @@ async def test_a_run_is_not_given_up_while_its_output_arrives(fleet, engine, tea
 )
 @virtual
 async def test_a_lost_run_is_active_again_once_its_engine_is_back(fleet, engine, teach, event, outcome):
-    async def follow(self, handle, write, follow=Runner.follow):
-        await anyio.sleep(2)
-        try:
-            return await follow(self, handle, write)
-        except RunnerUnavailable:
-            return RunEnd(1, "its host is silent", lost=True)
-
     teach(follow, is_run_alive)
     keys = {"concurrencyPolicy": "Forbid", "executionTimeout": 50 if event == "timeout" else None}
     async with fleet.running(**make_job("job", "0,30", lasts=60, retry=True, **keys)) as (a, *_):
@@ -184,3 +186,47 @@ async def test_output_is_discarded_once_a_known_end_is_stored(fleet, engine, tea
     async with fleet.running(**make_job("job", executionTimeout=5)) as (a,):
         await fleet.wait_until(20)
         assert stored == ([] if end.lost else [code])
+
+
+@pytest.mark.parametrize("setup", ["single", "single local", "log shared"])
+@pytest.mark.parametrize("retries", [0, 2])
+@pytest.mark.parametrize("lasts", [5, 60])
+@virtual
+async def test_a_late_success_ends_the_retries_of_its_repeat_and_releases_its_child(
+    fleet, engine, teach, retries, lasts
+):
+    async def start(self, request, start=Runner.start):
+        if self.engine.delay is None:
+            raise StartRefused("no host answers")
+        return await start(self, request)
+
+    teach(start, follow, is_run_alive)
+    job = make_job("job", lasts=lasts, onUnfinishedClaim="rerun")
+    job["onFailure"] |= {"retry": {"maximumRetries": retries, "initialDelay": 30, "backoffMultiplier": 1}}
+    child = {"name": "child", "after": ["job"], "command": "true", "failsWhen": {"producesStderr": False}}
+    async with fleet.running(child, **job) as nodes:
+        await fleet.wait_until(1)
+        engine.delay = None
+        await fleet.wait_until(20)
+        engine.delay = 0.01
+        await fleet.wait_until(150)
+        assert [attempt for _, attempt, _ in list_reports(fleet)] == [0, 1]
+        assert (len(engine.runs), len(fleet.starts)) == (1, 1)
+        for node in nodes:
+            assert (await ask(node, "/audit/to-repair"))["to_repair"] == 0
+
+
+@pytest.mark.parametrize("setup", ["single local", "shared", "log shared"])
+@virtual
+async def test_a_cancel_outlasts_its_daemon(fleet, engine, teach):
+    teach(is_run_alive, cancel)
+    async with fleet.running(**make_job("job", lasts=150, exit_code=143, retry=True, killTimeout=1)) as (a, *others):
+        await fleet.wait_until(2)
+        await a.do(CancelRun("job"))
+        await fleet.wait_until(4)
+        a.kill()
+        node = others[0] if others else await fleet.start("a")
+        await fleet.wait_until(140)
+        assert get_runs(node).find_stuck()
+        await fleet.wait_until(170)
+        assert ([row.outcome for row in node.get_rows()], len(engine.runs)) == ([Outcome.CANCELLED], 1)

@@ -128,6 +128,8 @@ class Connection:
         with anyio.move_on_after(EXIT_TIMEOUT):
             async for data in self._errors:
                 text = (text + data)[-MAX_BYTES:]
+        if b"kex_exchange_identification" in text:  # The client had a connection, so a failed one is its proxy's.
+            text = text.replace(b"ssh: connect to host", b"jump host")
         lines = (_NOISE.sub("", line).strip(" .") for line in text.decode(errors="replace").splitlines())
         return shorten(", ".join([line for line in lines if line][-3:])) or "Connection closed"
 
