@@ -7,7 +7,7 @@ from typing import Final, cast
 import anyio
 from aiohttp import web
 
-from cronstable.api import Host, Service, Started
+from cronstable.api import Host, Reloaded, Service, Started
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
 from cronstable_builtin.web.server.listeners import Listeners
@@ -43,6 +43,13 @@ class WebService:
         runner = web.AppRunner(api.create_application(), handle_signals=False, shutdown_timeout=SHUTDOWN_TIMEOUT)
         await runner.setup()
         listeners = Listeners(settings, cast("web.Server", runner.server), host, tls_contexts)
+        lock = anyio.Lock()
+
+        async def rotate_at_reloads() -> None:
+            async for _ in host.events(Reloaded):
+                async with lock:
+                    await listeners.rotate_tls()
+
         try:
             await listeners.open()
             async with anyio.create_task_group() as tasks:
@@ -51,12 +58,14 @@ class WebService:
                 tasks.start_soon(api.events.watch_other_nodes)
                 tasks.start_soon(api.load.run)
                 tasks.start_soon(api.leadership.run)
+                tasks.start_soon(rotate_at_reloads)
                 task_status.started()
                 while True:
                     # Align with the daemon's other timers, so that an idle daemon wakes up less often.
                     await host.clock.sleep(MAINTENANCE_INTERVAL - host.clock.now().boot % MAINTENANCE_INTERVAL)
-                    await listeners.rotate_tls()
-                    await listeners.open()
+                    async with lock:
+                        await listeners.rotate_tls()
+                        await listeners.open()
         finally:
             listeners.close()
             with anyio.move_on_after(CLEANUP_TIMEOUT, shield=True):

@@ -21,6 +21,7 @@ import anyio.lowlevel
 import pytest
 import trustme
 
+from cronstable.api import Reloaded
 from cronstable_builtin.web.server import app, connection, connection_limit, listeners, streams
 
 pytestmark = pytest.mark.anyio
@@ -366,6 +367,20 @@ async def test_a_renewed_certificate_is_loaded_and_a_broken_one_ignored(
         with pytest.raises(ssl.SSLCertVerificationError):
             await client_for(("127.0.0.1", port), certificates.client())("GET", "/version")
     assert old.status == new.status == 200
+
+
+async def test_a_reload_loads_a_renewed_certificate(
+    host: Any, port: int, run_service: Any, client_for: Any, certificates: Certificates, caplog: Any
+) -> None:
+    caplog.set_level(logging.INFO)
+    renewed = trustme.CA()
+    async with run_service(host, {"listen": [f"https://127.0.0.1:{port}"], "tls": certificates.section()}):
+        certificates.write(renewed)
+        caplog.clear()
+        host.bus.emit(Reloaded(True, None, "unchanged", 0.0))
+        await until(lambda: "listening on" in caplog.text)
+        reply = await client_for(("127.0.0.1", port), certificates.client(renewed))("GET", "/version")
+    assert reply.status == 200
 
 
 async def test_connections_with_a_replaced_certificate_are_closed(
