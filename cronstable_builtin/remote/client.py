@@ -46,6 +46,8 @@ READ_BYTES: Final = 256 << 10
 LOOPBACK_FOR_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": "::1"}
 RECONNECT_INTERVAL: Final[Seconds] = 1.0
 MAX_RECONNECTS: Final = 60
+_DATE_ERRORS: Final = (9, 10)
+"""OpenSSL's codes for a trusted certificate that is not yet valid, or has expired."""
 
 _Answer = TypeVar("_Answer", bound=Answer)
 _Object = TypeVar("_Object", bound=Mapping[str, object])
@@ -108,8 +110,12 @@ class _TlsConnection(_TcpConnection):
 
     def connect(self) -> None:
         if self._pinned is not None and (context := _trust_only(self._pinned)) is not None:
-            with suppress(ssl.SSLCertVerificationError):
+            try:
                 self._connect_with(context)
+            except ssl.SSLCertVerificationError as error:
+                if error.verify_code in _DATE_ERRORS:
+                    raise
+            else:
                 return
         self._connect_with(ssl.create_default_context())
 
@@ -283,6 +289,8 @@ class NodeClient:
         hint = "; is the daemon running?" if isinstance(error, ConnectionRefusedError | FileNotFoundError) else ""
         if isinstance(error, ssl.SSLCertVerificationError):
             hint = "; use --url with a name that the certificate has, and name a private CA in SSL_CERT_FILE"
+            if error.verify_code in _DATE_ERRORS:
+                hint = "; renew the certificate, or correct the clock"
         return ConnectionLost(f"{self.label} cannot be reached: {error or type(error).__name__}{hint}")
 
 

@@ -2,6 +2,7 @@
 
 import ssl
 import threading
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
@@ -12,6 +13,7 @@ from cronstable_builtin.remote.health import health_command
 
 CA = trustme.CA()
 OWN, SIBLING, LOOPBACK = (CA.create_child_ca().issue_cert(name) for name in ("node-a", "node-b", "127.0.0.1"))
+EXPIRED = CA.issue_cert("node-a", not_after=datetime(2020, 1, 1, tzinfo=UTC))
 
 
 class Healthy(BaseHTTPRequestHandler):
@@ -28,6 +30,8 @@ class Healthy(BaseHTTPRequestHandler):
         pytest.param(LOOPBACK, OWN, True, True, id="a valid certificate that is being replaced"),
         pytest.param(LOOPBACK, None, True, True, id="valid, without the file"),
         pytest.param(OWN, None, False, False, id="unknown, without the file"),
+        pytest.param(EXPIRED, EXPIRED, False, False, id="expired"),
+        pytest.param(LOOPBACK, EXPIRED, True, True, id="valid, with an expired file"),
     ],
 )
 def test_a_command_verifies_its_node(served, configured, is_ca_trusted, is_accepted, tmp_path):
@@ -51,4 +55,5 @@ jobs:
         result = CliRunner().invoke(health_command, ["--live", "-c", str(tmp_path / "node.yaml")], env=variables)
         server.shutdown()
     assert result.exit_code == (0 if is_accepted else 1), result.output
-    assert ("SSL_CERT_FILE" in result.output) != is_accepted
+    assert ("has expired" in result.output) == (served is EXPIRED)
+    assert ("SSL_CERT_FILE" in result.output) != (is_accepted or served is EXPIRED)
