@@ -22,7 +22,7 @@ needs_ansible = pytest.mark.skipif(not ANSIBLE.exists(), reason="Ansible is not 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(ROLE / "module_utils")
     from cronstable_role import environments, files, probe, unit, upgrade
-    from cronstable_role.plan import list_risks
+    from cronstable_role.plan import _compare_jobs, list_risks
 
 
 def write_tree(folder, texts):
@@ -129,6 +129,16 @@ def test_the_output_has_nothing_of_an_encrypted_file(line, shown):
 def test_the_commands_still_print_the_words_that_the_role_looks_for():
     source = (REPO / "cronstable_builtin/control/draining.py").read_text()
     assert [words for words in upgrade.NO_DRAIN if words not in source] == []
+
+
+@pytest.mark.parametrize(("final_id", "shown"), [("old", "no job would change"), ("new", "the job-set IDs differ")])
+def test_the_staged_path_is_no_change_of_the_jobs(final_id, shown, tmp_path):
+    def run(*arguments, environment, staged=None):
+        """The daemon does not have the certificate of the staged files."""
+        text = '{"running": "old", "configured": "new"}' if "--json" in arguments else "the job-set IDs differ"
+        return subprocess.CompletedProcess(arguments, 1 if staged else 3, text, "")
+
+    assert _compare_jobs(SimpleNamespace(run=run), tmp_path, tmp_path, final_id).strip() == shown
 
 
 class FakeService:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import json
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
@@ -41,7 +43,8 @@ def make_plan(environment: Path, bundle: str, wanted: Mapping[str, File], additi
                 raise Failure("\n".join(after["web_problems"]))
             report = [validated.stderr, *_describe_files(deployment, environment)]
             if is_running and is_edit:
-                report.append(_compare_jobs(planned, environment, staged).replace(validated.stderr, ""))
+                changes = _compare_jobs(planned, environment, staged, after["job_set_id"])
+                report.append(changes.replace(validated.stderr, ""))
         risks = _compare_code(bundle)
         if is_edit and CURRENT.exists() and any(CONFIG.iterdir()):
             is_encrypted = any(file.is_secret for name, file in wanted.items() if name.endswith((".yaml", ".yml")))
@@ -99,11 +102,15 @@ def _describe_present_files(service: Service, environment: Path) -> Facts | None
     return None
 
 
-def _compare_jobs(planned: Service, environment: Path, staged: Path) -> str:
+def _compare_jobs(planned: Service, environment: Path, staged: Path, job_set_id: str) -> str:
     done = planned.run("diff", CONFIG, "--config", staged, environment=environment, staged=staged)
     if done.returncode == 1:
         # The old files may name a certificate or a token by its full path, so they must stay in their place.
         done = planned.run("diff", staged, environment=environment)
+        # The ID can depend on the folder's path. `job_set_id` is the one that the files get in their final place.
+        answer = planned.run("diff", staged, "--json", environment=environment).stdout
+        if answer and json.loads(answer).get("running") == job_set_id:
+            done.stdout = re.sub("(?m)^the job-set IDs differ.*", "no job would change", done.stdout)
     heading = "The changes of the jobs cannot be shown:\n" if done.returncode == 1 else ""
     return f"{heading}{done.stdout}\n{done.stderr}".replace(str(staged), str(CONFIG))
 
