@@ -8,6 +8,7 @@ import trustme
 from tests.hosts.clusters import run_as_postgres, set_up_postgres
 from tests.hosts.lab import make_job
 from tests.hosts.sites import EACH_SECOND, FOLDER, GUIDE, REFERENCE, Site, expect_each_second_once
+from tests.integration.daemon import wait_until
 from tests.packaging.pages import REPO, read_blocks
 
 pytestmark = [pytest.mark.machines, pytest.mark.usefixtures("libraries")]
@@ -33,10 +34,15 @@ def run_job(node, name):
     return node.sh(f"cronstable run {name} --wait; cronstable logs {name}")
 
 
+def issue_certificate():
+    issued = trustme.CA().issue_cert("node-b", "node-c")
+    return issued.cert_chain_pems[0].bytes().decode(), issued.private_key_pem.bytes().decode()
+
+
 def write_certificate(site):
-    certificate = trustme.CA().issue_cert("node-b", "node-c")
-    site.write("web.pem", certificate.cert_chain_pems[0].bytes().decode())
-    site.write("secrets/web.key", certificate.private_key_pem.bytes().decode())
+    certificate, key = issue_certificate()
+    site.write("web.pem", certificate)
+    site.write("secrets/web.key", key)
 
 
 def test_the_unit_changes_in_a_rolling_restart(lab):
@@ -63,18 +69,51 @@ def test_the_unit_changes_in_a_rolling_restart(lab):
 
     processes = site.list_processes()
     site.type_in("echo '      Nize=5' >>~/site/inventory.yml")
-    assert "cronstable_unit_override, line 4" in site.deploy("--vault-pass-file ~/key", fails=True)
+    assert "cronstable_unit_override, line 6" in site.deploy("--vault-pass-file ~/key", fails=True)
     site.type_in("sed -i s,Nize=5,ExecStartPre=/bin/false, ~/site/inventory.yml")
     assert re.search(r"this node runs \S+ again", site.deploy("--vault-pass-file ~/key", fails=True))
     assert len(set(processes) & set(site.list_processes())) == 1
 
     site.type_in("sed -i '/ExecStartPre/d; s/Berlin/Paris/; s/=root/=www-data/; /Group=/d' ~/site/inventory.yml")
+    site.type_in("sed -i /StateDirectory/d ~/site/inventory.yml")
     site.type_in(f"sed -i '/user: cronstable/d' {FOLDER}/_common.yaml")
     assert "timezone: *** -> ***" in site.deploy("--vault-pass-file ~/key")
     assert b.sh("runuser -u www-data cat /var/lib/cronstable/own") == "node-b\n"
     assert b.sh("find /etc/cronstable.d ! -group www-data") == ""
     expect_each_second_once(lab)
     assert site.messages == []
+
+
+def test_a_root_daemon_leaves_the_home_to_its_user(lab):
+    """node-b has run without the override, and node-c starts with it."""
+    site = set_up(lab)
+    b, c = site.nodes
+    default_user, override = PAGE["Run a job as another user"]
+    job = {"name": "home", "schedule": "@yearly", "command": "umask 77; touch ~/own; mktemp -p ."}
+    site.write("home.yaml", {"include": ["_common.yaml"], "jobs": [job]})
+    site.type_in(default_user)
+    site.deploy("--limit node-b")
+    run_job(b, "home")
+
+    b.sh("systemctl stop cronstable")  # The last running node cannot be drained.
+    site.type_in(override)
+    site.deploy()
+    for node in site.nodes:
+        run_job(node, "home")
+        assert node.sh("find /var/lib/cronstable ! -user cronstable") == ""
+        assert "www-data" in run_job(node, "cleanup")
+        assert ".node-" in node.sh("ls -A /var/lib/cronstable-root")
+
+    site.type_in(f"rm {FOLDER}/cleanup.yaml")
+    site.deploy()
+    site.type_in("git checkout inventory.yml", folder="~/site")
+    site.deploy()
+    for node in site.nodes:
+        run_job(node, "home")
+        assert node.sh("find /var/{lib,log}/cronstable ! -user cronstable") == ""
+    assert site.messages == []
+    site.type_in(*PAGE["Remove cronstable from a node"], on=c, folder="~")
+    assert c.sh("find /var -name '*cronstable*'") == ""
 
 
 def test_the_guard_tls_a_pipeline_and_the_end_of_a_node(lab):
@@ -117,6 +156,21 @@ def test_the_guard_tls_a_pipeline_and_the_end_of_a_node(lab):
     assert "+ morning-audit" in site.type_in(f"{variables}\n{pipeline}", folder="~/ci")
     assert "2 of 2 nodes up" in c.sh("cronstable status")
     run_job(b, "morning-audit")
+
+    certificate, key = issue_certificate()
+    site.write("web.pem", certificate)
+    (encrypt,) = PAGE["Replace or add an encrypted secret"]
+    for name in ("web.key", "added"):
+        site.type_in(f"printf %s '{key}' >~/new-secret\n{encrypt.replace('web.key', name)}")
+    assert "PRIVATE KEY" not in site.type_in("git pull -q; git log -p", folder="~/ci")
+    assert "no job would change" in site.type_in(f"{variables}\n{pipeline}", folder="~/ci")
+    assert b.sh("cat /etc/cronstable.d/secrets/{web.key,added}") == key * 2
+
+    for _ in range(2):  # The daemon's own check, once a minute, can explain only one success.
+        for name, text in zip(("web.pem", "secrets/web.key"), issue_certificate(), strict=True):
+            b.write(f"/etc/cronstable.d/{name}", text)
+        b.sh("systemctl reload cronstable")
+        wait_until(lambda: "nodes up" in b.sh("cronstable status || true"), 10, "the new certificate")
 
     site.type_in(*PAGE["Remove cronstable from a node"], on=c, folder="~")
     folders = "/etc /home /opt /root /tmp /usr/local /var"

@@ -14,6 +14,12 @@
     create_home: false
   when: not cronstable_before.has_user
 
+# systemd does not create it if the override names another StateDirectory. An existing one keeps its owner.
+- name: Create the user's home
+  ansible.builtin.command:
+    cmd: install -d -o cronstable /var/lib/cronstable
+    creates: /var/lib/cronstable
+
 - name: Name the node for the links in its alerts
   ansible.builtin.copy:
     dest: /etc/default/cronstable
