@@ -148,6 +148,29 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
         page.close()  # It would outlive its node.
 
 
+def test_rerun_all_waits_for_a_repair_that_is_under_way(tmp_path_factory, free_ports, tmp_path, open_page):
+    night = datetime.now(UTC) - timedelta(hours=12)
+    command = f"cd {tmp_path}; test -e mended || exit 3; echo ran >> done; until test -e end; do sleep 0.1; done"
+    job = {"name": "charge", "command": command, "schedule": f"{night:%M %H} * * *", "onMissed": "run-all"}
+    with running_daemons(tmp_path_factory, free_ports) as start:
+        node = start(job, job | {"name": "export"}, state={"path": f"{tmp_path}/state"})
+        node.wait_until_ready()
+        for name in "charge", "export":
+            node.request("POST", f"jobs/{name}/rerun", {"force": True})
+            node.wait_for(f"jobs/{name}", lambda job: job and job.get("undone"))
+        page = open_page(f"{node.url}#/incidents")
+        page.get_by_role("button", name="Rerun all").click()
+        expect(page.get_by_role("dialog")).to_contain_text("Rerun 2 occurrences")
+        (tmp_path / "mended").touch()
+        node.request("POST", "jobs/charge/rerun")
+        with page.expect_response("**/jobs/charge/rerun"):
+            confirm(page, "Rerun")
+        (tmp_path / "end").touch()
+        expect(page.locator("#toasts")).to_contain_text("Repaired 2 occurrences")
+        assert (tmp_path / "done").read_text() == "ran\n" * 2
+        page.close()  # It would outlive its node.
+
+
 def test_done_by_hand_confirms_the_child_and_never_its_parent(tmp_path_factory, free_ports, tmp_path, open_page):
     night = (datetime.now(UTC) - timedelta(hours=12)).replace(second=0, microsecond=0)
     jobs = [
