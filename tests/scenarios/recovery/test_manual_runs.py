@@ -123,7 +123,12 @@ async def test_a_manual_start_warns_of_a_run_whose_gossip_peer_was_lost():
         said = set()
         for second in range(11, 45):
             await fleet.wait_until(second)
-            with patch.object(overlap, "can_ask", lambda: True), patch("click.confirm", partial(_decline, said)):
+            with (
+                # The command's module comes first. If it were imported under the next patch, it would keep that.
+                patch("cronstable_builtin.remote.run.can_ask", lambda: True),
+                patch.object(overlap, "can_ask", lambda: True),
+                patch("click.confirm", partial(_decline, said)),
+            ):
                 assert (await type_in(b, "run job")).code == 1
         assert any("a was lost during a run" in text for text in said)
         assert len(engine.runs) == 1
