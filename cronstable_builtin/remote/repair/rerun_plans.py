@@ -103,12 +103,20 @@ class RerunWatch:
         rows = [found[name] for name in map(name_row, _list_rows(self._response)) if name in found]
         first = next((row for row in rows if row.get("status") == "pending" and row.get("job") not in ignored), None)
         if first is None:
+            if rows and _is_unrecorded(_list_rows(self._response)[0], rows[0]):
+                rows[0]["text"] = "unknown: the leader has no record of this rerun, so check whether it has run"
             return _describe_ends(plan, rows)
         text = f"waiting for {name_row(first, self._zone)}: {sanitize(first.get('detail') or 'it is running')}"
         if text != self._said:
             click.echo(text, err=True)
         self._said = text
         return None
+
+
+def _is_unrecorded(added: RerunItemJson, found: RerunItemJson) -> bool:
+    """Return True if the attempt that was added is still the next one. Its leader has died before it could share it."""
+    is_unchanged = (found.get("attempt"), found.get("status")) == (added.get("attempt", 0), added.get("status"))
+    return is_unchanged and found.get("status") not in ("pending", "success")
 
 
 def _describe_ends(plan: RerunsJson, rows: Sequence[RerunItemJson]) -> RerunEnds:

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from tests.daemons import virtual
-from tests.gossip import Gossip, every
+from tests.gossip import Gossip, GossipNode, every
 from tests.terminal import type_in
 
 pytestmark = pytest.mark.slow
@@ -77,3 +77,25 @@ async def test_a_night_stays_repaired_for_the_node_that_has_stored_it_as_not_don
         await anyio.sleep(5)
         assert not world.starts[before:]
         assert (result.code, result.text.splitlines()[-1]) == (3, "0 to repair")
+
+
+@virtual
+async def test_the_command_says_that_a_repair_may_have_run_if_no_peer_has_heard_of_it():
+    async def answer(body):
+        if world.starts[1:]:
+            raise ValueError("the leader dies before it answers")
+        return await GossipNode.answer(a, body)
+
+    async def kill_soon():
+        await anyio.sleep(3)
+        a.kill()
+
+    async with (world := make_world()).running():
+        a, _, c = await world.start_all()
+        world.failing = {"charge"}
+        await world.wait_until(10)
+        world.failing, world.lasts, a.answer = set(), 20, answer
+        world.tasks.start_soon(kill_soon)
+        code, text = await type_in(c, "rerun --to-repair")
+        assert (code, len(world.starts)) == (1, 2)
+        assert "unknown: the leader has no record of this rerun" in text
