@@ -53,7 +53,7 @@ class PeerRuns(RunObserver, ReplicaObserver):
         self._passed_on: set[str] = set()  # the ids of the active runs that a peer has taken or will take
 
     def can_move(self, job: Job) -> bool:
-        """Return True if the job's runs move between the nodes in this way."""
+        """Return True if a peer can adopt the job's runs, and no shared store lists them."""
         may_be_shared = self._state.configured and (self._state.shared or self._state.info is None)
         is_remote = self._runners.is_durable(job) and not self._runners.is_node_local(job)
         return is_remote and self._cluster.has_peers and not may_be_shared

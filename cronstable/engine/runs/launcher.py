@@ -215,7 +215,7 @@ class Launcher:
     # -- adopted runs -------------------------------------------------------------------------------------------------
 
     def adopt(self, adoption: Adoption) -> None:
-        """Make a run that has already started active here at once, and follow it to its end."""
+        """Follow a run that has already started. It counts as active on this node at once."""
         request, run = adoption.request, adoption.run
         active = ActiveRun(
             request.job, run.key, run.started_at, request.first_run_id, request.cancellation, run, is_adopted=True
