@@ -53,7 +53,8 @@ def network(monkeypatch):
     monkeypatch.setattr(socket, "getaddrinfo", refuse)
     monkeypatch.setattr(socket.socket, "connect", refuse)
     yield fake
-    services._idle_sessions.clear()
+    while services._idle_sessions:
+        services._idle_sessions.popitem()[1].close()
 
 
 @pytest.fixture

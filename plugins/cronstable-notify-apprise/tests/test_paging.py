@@ -1,6 +1,7 @@
 """Each job has its own incident in a paging service, and logins are reused."""
 
 import json
+import logging
 from dataclasses import replace
 from datetime import UTC
 
@@ -144,3 +145,21 @@ def test_a_login_is_reused_until_it_expires(open_sender, network):
     assert open_sender(MATRIX)(report("job")).retry
     assert open_sender(MATRIX)(report("job")) is None
     assert network.count("/login") == 2
+
+
+@pytest.mark.parametrize("cause", ["expired", "crashed", "too many logins"])
+def test_a_dropped_login_ends_within_the_delivery(open_sender, network, monkeypatch, caplog, cause):
+    """Otherwise the garbage collector would log out, which blocks the event loop and logs the server's answer."""
+    caplog.set_level(logging.DEBUG, "apprise")
+    send = open_sender(MATRIX)
+    assert send(report("job")) is None
+    if cause == "too many logins":
+        monkeypatch.setattr(services, "_MAX_SESSIONS", 1)
+        send = open_sender("json://127.0.0.1/chat")
+    elif cause == "expired":
+        network.answers = {"/send/": [401]}
+    else:
+        monkeypatch.setattr(services, "compose", lambda *args: {}["missing"])
+    # The error's traceback stays alive here, as it does while the host waits to retry.
+    error = send(report("job"))
+    assert (error is None, network.count("/logout"), caplog.messages) == (cause == "too many logins", 1, [])

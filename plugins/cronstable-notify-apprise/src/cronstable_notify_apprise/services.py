@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import traceback
 from typing import Final
 
 from apprise import Apprise, AppriseAsset, NotifyBase, NotifyFormat, URLBase
@@ -90,6 +91,14 @@ class _Session:
             return is_closed
         return bool(Apprise(self.service, asset=_ASSET).notify(body, title, notice.kind, body_format=NotifyFormat.TEXT))
 
+    def close(self) -> None:
+        """Free the service in this thread.
+
+        Some services log out in their finalizer. The garbage collector would make that request on the event loop.
+        """
+        with withhold_logs():
+            del self.service, self.paging
+
 
 _idle_sessions: Final[dict[tuple[str, Seconds], _Session]] = {}
 """By URL and timeout. A thread takes its session out, so no two use one at once."""
@@ -106,16 +115,19 @@ def deliver(url: str, line: int, notice: Notice, timeout: Seconds) -> str | None
     if session.paging.is_wanted(notice):
         _send(session, (url, timeout), notice, where)
         return f"{where} {'has closed the incident' if is_closing else 'took the message'}"
+    # Once the session is kept, another thread may close it.
+    cannot_close = session.paging.cannot_close
     _keep(session, (url, timeout))
     if is_closing:
-        return f"{where} cannot close an incident; close it by hand" if session.paging.cannot_close else None
+        return f"{where} cannot close an incident; close it by hand" if cannot_close else None
     return f"{where} gets no success, because that would open an incident"
 
 
 def _keep(session: _Session, key: tuple[str, Seconds]) -> None:
     _idle_sessions[key] = session
     for oldest in list(_idle_sessions)[:-_MAX_SESSIONS]:
-        _idle_sessions.pop(oldest, None)
+        if evicted := _idle_sessions.pop(oldest, None):
+            evicted.close()
 
 
 def _send(session: _Session, key: tuple[str, Seconds], notice: Notice, where: str) -> None:
@@ -123,9 +135,14 @@ def _send(session: _Session, key: tuple[str, Seconds], notice: Notice, where: st
         try:
             is_sent = session.send(notice)
         except Exception as error:  # noqa: BLE001 - the error's text may quote the URL
+            # The frames would keep the service alive.
+            traceback.clear_frames(error.__traceback__)
+            session.close()
             raise NotDelivered(f"{where} failed with {type(error).__name__}") from None
     has_expired = not is_sent and clues.status == 401 and session.has_sent
-    if not has_expired:
+    if has_expired:
+        session.close()
+    else:
         session.has_sent |= is_sent
         _keep(session, key)
     if is_sent:
