@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
@@ -48,6 +49,19 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(folder.cleanup)
     os.environ["XDG_STATE_HOME"] = folder.name
     os.environ.pop("STATE_DIRECTORY", None)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def isolate_file() -> Iterator[None]:
+    """Keep one file's tests from affecting the next file's, because the order of the files varies."""
+    # The command line's main() changes both, and child processes inherit an ignored signal.
+    thresholds, on_hangup = gc.get_threshold(), signal.getsignal(signal.SIGHUP)
+    yield
+    gc.set_threshold(*thresholds)
+    signal.signal(signal.SIGHUP, on_hangup)
+    # A finalizer may log or warn. Freezing what is left keeps the next collection short.
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
