@@ -55,9 +55,12 @@ def is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) 
 async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) -> tuple[str, str | None]:
     """Return the id of the job's newest run, which may be empty, and why a run may have been missed.
 
-    Stored logs outlast a history that is only in memory.
+    A run that is to repair outlasts a rename. Stored logs outlast a history that is only in memory.
     """
     newest = _find_newest_row(get_job_runs(snapshot, job, node), snapshot)
+    listed = [row for row in _list_runs_to_repair(snapshot, job) if node in (None, row.node or snapshot.node_name)]
+    if listed and not newest:
+        newest = max(listed, key=lambda row: row.finished_at).key.run_id
     if newest or node is not None or snapshot.run_logs is None:
         return newest, None
     async with aclosing(snapshot.run_logs.open_all(job.name, ())) as stored:

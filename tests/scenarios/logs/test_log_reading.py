@@ -77,8 +77,10 @@ async def test_a_failure_that_is_to_repair_keeps_its_log_through_a_rename(missed
             await node.reload()
         await anyio.sleep(60)
         for node in nodes:
-            assert (await node.stream(run=failed.key.run_id))[0] == ["it is locked"]
-            assert (await node.walk(run=failed.key.run_id))[0] == ["it is locked"]
+            for query in {"run": failed.key.run_id}, {}, {"node": "a"}:
+                assert (await node.stream(**query))[0] == ["it is locked"]
+                assert (await node.walk(**query))[0] == ["it is locked"]
+            assert (await node.stream(node="b"))[0] == []
 
 
 @pytest.mark.parametrize("place", ["shared", "own"])
