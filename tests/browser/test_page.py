@@ -239,6 +239,16 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     page_errors.hosts.discard(first.url.split("/")[2])
 
 
+def test_an_empty_list_to_repair_says_that_it_is_incomplete(daemons: Any, open_page: Any, tmp_path: Any) -> None:
+    cluster = {"backend": "filesystem", "filesystem": {"path": str(tmp_path)}, "nodeName": "apart"}
+    node = daemons({"name": "a"}, name="apart", cluster=cluster)
+    node.wait_until_ready()
+    page = open_page(f"{node.url}#/incidents")
+    expect(page.locator("#main .big")).to_have_text(
+        re.compile("^The list is empty, but incomplete: .*nothing connects")
+    )
+
+
 def test_it_works_below_a_prefix(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
     page.route("**/ops/cron/**", lambda route: route.continue_(url=route.request.url.replace("/ops/cron/", "/")))

@@ -5,11 +5,13 @@ import { formatDetail, formatTime, now } from "../format.js";
 
 const MAX_LINES = 60;
 
-/** Summarize the incidents in one line. It begins with the `count` of what is to repair. */
-export function summarize(incidents, count) {
+/** Summarize the incidents in one line. It begins with the `count` of what is to repair.
+ *
+ * `gap` says why runs of other nodes may be missing. */
+export function summarize(incidents, count, gap = null) {
   const failing = incidents.filter((incident) => !incident.isUndone);
   const total = count && `${count} to repair`;
-  if (!failing.length) return total || "Nothing to repair.";
+  if (!failing.length) return total || (gap ? `The list is empty, but incomplete: ${gap}.` : "Nothing to repair.");
   const since = formatShortTime(Math.min(...failing.map((incident) => Date.parse(incident.since))));
   const causes = new Set(failing.map((incident) => incident.cause));
   const subject = failing.length === 1 ? `${failing[0].name} fails` : `${failing.length} jobs fail`;
