@@ -134,6 +134,7 @@ def test_a_failure_is_classified_and_nothing_is_logged(open_sender, network, cap
 
 
 def test_other_users_of_the_libraries_still_log(open_sender, caplog):
+    caplog.set_level(logging.WARNING, "urllib3")  # The Sentry reporter raises it.
     assert open_sender(JSON)() is None
     logging.getLogger("urllib3.connectionpool").warning("from another plugin")
     assert "from another plugin" in caplog.text
