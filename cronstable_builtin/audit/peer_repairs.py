@@ -35,6 +35,7 @@ class PeerRepairs:
         name, node = history.job.name, self._current.node
         if repairs := [row for row in history.rows if row.node != node and row.key.job == name and is_repair(row)]:
             await self._history.wait_stored(STORE_TIMEOUT)
-            stored = await self._history.read_stored(name, len(history.rows)) or ()
+            names = name, *self._current.renames.list_former(name)
+            stored = [row for each in names for row in await self._history.read_stored(each, len(history.rows)) or ()]
             for row in select_settling(list_lost_rows(repairs, stored), stored):
                 self._history.store(row)

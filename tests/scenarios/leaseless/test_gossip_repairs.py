@@ -45,19 +45,30 @@ async def test_a_second_repair_starts_nothing_while_the_first_has_no_result(even
 
 
 @pytest.mark.parametrize("restart", ["rolling", "without the leader"])
-@pytest.mark.parametrize(("cause", "repair"), [("pause", REPAIRS[0]), ("failure", REPAIRS[0]), ("failure", "dismiss")])
+@pytest.mark.parametrize(
+    ("cause", "repair"),
+    [("pause", REPAIRS[0]), ("failure", REPAIRS[0]), ("failure", "dismiss"), ("renamed failure", REPAIRS[0])],
+)
 @virtual
 async def test_a_night_stays_repaired_for_the_node_that_has_stored_it_as_not_done(cause, repair, restart):
-    async with (world := make_world()).running():
-        a, b, _ = await world.start_all()
+    world = make_world()
+    if cause == "renamed failure":
+        world.jobs = [world.jobs[0] | {"name": "old"}]
+    async with world.running():
+        a, b, c = await world.start_all()
         await anyio.sleep(10)
         await a.stop()
         await anyio.sleep(5)
-        world.failing = {"charge"}
+        world.failing = {"charge", "old"}
         if cause == "pause":
             await succeed(b, "pause charge --for 30s")
         await world.wait_until(20)
         a, world.failing = await world.start("a", wait=20), set()
+        if cause == "renamed failure":
+            world.jobs = make_world().jobs
+            for node in a, b, c:
+                await node.reload()
+            await anyio.sleep(20)
         await succeed(a, repair.replace("dismiss", f"dismiss {NIGHT} --reason refunded"))
         for _ in range(22):  # The peers keep fewer rows in memory.
             await succeed(a, "run charge --wait")
