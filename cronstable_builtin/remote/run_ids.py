@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from cronstable.cli.terminal import sanitize
+from cronstable_builtin.answers.audit import AuditSeriesJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import ActiveRunJson, DecisionJson, DecisionsJson, RunRowJson
-from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
 
 FULL_LENGTH: Final = 16
 MAX_SHOWN: Final = 10
@@ -33,8 +34,11 @@ def require_run(node: NodeClient, job: str, run_id: str) -> None:
 
 def _fetch_run_ids(node: NodeClient, job: str) -> set[str]:
     # Read the history last, so that a run that ends in between is found.
-    rows: list[ActiveRunJson | DecisionJson | RunRowJson] = [
-        *to_rows(node.get(JobJson, build_job_path(job, "?removed=true")).get("running_on")),
+    entry = node.get(JobJson, build_job_path(job, "?removed=true"))
+    rows: list[ActiveRunJson | AuditSeriesJson | DecisionJson | RunRowJson] = [
+        *to_rows(entry.get("running_on")),
+        # These may be from before a rename.
+        *to_rows(to_object(entry.get("undone")).get("series")),
         *to_rows(node.get(DecisionsJson, build_job_path(job, f"/decisions{_ALL}")).get("decisions")),
         *node.get_runs(job, _ALL),
     ]

@@ -36,6 +36,12 @@ def find_log_name(snapshot: HostSnapshot, job: Job, run: str) -> str:
     return next((row.key.job for row in _list_runs_to_repair(snapshot, job) if row.key.run_id == run), job.name)
 
 
+def list_renamed_runs(snapshot: HostSnapshot, job: Job, node: str | None) -> list[RunRecord]:
+    """Return the runs that are to repair and have a former name of the job, newest first."""
+    rows = (row for row in _list_runs_to_repair(snapshot, job) if node in (None, row.node or snapshot.node_name))
+    return sorted((row for row in rows if row.key.job != job.name), key=lambda row: -row.finished_at)
+
+
 def _list_runs_to_repair(snapshot: HostSnapshot, job: Job) -> list[RunRecord]:
     lists = (series for each in (snapshot.undone, snapshot.blocked_jobs) for series in each.get(job.name, {}).values())
     return [each.row for series in lists for each in series if each.row is not None and each.row.key.run_id]
@@ -58,9 +64,7 @@ async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) ->
     A run that is to repair outlasts a rename. Stored logs outlast a history that is only in memory.
     """
     newest = _find_newest_row(get_job_runs(snapshot, job, node), snapshot)
-    listed = [row for row in _list_runs_to_repair(snapshot, job) if node in (None, row.node or snapshot.node_name)]
-    if listed and not newest:
-        newest = max(listed, key=lambda row: row.finished_at).key.run_id
+    newest = newest or next((row.key.run_id for row in list_renamed_runs(snapshot, job, node)), "")
     if newest or node is not None or snapshot.run_logs is None:
         return newest, None
     async with aclosing(snapshot.run_logs.open_all(job.name, ())) as stored:

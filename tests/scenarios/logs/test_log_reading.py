@@ -8,6 +8,7 @@ import pytest
 from cronstable_builtin.web.server.responses import ApiError
 from tests.daemons import virtual
 from tests.scenarios.logs.cluster import LONG, SOURCES, Cluster
+from tests.terminal import type_in
 
 
 async def check_whole(node, run_id, lines=LONG):
@@ -80,7 +81,12 @@ async def test_a_failure_that_is_to_repair_keeps_its_log_through_a_rename(missed
             for query in {"run": failed.key.run_id}, {}, {"node": "a"}:
                 assert (await node.stream(**query))[0] == ["it is locked"]
                 assert (await node.walk(**query))[0] == ["it is locked"]
+                assert (await node.search("locked", **query))[0] == [(failed.key.run_id, 1)]
             assert (await node.stream(node="b"))[0] == []
+            found = await type_in(node, f"logs job --run {failed.key.run_id[:7]} --grep locked")
+            assert (found.code, "it is locked" in found.text) == (0, True), found.text
+        newer = await nodes[0].start()
+        assert (await nodes[1].search("locked", limit=1))[0] == [(newer, 1), (failed.key.run_id, 1)]
 
 
 @pytest.mark.parametrize("place", ["shared", "own"])
