@@ -249,6 +249,19 @@ def test_an_empty_list_to_repair_says_that_it_is_incomplete(daemons: Any, open_p
     )
 
 
+def test_an_empty_list_to_repair_is_incomplete_while_a_peer_is_down(daemons, open_page, mock_response):
+    node = daemons({"name": "a"}, name="peer")
+    node.wait_until_ready()
+    for source, up, text in ("peers", 2, "incomplete"), ("peers", 3, "Nothing to"), ("store", 2, "Nothing to"):
+        page = open_page("about:blank")
+        summary = node.get("summary")
+        nodes = {"up": up, "total": 3, "silent": [], "drained": []}
+        mock_response(page, "summary", summary | {"runs": {"source": source, "note": None}, "nodes": nodes})
+        page.goto(f"{node.url}#/incidents")
+        expect(page.locator('[data-key="nodes"]')).to_have_count(3 - up)
+        expect(page.locator("#main .big")).to_contain_text(text)
+
+
 def test_it_works_below_a_prefix(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
     page.route("**/ops/cron/**", lambda route: route.continue_(url=route.request.url.replace("/ops/cron/", "/")))

@@ -7,16 +7,22 @@ const MAX_LINES = 60;
 
 /** Summarize the incidents in one line. It begins with the `count` of what is to repair.
  *
- * `gap` says why runs of other nodes may be missing. */
-export function summarize(incidents, count, gap = null) {
+ * `summary` is the answer of GET /summary. */
+export function summarize(incidents, count, summary) {
   const failing = incidents.filter((incident) => !incident.isUndone);
   const total = count && `${count} to repair`;
-  if (!failing.length) return total || (gap ? `The list is empty, but incomplete: ${gap}.` : "Nothing to repair.");
+  if (!failing.length) return total || describeEmpty(summary ?? {});
   const since = formatShortTime(Math.min(...failing.map((incident) => Date.parse(incident.since))));
   const causes = new Set(failing.map((incident) => incident.cause));
   const subject = failing.length === 1 ? `${failing[0].name} fails` : `${failing.length} jobs fail`;
   const text = `${subject} (${causes.size === 1 ? [...causes][0] : "different reasons"}) since ${since}`;
   return total ? `${total}: ${text}` : text;
+}
+
+function describeEmpty({ runs, nodes }) {
+  const lacksPeer = runs?.source === "peers" && nodes?.up < nodes?.total;
+  const gap = lacksPeer ? "a node that is down cannot be asked for its runs" : runs?.note;
+  return gap ? `The list is empty, but incomplete: ${gap}.` : "Nothing to repair.";
 }
 
 /** Return the last output lines of all incidents in time order. */
@@ -49,7 +55,7 @@ export function formatMarkdown(incidents, summary, toRepair) {
     return `| ${cells.map(cell).join(" | ")} |`;
   });
   return [
-    `**${cell(summarize(incidents, toRepair))}**`,
+    `**${cell(summarize(incidents, toRepair, summary))}**`,
     "",
     `Seen on ${cell(summary?.node_name ?? "a node")} at ${formatTime(now(), "UTC")}.`,
     "",

@@ -122,7 +122,7 @@ export class IncidentsView {
     this.#incidents = this.#model.incidents
       .map((job) => createIncident(job, this.#model.listUndone(job), this.#output.get(job.name)))
       .sort((a, b) => getPlace(a) - getPlace(b) || Date.parse(b.since) - Date.parse(a.since));
-    setText(this.verdict, summarize(this.#incidents, this.#model.countToRepair(), this.#model.summary?.runs?.note));
+    setText(this.verdict, summarize(this.#incidents, this.#model.countToRepair(), this.#model.summary));
     this.copy.hidden = !this.#incidents.length;
     this.more.hidden = this.#incidents.length <= this.#limit;
     this.list.draw(this.#incidents, this.#limit);
