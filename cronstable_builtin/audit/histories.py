@@ -32,7 +32,7 @@ from cronstable.model.runs import RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange
 from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
 from cronstable_builtin.audit.pause_watch import find_pause_start
-from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
+from cronstable_builtin.audit.rules.messages import FORMER_NAME, AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.rules.nodes import NodeShare, divide
 from cronstable_builtin.audit.rules.versions import JobVersion
 from cronstable_builtin.audit.versions import JobVersions
@@ -210,7 +210,8 @@ class ClusterHistories:
 
     async def _parse_part(self, job: Job, node: str, part: HistoryPart) -> ReachedRows:
         await anyio.lowlevel.checkpoint()  # The rows of many jobs at once would delay the start of runs.
-        rows: Sequence[RunRecord] = [row for data in part.rows if (row := decode_run(job.name, data)) is not None]
+        decoded = (decode_run(str(data.get(FORMER_NAME, job.name)), data) for data in part.rows)
+        rows: Sequence[RunRecord] = [row for row in decoded if row is not None]
         if job.options.from_crontab:  # The peer may have another line under this name.
             rows = self._current.lines.group(job.name, rows).get(job.name, ())
         complete_after = -math.inf if part.complete_after is None else part.complete_after

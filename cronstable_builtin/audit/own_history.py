@@ -21,11 +21,11 @@ from cronstable.engine.state.rules.records import decode_runs, encode_run, make_
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job
+from cronstable.model.job import Job, Json
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
-from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
+from cronstable_builtin.audit.rules.messages import FORMER_NAME, AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.rules.rollouts import ROLLOUT_TIME
 from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
@@ -190,12 +190,19 @@ class OwnHistory:
         found = await self.read(job, request.since, max(1, min(request.limit, MAX_HISTORY_ROWS)))
         wanted = (row for row in found.rows if max(row.finished_at, row.key.nominal_time or 0) >= request.since)
         newest = sorted(wanted, key=lambda row: -row.order)[skip:]
-        rows, more = take_page((dict(encode_run(row, self._replica.node)) for row in newest), room)
+        rows, more = take_page((self._encode(job, row) for row in newest), room)
         complete_after = (
             None if found.complete_after == -math.inf else min(found.complete_after, self._clock.now().wall)
         )
         facts = identify_schedule(job), found.is_volatile, found.problem, found.edited_at
         return HistoryPart(rows, complete_after, found.due_after, *facts), more
+
+    def _encode(self, job: Job, row: RunRecord) -> dict[str, Json]:
+        data = dict(encode_run(row, self._replica.node))
+        # The row of a crontab's line finds its job by its key.
+        if row.key.job != job.name and not job.options.from_crontab:
+            data[FORMER_NAME] = row.key.job
+        return data
 
 
 def _reaches_back(rows: Sequence[RunRecord], since: EpochSeconds, first_due: EpochSeconds | None) -> bool:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds
+
+FORMER_NAME: Final = "formerName"
+"""The further key of a row from before its job's rename. Nodes before 2.7 neither send nor read it."""
 
 
 class AskHistory(Struct, frozen=True, tag="history"):
