@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from attrs import evolve
+
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.features import SnapshotFields, feature_hook
 from cronstable.daemon.phases import Phases
@@ -74,7 +76,8 @@ class AuditFeature:
             current=core.current,
             state=core.state_client,
             history=core.run_history,
-            histories=self.cluster_histories,
+            # The store may have forgotten the end of a pause, and the repairs after it.
+            histories=evolve(self.cluster_histories, pauses=None),
             versions=self._versions,
             journal=core.journal,
             replica=view.replica,

@@ -75,7 +75,7 @@ class ClusterHistories:
     _current: Current
     _state: StateClient
     _scopes: JobScopes
-    _pauses: Pauses
+    _pauses: Pauses | None  # with None, each pause counts as over
     _versions: JobVersions
     _snapshots: JobSetSnapshots
     _catch_up: CatchUp
@@ -261,6 +261,7 @@ class ClusterHistories:
             due_after = max(share.after, self._versions.index.get_start(job.name) or math.inf)
         active = dict(self._list_active(job, node, reading, {row.key.run_id for row in own}))
         added_at, joined_at = self._versions.index.find_beginnings(job.name)
+        now = self._clock.now().wall
         return JobHistory(
             job,
             own,
@@ -276,7 +277,7 @@ class ClusterHistories:
             added_at=added_at,
             joined_at=joined_at,
             repairs_paused_after=self._versions.index.get_repairs_paused_after(job.name),
-            paused_after=find_pause_start(self._pauses, job.name, self._clock.now().wall),
+            paused_after=math.inf if self._pauses is None else find_pause_start(self._pauses, job.name, now),
         )
 
     def _add_versions(self, history: JobHistory, share: NodeShare, reading: _Reading, links: list[_Link]) -> JobHistory:

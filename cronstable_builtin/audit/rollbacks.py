@@ -28,7 +28,8 @@ from cronstable_builtin.cluster_view.runs.replica import Replica
 
 TEXT: Final = (
     "The store has forgotten what happened from {} to {}, as after a restore. The work of that time may have run, "
-    "and does not start by itself. Check each entry of `cronstable audit --to-repair` before you repair it."
+    "and does not start by itself. Check each entry of `cronstable audit --to-repair` before you repair it. "
+    "Check the pauses too, because one that has ended may be back."
 )
 
 

@@ -28,7 +28,7 @@ from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.occurrences.ranges import TimeRange, span
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decision import NEW_CLUSTER, Reason
+from cronstable.model.decision import NEW_CLUSTER, ROLLED_BACK, Reason
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.printable import format_count
 from cronstable.model.runs import RunRecord
@@ -87,10 +87,12 @@ class MissedRuns(RunObserver):
     def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, detail: str | None = None) -> None:
         """Record occurrences as skipped, whatever ``onMissed`` says.
 
-        With the detail ``NEW_CLUSTER``, they are not reported as missed.
+        With the detail ``NEW_CLUSTER``, they are not reported as missed. With ``ROLLED_BACK``, none counts as paused,
+        because the store may have forgotten a resume.
         """
         if gaps:
-            plan = plan_gap(job.schedule, gaps, self._catch_up.list_pauses(job), MissedPolicy(), 0.0, None)
+            pauses = () if detail == ROLLED_BACK else self._catch_up.list_pauses(job)
+            plan = plan_gap(job.schedule, gaps, pauses, MissedPolicy(), 0.0, None)
             self._record(job, plan, reason, detail)
 
     def _record(self, job: Job, plan: GapPlan, reason: Reason, detail: str | None) -> None:

@@ -10,8 +10,10 @@ from cronstable.api import (
     DismissOccurrences,
     Done,
     HealthChange,
+    Pause,
     Refused,
     RerunOccurrence,
+    Resume,
     Standing,
     StartRun,
     template_variables,
@@ -21,6 +23,7 @@ from cronstable.testing.clock import until
 from cronstable.testing.memory import MemoryLease
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
+from tests.terminal import type_in
 
 NIGHT = 180
 NIGHTLY = "*/3 * * * *"
@@ -84,6 +87,12 @@ class Company(Site):
             await anyio.sleep(5 if is_slow or how == "reloaded" else 0.1)
             node.cut_off = node.election_down = False
             await until(lambda: any(node.leads for node in self.up), within=60, what="a leader")
+
+    async def resume_and_repair(self, name):
+        leader = next(node for node in self.up if node.leads)
+        await leader.do(Resume(name))
+        await anyio.sleep(5)
+        await type_in(leader, "rerun --to-repair --yes")
 
     def count(self, name):
         """Return the number of starts of each night."""
@@ -213,6 +222,26 @@ async def test_a_retry_that_is_not_due_yet_may_have_been_started_by_hand():
         assert site.count("invoice") == {0: 2, 1: 1}
 
 
+@pytest.mark.parametrize("is_retried", [True, False], ids=["retry", "wait"])
+@virtual
+async def test_work_that_a_pause_in_the_dump_holds_back_may_have_run(is_retried):
+    paused, jobs = "invoice" if is_retried else "charge", (each | {"onPaused": "repair"} for each in BILLING)
+    async with Company(*jobs, bad=[("invoice", 0)] if is_retried else []).running() as site:
+        node, _ = await site.start_all()
+        await site.wait_until(5)
+        await node.do(Pause(paused, DUE + 100 * NIGHT))
+        dump = await site.dump(50)
+        await site.resume_and_repair(paused)
+        await site.lose_database(100, "killed")
+        assert site.count("charge") == {0: 1}
+        before = len(site.starts)
+        await site.restore(dump, 105, "killed", "b")
+        await anyio.sleep(10)
+        await site.resume_and_repair(paused)
+        await site.wait_until(NIGHT - 5)
+        assert site.starts[before:] == []
+
+
 @virtual
 async def test_a_failure_in_the_dump_may_have_been_repaired():
     async with Company(job("invoice", NIGHTLY, **STEP), BILLING[1], bad=[("invoice", 0)]).running() as site:
@@ -228,6 +257,31 @@ async def test_a_failure_in_the_dump_may_have_been_repaired():
         assert isinstance(await node.do(DismissOccurrences("invoice", DUE, DUE, "checked", succeeded=True)), Done)
         await anyio.sleep(20)
         assert (site.count("invoice"), site.count("charge")) == ({0: 2}, {0: 1})
+
+
+@pytest.mark.parametrize(("how", "first"), WAYS)
+@pytest.mark.parametrize(("on_paused", "paused"), [("repair", "invoice"), ("repair", "charge"), ("skip", "charge")])
+@virtual
+async def test_a_pause_in_the_dump_may_have_ended(on_paused, paused, how, first):
+    """The pause skips night 0. After the dump it ends, the list is repaired, and night 1 runs."""
+    async with Company(*(each | {"onPaused": on_paused} for each in BILLING)).running() as site:
+        node, _ = await site.start_all()
+        await node.do(Pause(paused, DUE + 100 * NIGHT))
+        dump = await site.dump(30)
+        await site.resume_and_repair(paused)
+        await site.lose_database(NIGHT + 30, how)
+        assert site.count("charge") == dict.fromkeys([0, 1] if on_paused == "repair" else [1], 1)
+        before = len(site.starts)
+        await site.restore(dump, NIGHT + 40, how, first)
+        await anyio.sleep(20)
+        await site.resume_and_repair(paused)
+        for at in DUE, DUE + NIGHT:
+            await site.up[0].do(DismissOccurrences("invoice", at, at, "checked", succeeded=True))
+        await site.wait_until(2 * NIGHT - 5)
+        assert site.starts[before:] == []
+        (history,) = await site.up[0].snapshot().histories.read(["charge"], 0)
+        (night,) = history.judge(DUE + NIGHT, DUE + NIGHT)
+        assert night.cause == ("success" if remembers(how) else "fate-unknown")
 
 
 @pytest.mark.parametrize(("how", "first"), WAYS)
