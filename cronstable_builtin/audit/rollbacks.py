@@ -21,6 +21,7 @@ from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.notifier import HealthChange
+from cronstable.plugin.report_text import NAMED_JOBS
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_builtin.audit.rules.rollbacks import list_lost_rows, make_doubts
 from cronstable_builtin.audit.versions import JobVersions
@@ -31,6 +32,7 @@ TEXT: Final = (
     "and does not start by itself. Check each entry of `cronstable audit --to-repair` before you repair it. "
     "Check the pauses too, because one that has ended may be back."
 )
+EDITED: Final = " The audit may not know when these jobs were edited, so check them by their own records: {}."
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -52,6 +54,9 @@ class Rollbacks(RunObserver):
 
     def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
         text, current = TEXT.format(format_scheduled_at(after), format_scheduled_at(until)), self._current
+        if edited := sorted(name for name in current.jobs if (self._versions.index.get_start(name) or 0) >= after):
+            more = f" and {len(edited) - NAMED_JOBS} more" if edited[NAMED_JOBS:] else ""
+            text += EDITED.format(", ".join(edited[:NAMED_JOBS]) + more)
         self._log.warning("cluster: %s", text)
         message = HealthChange("store_rollback", current.node, self._clock.now().wall, text, current.hostname)
         self._reports.announce(message)

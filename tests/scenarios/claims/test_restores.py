@@ -339,6 +339,24 @@ async def test_a_node_that_has_seen_only_a_part_doubts_the_rest(event):
         assert site.count("charge") == dict.fromkeys(range(3), 1)
 
 
+@pytest.mark.parametrize(("how", "first"), WAYS)
+@virtual
+async def test_the_message_names_the_jobs_that_were_edited_after_the_dump(how, first):
+    kept, moved, renamed = (job(name, NIGHTLY, **STEP) | {"command": name} for name in ("kept", "moved", "old"))
+    async with Company(kept, moved, renamed, job("enabled", NIGHTLY, enabled=False)).running() as site:
+        await site.start_all()
+        dump = await site.dump(30)
+        site.jobs = [kept, moved | {"schedule": "@hourly"}, renamed | {"name": "renamed"}]
+        site.jobs += job("added", NIGHTLY), job("enabled", NIGHTLY)
+        for node in site.up:
+            await node.reload()
+        await site.lose_database(NIGHT + 30, how)
+        await site.restore(dump, NIGHT + 40, how, first)
+        await anyio.sleep(20)
+        (notice,) = site.notices
+        assert "by their own records: added, enabled, moved, renamed." in template_variables(notice)["message"]
+
+
 @virtual
 async def test_without_the_event_the_alerts_of_the_jobs_name_the_restore():
     async with Company(events=()).running() as site:
