@@ -75,7 +75,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
         on_load=[
             parts.line_records.load,
             parts.recent_runs.follow_lines,
-            parts.run_history.follow_lines,
+            parts.run_history.follow_reload,
             parts.pauses.load,
             parts.gate.load,
             parts.scheduler.load,

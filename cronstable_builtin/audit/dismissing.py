@@ -127,6 +127,9 @@ class Dismissing:
         incident, last = self._judge(job, node).incident, self._runs.get_job(job, node).last
         if incident is None and (advice := self._point_to_leader()):
             return Refused(f"nothing is dismissed, because no failure is known{advice}")
+        # A failure under a former name, or a blocked occurrence, is no incident of the job's own rows.
+        listed = () if self._undone.is_counted(job.name) else self._undone.list_own(job.name)
+        closed = next(iter(listed), None) if incident is None else judge_row(incident)
         warnings = []
         if not command.dry_run:
             newest = incident if last is None or (incident and incident.order > last.run.order) else last.run
@@ -134,7 +137,7 @@ class Dismissing:
             warnings += await self._wait_stored()
         if self._undone.list_for_alert(job.name):
             warnings.append("occurrences are still not done, and need a repair or a dismissal; see `cronstable audit`")
-        return Done(None if incident is None else judge_row(incident).text, message="; ".join(warnings) or None)
+        return Done(None if closed is None else closed.text, message="; ".join(warnings) or None)
 
     async def _wait_stored(self) -> list[str]:
         if await self._history.wait_stored(STORE_TIMEOUT):

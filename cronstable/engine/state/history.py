@@ -219,9 +219,12 @@ class RunHistory:
 
     # -- after the start ----------------------------------------------------------------------------------------------
 
-    def follow_lines(self) -> None:
-        """Read the history of each name again that a reload has given to another line of a crontab."""
-        self._known.difference_update(self._current.lines.moves)
+    def follow_reload(self) -> None:
+        """Read a history again if its job comes back, or if its name has passed to another line of a crontab."""
+        jobs = self._current.jobs
+        self._known = self._known.intersection(jobs).difference(self._current.lines.moves)
+        self._read_at = {name: at for name, at in self._read_at.items() if name in jobs}
+        self.wake()
 
     def wake(self) -> None:
         """Read the last runs now, because this node may have taken over from the node that ran them."""

@@ -253,6 +253,24 @@ async def test_a_failure_under_the_old_name_is_to_repair(setup, lasts, how, end)
         await anyio.sleep(15)
         (repair,) = (await type_in(site.nodes["a"], "audit --to-repair")).commands
         said = await type_in(site.nodes["a"], repair if end == "rerun" else "dismiss new --reason checked")
-        assert said.code == 0, said.text
+        assert (said.code, "closed the failure of new" in said.text) == (0, end == "dismiss"), said.text
         await anyio.sleep(20)
         await expect("ok", 0)
+
+
+@pytest.mark.parametrize("setup", ["single", "log shared", "gossip"])
+@pytest.mark.parametrize("edit", [{}, {"engine": {"lasts": 2}}], ids=["rename", "removal"])
+@virtual
+async def test_a_failure_is_to_repair_after_an_edit_is_taken_back(setup, edit):
+    site = Site(setup, schedule="0 8 * * *", engine={"lasts": 1, "exit": 3})
+    async with site.fleet.running():
+        await site.begin()
+        (original,) = site.fleet.jobs
+        for job in original | edit | {"name": "new"}, original:
+            site.fleet.jobs = [job]
+            for node in site.nodes.values():
+                await node.reload()
+                await anyio.sleep(20)
+        for node in site.nodes.values():
+            (repair,) = (await type_in(node, "audit --to-repair")).commands
+            assert "rerun old " in repair
