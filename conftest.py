@@ -29,6 +29,8 @@ COSTLY_FILES = 25
 """The number of rows in the table of CPU time. ``pytest -v`` lists all files."""
 COSTLY_SECONDS = 5
 """The CPU time below which a file gets no row."""
+GC_THRESHOLDS = (20_000, 20, 20)
+_ON_HANGUP = signal.getsignal(signal.SIGHUP)
 _CPU_BEFORE_FILE = pytest.StashKey[float]()
 
 # No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
@@ -40,7 +42,7 @@ settings.load_profile("cronstable")
 
 def pytest_sessionstart() -> None:
     """Collect garbage as rarely as the daemon does."""
-    gc.set_threshold(20_000, 20, 20)
+    gc.set_threshold(*GC_THRESHOLDS)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -49,19 +51,6 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(folder.cleanup)
     os.environ["XDG_STATE_HOME"] = folder.name
     os.environ.pop("STATE_DIRECTORY", None)
-
-
-@pytest.fixture(autouse=True, scope="module")
-def isolate_file() -> Iterator[None]:
-    """Keep one file's tests from affecting the next file's, because the order of the files varies."""
-    # The command line's main() changes both, and child processes inherit an ignored signal.
-    thresholds, on_hangup = gc.get_threshold(), signal.getsignal(signal.SIGHUP)
-    yield
-    gc.set_threshold(*thresholds)
-    signal.signal(signal.SIGHUP, on_hangup)
-    # A finalizer may log or warn. Freezing what is left keeps the next collection short.
-    gc.collect()
-    gc.freeze()
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -93,13 +82,24 @@ def measure_cpu_seconds() -> float:
     return seconds
 
 
+def clean_up_after_file() -> None:
+    """Keep one file's tests from affecting the next file's, because the order of the files varies."""
+    # The command line's main() changes both, and child processes inherit an ignored signal.
+    gc.set_threshold(*GC_THRESHOLDS)
+    signal.signal(signal.SIGHUP, _ON_HANGUP)
+    # A finalizer may log or warn. Freezing what is left keeps the next collection short.
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
-    """Add a file's CPU time to the report of its last test. Reports reach the summary from every worker."""
+    """Clean up after a file, and add its CPU time to its last report. Reports reach the summary from every worker."""
     try:
         return (yield)
     finally:
         if nextitem is None or nextitem.path != item.path:
+            clean_up_after_file()
             seconds, stash = measure_cpu_seconds(), item.session.stash
             item.user_properties.append(("cpu_seconds", seconds - stash[_CPU_BEFORE_FILE]))
             stash[_CPU_BEFORE_FILE] = seconds
