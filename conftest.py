@@ -94,7 +94,10 @@ def clean_up_after_file() -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
-    """Clean up after a file, and add its CPU time to its last report. Reports reach the summary from every worker."""
+    """After a file's last test, clean up and record the file's CPU time.
+
+    The time goes into that test's report, because each worker sends its reports to the summary.
+    """
     try:
         return (yield)
     finally:
