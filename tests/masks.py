@@ -6,3 +6,15 @@ from cronstable.engine.runs.masking import Secrets
 def make_secrets(clock, threads):
     """Return secrets without a configuration. A run reads its files with its first output."""
     return Secrets(list_sources=tuple, environ={}, threads=threads, start=lambda work: None, clock=clock)
+
+
+def delete_after_load(fleet, file):
+    """Delete a secret's file between the validation and the daemon's start, so that the daemon never reads it."""
+    load = fleet.load
+
+    def load_and_delete(hostname):
+        result = load(hostname)
+        file.unlink()
+        return result
+
+    fleet.load = load_and_delete

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
 from functools import cached_property, partial
 from typing import Final, TypeAlias
 
@@ -23,13 +22,11 @@ from cronstable.plugin.contract.system import Threads
 from cronstable.plugin.mounts import FILE_LANE
 from cronstable.plugin.text_files import read_leniently
 from cronstable.system.background_tasks import Work
-from cronstable.system.bounded_dict import BoundedDict
 from cronstable.system.shared_read import SharedRead
 
 READ_TIMEOUT: Final[Seconds] = 5.0
 READ_INTERVAL: Final[Seconds] = 1.0
 """How old a run's secrets may be when it writes output. A file may be rotated during the run."""
-FILES_KEPT: Final = 1024
 MAX_HELD_BYTES: Final = 1 << 20
 """How much of a line that is passed on uncaptured may wait for its end."""
 QUOTED_LENGTH: Final = 250
@@ -38,7 +35,28 @@ _NO_OPTIONS: Final = JobOptions()
 
 _File: TypeAlias = tuple[str, bool]
 """A path, and whether it is an env file."""
-_Read: TypeAlias = SharedRead[list[str] | None]
+
+
+class _SecretFile:
+    """Reads a file for all runs, and remembers its secrets for the time when it is deleted, emptied or unreadable."""
+
+    def __init__(self, file: _File, threads: Threads) -> None:
+        self._file = file
+        self._threads = threads
+        self.values: list[str] | None = None
+        """The secrets that the file had last, or None if it has never been read."""
+        self.read = SharedRead(self._read).get
+        """Updates ``values``, and returns the type of the error if that fails."""
+
+    async def _read(self) -> type[Exception] | None:
+        lane = f"secrets{FILE_LANE}{self._file[0]}"
+        try:
+            found = await self._threads.run(partial(_read_file, *self._file), timeout=READ_TIMEOUT, lane=lane)
+        except (OSError, EnvFileError) as error:
+            return type(error)
+        if any(found) or self.values is None:
+            self.values = found
+        return None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -52,11 +70,22 @@ class Secrets:
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._reads: dict[_File, _Read] = BoundedDict(FILES_KEPT)
+        self._files: dict[_File, _SecretFile] = {}
 
     @cached_property
     def _inherited(self) -> list[str]:
         return _select_secrets(self._environ.items())
+
+    def load(self, jobs: Iterable[Job]) -> None:
+        """Read the files of a new configuration, because one may be gone before the first run needs it."""
+        files = _list_files(self._list_sources()).union(*(_list_job_files(job.options) for job in jobs))
+        self._files = {file: self._find_file(file) for file in files}
+        if files:
+            self._start(self._read_files)
+
+    async def _read_files(self) -> None:
+        for file in tuple(self._files.values()):
+            await file.read()
 
     def open(self, request: RunRequest) -> RunMask:
         """Return the mask of a run. Its files are read at once, because they may be rotated before the first line."""
@@ -82,18 +111,16 @@ class Secrets:
 
     def _make_mask(self, job: Job | None, list_given: Callable[[], list[str]], params: list[str]) -> RunMask:
         options = _NO_OPTIONS if job is None else job.options
-        sources = [*self._list_sources(), *find_secret_sources(options.raw)]
-        files = {(path, False) for source in sources if isinstance(path := source.get("fromFile"), str)}
-        files |= {(path, False) for _, path in options.secret_files}
-        files |= set() if options.env_file is None else {(options.env_file, True)}
-        values = partial(self._list_values, job, sources, list_given)
-        return RunMask(values, params, {file: self._share_read(file) for file in files}, self._clock)
+        sources, own = list(self._list_sources()), _list_job_files(options)
+        files = {file: self._find_file(file) for file in _list_files(sources) | own}
+        return RunMask(partial(self._list_values, job, sources, list_given), params, files, own, self._clock)
 
     def _list_values(
         self, job: Job | None, sources: Iterable[Mapping[str, Json]], list_given: Callable[[], list[str]]
     ) -> list[str]:
         """Return the secrets that are in no file."""
         values = [*self._inherited, *list_given()]
+        sources = [*sources, *find_secret_sources(None if job is None else job.options.raw)]
         values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)
         if job is not None:
             values += _select_secrets(job.options.environment)
@@ -101,35 +128,35 @@ class Secrets:
             values += _select_secrets(_find_runner_variables(job.options.raw.get(job.runner)))
         return values
 
-    def _share_read(self, file: _File) -> _Read:
-        if file not in self._reads:
-            self._reads[file] = SharedRead(partial(self._read, file))
-        return self._reads[file]
-
-    async def _read(self, file: _File) -> list[str] | None:
-        lane = f"secrets{FILE_LANE}{file[0]}"
-        with suppress(OSError, EnvFileError):
-            return await self._threads.run(partial(_read_file, *file), timeout=READ_TIMEOUT, lane=lane)
-        return None
+    def _find_file(self, file: _File) -> _SecretFile:
+        if file not in self._files:
+            self._files[file] = _SecretFile(file, self._threads)
+        return self._files[file]
 
 
 class RunMask:
     """The secrets of one run. ``apply`` masks all of them, and ``params`` only the secret parameters.
 
-    ``list_values`` is called for the first text, because many runs write nothing.
+    ``list_values`` is called for the first text, because many runs write nothing. ``own`` has the job's own files.
     """
 
     def __init__(
-        self, list_values: Callable[[], list[str]], params: list[str], files: dict[_File, _Read], clock: Clock
+        self,
+        list_values: Callable[[], list[str]],
+        params: list[str],
+        files: dict[_File, _SecretFile],
+        own: set[_File],
+        clock: Clock,
     ) -> None:
         self._known, self.params = Mask(params), Mask(params)
         self._list_values: Callable[[], list[str]] | None = list_values
         self._files = files
+        self._own = own
         self._clock = clock
         self._read_at: float | None = None
         self._reading = anyio.Lock(fast_acquire=True) if files else None
         self.unreadable = ""
-        """The path of a file that could not be read even once, so that the mask may lack its secrets."""
+        """The path of a file that this daemon has never been able to read, so that the mask may lack its secrets."""
 
     @property
     def has_files(self) -> bool:
@@ -149,7 +176,7 @@ class RunMask:
         return self.apply(text)
 
     async def refresh(self, max_age: Seconds = READ_INTERVAL) -> None:
-        """Add the present content of the files, unless it is fresh. A file that fails is not read again."""
+        """Add the present content of the files, unless it is fresh. A file that hangs is not read again."""
         if self._reading is None:
             return
         # The caller holds output that a cancellation must not lose. The reads have a timeout of their own.
@@ -161,11 +188,13 @@ class RunMask:
                     self._read_at = self._clock.now().boot
 
     async def _add(self, file: _File) -> None:
-        if (found := await self._files[file].get()) is not None:
-            self._known.add(found)
-            return
-        del self._files[file]
-        if self._read_at is None:
+        error = await (source := self._files[file]).read()
+        if error is not None and issubclass(error, TimeoutError):
+            del self._files[file]
+        if source.values is not None:
+            self._known.add(source.values)
+        # No job can read a missing file. But another daemon may have given the job's own to this run.
+        elif self._read_at is None and (file in self._own or error is not FileNotFoundError):
             self.unreadable = file[0]
 
 
@@ -199,6 +228,15 @@ class MaskedRelay:
         text = self._held[:size].decode("utf-8", "surrogateescape")
         del self._held[:size]
         return self._mask.apply(text).encode("utf-8", "surrogateescape")
+
+
+def _list_files(sources: Iterable[Mapping[str, Json]]) -> set[_File]:
+    return {(path, False) for source in sources if isinstance(path := source.get("fromFile"), str)}
+
+
+def _list_job_files(options: JobOptions) -> set[_File]:
+    files = _list_files(find_secret_sources(options.raw)) | {(path, False) for _, path in options.secret_files}
+    return files if options.env_file is None else files | {(options.env_file, True)}
 
 
 def _list_given_secrets(request: RunRequest) -> list[str]:

@@ -10,6 +10,7 @@ from cronstable_builtin.web.documents.metric_families import LOG_STORE_FAILING
 from cronstable_builtin.web.documents.metric_samples import collect_daemon
 from tests.daemons import DUE, Fleet, virtual
 from tests.log_stores import Places, add_plugin
+from tests.masks import delete_after_load
 from tests.scenarios.runners import add_engine
 
 
@@ -104,8 +105,8 @@ async def test_secrets_are_masked_and_an_overlong_line_keeps_its_end():
 async def test_withheld_output_does_not_reach_the_store(tmp_path):
     (secret := tmp_path / "url").write_text("https://example.org/hunter22\n")
     async with Printing(onFailure={"report": {"webhook": {"url": {"fromFile": str(secret)}}}}).running() as fleet:
+        delete_after_load(fleet, secret)
         node = await fleet.start()
-        secret.unlink()
         await run(node)
         assert b"out" in node.console
         assert fleet.places["shared"].logs == {}

@@ -5,6 +5,7 @@ import pytest
 
 from cronstable.api import NotDelivered, StartRun
 from tests.daemons import REPORT, Fleet, Node, virtual
+from tests.masks import delete_after_load
 
 SECRET = "xoxb-5512  Qm9vaw7hZk"
 
@@ -14,7 +15,7 @@ class Refusing(Node):
         raise NotDelivered(self.fleet.error)
 
 
-async def fail_report(error, tmp_path, *, source="inherited", is_removed=False):
+async def fail_report(error, tmp_path, *, source="inherited", is_removed=False, is_unread=False):
     """Return what the log and the API show of a reporter's error."""
     (file := tmp_path / "secret").write_text(SECRET)
     keys = {
@@ -26,6 +27,8 @@ async def fail_report(error, tmp_path, *, source="inherited", is_removed=False):
     fleet.node_class, fleet.error, fleet.failing = Refusing, error, {"job"}
     fleet.environ = {"CHAT_TOKEN": SECRET} if source == "inherited" else {}
     async with fleet.running():
+        if is_unread:
+            delete_after_load(fleet, file)
         node = await fleet.start()
         await node.do(StartRun("job"))
         await anyio.sleep(0.5)
@@ -55,6 +58,11 @@ async def test_no_cut_leaves_a_part_of_a_secret(tmp_path, quoted, shown):
 
 
 @virtual
-async def test_the_output_is_withheld_if_a_secret_cannot_be_read(tmp_path):
-    shown = await fail_report(f"exit 1\n{SECRET}", tmp_path, source="file", is_removed=True)
+async def test_the_secret_of_a_deleted_file_is_still_masked(tmp_path):
+    assert await fail_report(f"exit 1\n{SECRET}", tmp_path, source="file", is_removed=True) == "exit 1: [redacted]"
+
+
+@virtual
+async def test_the_output_is_withheld_if_a_secret_has_never_been_read(tmp_path):
+    shown = await fail_report(f"exit 1\n{SECRET}", tmp_path, source="file", is_unread=True)
     assert shown == f"exit 1: its output is withheld, because {tmp_path}/secret cannot be read"

@@ -1,4 +1,4 @@
-"""The secrets of a runner's section, and the masking of streams that are not captured."""
+"""The secrets of a runner's section and of lost files, and the masking of streams that are not captured."""
 
 from dataclasses import replace
 
@@ -43,3 +43,77 @@ async def test_a_relay_masks_a_secret_wherever_the_stream_is_cut_and_holds_littl
     passed = b"".join([await relay.feed(data[at : at + size]) for at in range(0, len(data), size)])
     assert len(relay._held) <= 40
     assert passed + relay.finish() == data.replace("gehéim".encode(), b"[redacted]")
+
+
+class Files:
+    """A daemon's secrets, with one file in a section or in the job."""
+
+    def __init__(self, path, place):
+        source = {"fromFile": str(path)}
+        self.job = make_job(raw={"engine": {"login": source}} if place == "job" else {})
+        self.clock, self.work, self.error = VirtualClock(), [], None
+        sources = [source] if place == "section" else []
+        self.secrets = masking.Secrets(
+            list_sources=lambda: sources, environ={}, threads=self, start=self.work.append, clock=self.clock
+        )
+
+    async def run(self, call, *, timeout, lane):
+        if self.error:
+            raise self.error
+        return call()
+
+    async def load(self):
+        self.secrets.load([self.job])
+        await self.work.pop()()
+
+    async def open(self):
+        mask = self.secrets.open(RunRequest(RunKey("r", "job", None), self.job))
+        await mask.refresh()
+        return mask
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("place", ["section", "job"])
+@pytest.mark.parametrize("fate", ["deleted", "emptied", PermissionError, TimeoutError])
+async def test_a_lost_file_is_masked_with_its_last_secret(tmp_path, place, fate):
+    (path := tmp_path / "secret").write_text("sesame-one\n")
+    files = Files(path, place)
+    await files.load()
+    if fate == "deleted":
+        path.unlink()
+    elif fate == "emptied":
+        path.write_text("\n")
+    else:
+        files.error = fate
+    await files.load()
+    mask = await files.open()
+    assert (mask.apply("42 sesame-one"), mask.unreadable) == ("42 [redacted]", "")
+
+
+@pytest.mark.anyio
+async def test_a_file_that_comes_back_during_a_run_is_masked_too(tmp_path):
+    (path := tmp_path / "secret").write_text("sesame-one")
+    files = Files(path, "section")
+    await files.load()
+    path.unlink()
+    mask = await files.open()
+    path.write_text("sesame-two")
+    await mask.refresh(0)
+    assert mask.apply("sesame-one sesame-two") == "[redacted] [redacted]"
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(
+    ("place", "error", "is_withheld"),
+    [
+        ("section", None, False),
+        ("section", PermissionError, True),
+        ("section", TimeoutError, True),
+        ("job", None, True),
+    ],
+)
+async def test_a_file_that_was_never_read_withholds_output_if_the_run_may_know_it(tmp_path, place, error, is_withheld):
+    files = Files(tmp_path / "absent", place)
+    files.error = error
+    await files.load()
+    assert bool((await files.open()).unreadable) == is_withheld
