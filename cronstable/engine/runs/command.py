@@ -19,7 +19,7 @@ from cronstable.engine.journal.capture import LineSink
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest
 from cronstable.engine.runs.helper_starts import HelperStarts
 from cronstable.engine.runs.masking import MaskedRelay, Secrets
-from cronstable.engine.runs.prepare import needs_lookups, prepare
+from cronstable.engine.runs.prepare import add_date, needs_lookups, prepare
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
@@ -184,8 +184,9 @@ class CommandRunner(GroupRunner):
         raise _CancelledBeforeSpawn
 
     async def _prepare(self, variables: Mapping[str, str]) -> SpawnSpec:
+        environ = add_date(self._tools.environ, self._request)
         with self._request.cancellation.scope() if needs_lookups(self._job.options) else nullcontext():
-            return await prepare(self._job, variables, environ=self._tools.environ, threads=self._tools.threads)
+            return await prepare(self._job, variables, environ=environ, threads=self._tools.threads)
         raise _CancelledBeforeSpawn
 
     async def _wait_started(self, process: Process, timeout: Seconds) -> str | None:

@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 from cronstable.config.envfile import read_env_file
+from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.occurrences.ids import build_date_env
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, JobOptions
 from cronstable.plugin.contract.system import Threads
@@ -26,6 +28,13 @@ def needs_lookups(options: JobOptions) -> bool:
     """Return True if ``prepare`` may have to wait."""
     has_account = options.user is not None or options.group is not None
     return has_account or bool(options.env_file or options.secret_files or options.working_directory)
+
+
+def add_date(environ: Mapping[str, str], request: RunRequest) -> dict[str, str]:
+    """Return ``environ`` with the run's date and zone. Its own values stay, unless it has them from another run."""
+    dated = build_date_env(request.job.schedule, request.key.nominal_time)
+    # A job may have started this daemon. All runs would then keep that job's date.
+    return {**environ, **dated} if "CRONSTABLE_RUN_ID" in environ else {**dated, **environ}
 
 
 async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[str, str], threads: Threads) -> SpawnSpec:

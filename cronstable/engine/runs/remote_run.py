@@ -15,7 +15,7 @@ from cronstable.engine.journal.capture import LineSink
 from cronstable.engine.journal.request import START_TIMEOUT, RunRequest
 from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, RETRY_DELAY, GuardedRunner
 from cronstable.engine.runs.masking import Secrets
-from cronstable.engine.runs.prepare import read_secret_variables
+from cronstable.engine.runs.prepare import add_date, read_secret_variables
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable.engine.runs.runner_factories import RunnerFactories
@@ -262,7 +262,9 @@ class RemoteRuns:
         job = request.job
         assert job.runner is not None
         runner = await self._factories.create(job.runner, job.runner_settings)
-        request = replace(request, variables={**dict(job.options.environment), **request.variables})
+        request = replace(
+            request, variables={**add_date({}, request), **dict(job.options.environment), **request.variables}
+        )
         is_idempotent = self._factories.is_idempotent(job)
         guarded = GuardedRunner(runner, request, self._host, self._secrets, idempotent=is_idempotent)
         interrupts = self._factories.is_interrupted_if_unknown(job)

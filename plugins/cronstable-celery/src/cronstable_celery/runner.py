@@ -29,7 +29,7 @@ KEEP_MARGIN: Final[Seconds] = 60.0
 """A task's first record outlasts ``lostAfter`` by this time, in which the workers are asked."""
 MAX_KEEP: Final[Seconds] = 365 * 86_400.0
 
-_TEXTS: Final = ("JOB_NAME", "OCCURRENCE_ID", "SCHEDULED_AT", "RUN_ID", "NODE")
+_TEXTS: Final = ("JOB_NAME", "OCCURRENCE_ID", "SCHEDULED_AT", "SCHEDULED_DATE", "TIMEZONE", "RUN_ID", "NODE")
 _HEADERS: Final[Mapping[str, type]] = {
     **{f"CRONSTABLE_{name}": str for name in _TEXTS},
     **{f"CRONSTABLE_{name}": int for name in ("ATTEMPT", "CATCHUP", "FENCE")},
