@@ -138,6 +138,8 @@ from cronstable.plugin.contract.cluster_runs import OutputPage as OutputPage
 from cronstable.plugin.contract.cluster_runs import PeerExchange as PeerExchange
 from cronstable.plugin.contract.cluster_runs import RunLog as RunLog
 from cronstable.plugin.contract.cluster_runs import RunLogs as RunLogs
+from cronstable.plugin.contract.commands import Action as Action
+from cronstable.plugin.contract.commands import Actions as Actions
 from cronstable.plugin.contract.commands import Actor as Actor
 from cronstable.plugin.contract.commands import CancelRun as CancelRun
 from cronstable.plugin.contract.commands import Command as Command

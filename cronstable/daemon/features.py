@@ -27,6 +27,7 @@ from cronstable.model.cluster_view import JobDifference
 from cronstable.model.hooks import Lateness
 from cronstable.plugin.builtins import FEATURES, is_installed
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories, RunLogs
+from cronstable.plugin.contract.commands import Actions
 
 PROJECT = "cronstable.features"
 
@@ -46,6 +47,7 @@ class SnapshotFields(Struct, kw_only=True):
     different_jobs: tuple[JobDifference, ...] = ()
     output_faults: Mapping[str, str] = {}
     run_logs: RunLogs | None = None
+    actions: Actions | None = None
 
 
 class FeatureHooks:

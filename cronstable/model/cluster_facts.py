@@ -24,6 +24,7 @@ class ClusterFacts(Struct, frozen=True, kw_only=True):
     members: Sequence[Member]  # this node has its waiting attempts and retries too
     now: int = 0
     jobs: Mapping[str, Job] = {}
+    hidden: Collection[str] = ()  # those of the jobs that the reader may not repair
     scopes: Mapping[str, Sequence[RuleScope]] = {}
     paused: Collection[str] = ()
     undone: SeriesByJob = {}

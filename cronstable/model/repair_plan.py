@@ -67,6 +67,8 @@ def _find_paused(facts: ClusterFacts, children: _Links, rerun: Sequence[str]) ->
 
 def _explain_omission(facts: ClusterFacts, entry: RepairEntry) -> str | None:
     repair = entry.repair
+    if repair.job in facts.hidden:
+        return repair.note
     if repair.force or repair.confirm:
         return f"{repair.job} may have succeeded, so check that first"
     if paused := [name for name in (repair.job, entry.job.name) if name in facts.paused]:

@@ -123,6 +123,10 @@ class RepairAdvisor:
         if (root := series.blocked_by) is not None and (ancestor := self._find_ancestor(history, root.job)):
             history, series = ancestor, root
         job, node = history.job, self._choose_node(history)
+        if job.name in self._facts.hidden:
+            command = _format_command("rerun", job, _name_span(job, series.first, series.first))
+            note = f"your token does not reach {job.name}, so ask its owners"
+            return Repair("rerun", job.name, command, note, first=series.first, last=series.first)
         if obstacle := self._find_obstacle(history, series, node):
             span = _name_span(job, series.first, series.last)
             repair = _Command("dismiss", [*span, "--reason", obstacle.reason], series.last, series.count)

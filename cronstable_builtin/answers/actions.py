@@ -1,4 +1,4 @@
-"""The answers to POST requests."""
+"""The answers to POST requests, and their record."""
 
 from typing import Annotated, NotRequired, TypedDict
 
@@ -110,3 +110,40 @@ class DrainedJson(TypedDict):
 
 class ShuttingDownJson(TypedDict):
     shuttingDown: OnlyTrue
+
+
+class ActionJson(TypedDict):
+    at: Time
+    node: Annotated[str, Meta(description="The node that has received the request, or has reloaded.")]
+    action: Annotated[
+        str,
+        one_of(
+            "start",
+            "rerun",
+            "cancel",
+            "dismiss",
+            "confirm",
+            "pause",
+            "resume",
+            "drain",
+            "undrain",
+            "shutdown",
+            "reload",
+        ),
+    ]
+    forced: bool
+    jobs: list[str]
+    patterns: list[str]
+    detail: str
+    caller: Annotated[str, Meta(description="The token's label, or PERSON via LABEL. It is empty for a reload.")]
+    by: Annotated[str, Meta(description="The name that the caller has given itself, if any. Nothing verifies it.")]
+    reason: str
+    outcome: Annotated[str, one_of("done", "refused", "unknown")]
+    result: str
+    tokens: Annotated[list[str], Meta(description="The labels of the tokens that a reload has changed.")]
+
+
+class ActionsJson(TypedDict):
+    actions: list[ActionJson]
+    problems: Annotated[list[str], Meta(description="Why actions may be missing.")]
+    truncated: NotRequired[OnlyTrue]

@@ -17,6 +17,7 @@ class PauseStateJson(TypedDict):
     until: Time | None
     note: str
     by: str
+    caller: NotRequired[Annotated[str, Meta(description="The token's label, if `by` is a name that the caller chose.")]]
     channel: str
 
 

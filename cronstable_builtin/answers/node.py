@@ -94,8 +94,10 @@ class JobSetIdJson(TypedDict):
 class WhoamiJson(TypedDict):
     authenticated: bool
     label: str
-    scopes: list[Annotated[str, one_of("control", "view")]]
+    scopes: list[Annotated[str, one_of("control", "start", "view")]]
     allScopes: bool
+    jobs: NotRequired[Annotated[list[str], Meta(description="The names and patterns to which the token is limited.")]]
+    user: NotRequired[Annotated[str, Meta(description="The person whom a proxy has named in `userHeader`.")]]
 
 
 class OpenApiJson(TypedDict):

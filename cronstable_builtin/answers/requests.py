@@ -10,7 +10,11 @@ _NodeName = Annotated[str, Meta(min_length=1)]
 _Range = TypedDict("_Range", {"from": Time, "to": Time}, total=False)
 
 
-class StartJson(TypedDict, total=False):
+class ReasonJson(TypedDict, total=False):
+    reason: Annotated[str, Meta(description="Why the caller acts. The record of actions keeps 500 characters.")]
+
+
+class StartJson(ReasonJson, total=False):
     scheduledAt: Time | None
     params: Annotated[
         dict[str, str | int | bool] | None,
@@ -18,7 +22,7 @@ class StartJson(TypedDict, total=False):
     ]
 
 
-class RerunJson(TypedDict, total=False):
+class RerunJson(ReasonJson, total=False):
     scheduledAt: Time | None
     force: bool
     dryRun: bool
@@ -31,7 +35,7 @@ class RerunOccurrenceJson(TypedDict):
     node: NotRequired[_NodeName | None]
 
 
-class RerunJobsJson(TypedDict):
+class RerunJobsJson(ReasonJson):
     occurrences: Annotated[list[RerunOccurrenceJson], Meta(min_length=1, max_length=200)]
     dryRun: NotRequired[bool]
 
@@ -45,14 +49,14 @@ class DismissJson(_Range, total=False):
     node: _NodeName | None
 
 
-class PauseJson(TypedDict, total=False):
+class PauseJson(ReasonJson, total=False):
     durationSeconds: Annotated[float, Meta(ge=1, le=2_592_000, extra_json_schema={"default": 3600})]
     until: Time
     note: Annotated[str, Meta(max_length=500)]
     by: Annotated[str, Meta(max_length=100)]
 
 
-class ResumeJobsJson(TypedDict, total=False):
+class ResumeJobsJson(ReasonJson, total=False):
     jobs: list[str]
     patterns: list[str]
     all: bool
@@ -62,5 +66,5 @@ class PauseJobsJson(ResumeJobsJson, PauseJson):
     """A selection of jobs, and their pause."""
 
 
-class DrainJson(TypedDict, total=False):
+class DrainJson(ReasonJson, total=False):
     force: bool

@@ -167,7 +167,9 @@ class ClusterViewFeature:
             host=core.daemon_host,
             state=core.state_client,
             stores=core.log_stores,
-            near=NearCopies(stores=core.log_stores, recent=core.recent_output, host=core.daemon_host),
+            near=NearCopies(
+                current=core.current, stores=core.log_stores, recent=core.recent_output, host=core.daemon_host
+            ),
             remote=RemoteCopies(
                 host=core.daemon_host, stores=core.log_stores, replica=self.replica, messenger=self.messenger
             ),

@@ -1,8 +1,7 @@
-"""Executes operator commands, such as a start, a rerun or a pause, and logs who gave each one."""
+"""Executes operator commands, such as a start, a rerun or a pause, and records who gave each one."""
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -19,12 +18,10 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
 from cronstable.model.job import MASK, Job
-from cronstable.model.printable import format_count
 from cronstable.model.runs import MAX_LABEL, Params
 from cronstable.plugin.contract.commands import (
     Actor,
@@ -46,7 +43,7 @@ from cronstable.plugin.contract.commands import (
     Undrain,
 )
 from cronstable.plugin.contract.system import Ids
-from cronstable_builtin.audit.rules.dismissals import MAX_REASON
+from cronstable_builtin.control.actions.log import ActionLog
 from cronstable_builtin.control.cancelling import Cancelling
 from cronstable_builtin.control.draining import Draining
 from cronstable_builtin.control.idempotent_starts import IdempotentStarts
@@ -82,7 +79,7 @@ class Commands(RunObserver, CommandAdviser):
     _idempotent: IdempotentStarts
     _shutdown: Callable[[], None]
     _ids: Ids
-    _log: logging.Logger
+    _actions: ActionLog
 
     def __attrs_post_init__(self) -> None:
         self._awaited: dict[str, Callable[[Decision | None], None]] = {}  # by run id
@@ -93,6 +90,11 @@ class Commands(RunObserver, CommandAdviser):
         self._ready.set()
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
+        if isinstance(command, RerunOccurrence | RerunJobs | DismissOccurrences) and command.dry_run:
+            return await self._execute(command, by)
+        return await self._actions.record(command, by, partial(self._execute, command, by))
+
+    async def _execute(self, command: Command, by: Actor) -> CommandOutcome:
         outcome: CommandOutcome
         if why := self._explain_wrong_node(command):
             outcome = Refused(why)
@@ -111,9 +113,6 @@ class Commands(RunObserver, CommandAdviser):
         else:
             self._shutdown()
             outcome = Done()
-        if not (isinstance(command, RerunOccurrence | RerunJobs | DismissOccurrences) and command.dry_run):
-            asked, answer = _describe_command(command), _describe_outcome(command, outcome)
-            self._log.info("%s", _escape(f"{asked} by {by.label} ({by.channel}): {answer}"))
         return outcome
 
     def _explain_wrong_node(self, command: Command) -> str | None:
@@ -211,73 +210,6 @@ class Commands(RunObserver, CommandAdviser):
                 self._permits.release(run_id)
                 self._repairs.release(run_id)
         return Done(run_id, message=checked.warning) if decision.verdict is Verdict.RUN else _describe_refusal(decision)
-
-
-def _describe_command(command: Command) -> str:
-    """Return a command in words. Parameters and idempotency keys are left out, because they may be secret."""
-    match command:
-        case StartRun(job):
-            return f"{'forced ' if command.force else ''}start of job {job}"
-        case RerunOccurrence(job, _, force):
-            return f"{'forced ' if force else ''}rerun of job {job}{f' on {command.node}' if command.node else ''}"
-        case RerunJobs(occurrences):
-            return f"rerun of jobs {', '.join(each.job for each in occurrences)}"
-        case DismissOccurrences(job, _, _, reason):
-            kind = "confirmation" if command.succeeded else "dismissal"
-            return f'{kind} of job {job} with the reason "{reason[:MAX_REASON]}"'
-        case CancelRun(job, all_nodes):
-            return f"cancellation of job {job}{' on all nodes' if all_nodes else ''}"
-        case Pause() | PauseJobs():
-            note = f' with the note "{command.note}"' if command.note else ""
-            return f"pause of {_name_jobs(command)} until {_format_time(command.until)}{note}"
-        case Resume() | ResumeJobs():
-            return f"resumption of {_name_jobs(command)}"
-        case Drain(force):
-            return "forced drain" if force else "drain"
-        case _:
-            return "undrain" if isinstance(command, Undrain) else "shutdown"
-
-
-def _name_jobs(command: Pause | PauseJobs | Resume | ResumeJobs) -> str:
-    if isinstance(command, Pause | Resume):
-        return f"job {command.job}"
-    return f"jobs {', '.join((*command.jobs, *command.patterns))}"
-
-
-def _format_time(at: float) -> str:
-    try:
-        return format_scheduled_at(int(at))
-    except (ValueError, OverflowError, OSError):
-        return str(at)
-
-
-def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
-    if not isinstance(outcome, Done):
-        return f"refused: {outcome.reason if isinstance(outcome, Refused) else 'there is no such job'}"
-    detail = None
-    if isinstance(command, DismissOccurrences) and command.incident:
-        detail = "closed the failure"
-    elif outcome.detail is not None:
-        unit = "run" if isinstance(command, CancelRun) else "job"
-        count = f"{outcome.detail} {unit}{'' if outcome.detail == 1 else 's'}"
-        detail = f"run {outcome.detail}" if isinstance(command, StartRun) else count
-    if outcome.cancelled is not None and (waiting := sum(each.waiting for each in outcome.cancelled.nodes)):
-        detail = f"{detail} and {format_count(waiting, 'waiting attempt')}"
-    if outcome.reruns:
-        count = format_count(len(outcome.reruns), "occurrence")
-        detail = f"{count} from {_format_time(outcome.reruns[0].scheduled_at)}"
-    if left_out := sum(isinstance(each, Refused) for each in outcome.outcomes):
-        detail = f"{left_out} left out"
-    if outcome.dismissed:
-        count = format_count(sum(each.count for each in outcome.dismissed), "occurrence")
-        detail = f"{count} from {_format_time(outcome.dismissed[0].first)}"
-    repeat = "a repeated delivery" if outcome.duplicate else None
-    return ", ".join(filter(None, ("done", detail, repeat, outcome.message)))
-
-
-def _escape(text: str) -> str:
-    """Keep a caller's text on one line of the log."""
-    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def _accept_params(job: Job, command: StartRun) -> Params | Refused:

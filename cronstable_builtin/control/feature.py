@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from cronstable.daemon.components.components import Components
-from cronstable.daemon.features import feature_hook
+from cronstable.daemon.features import SnapshotFields, feature_hook
 from cronstable.daemon.phases import Phases
 from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.control.actions.log import ActionLog
+from cronstable_builtin.control.actions.reader import ActionReader, AskActions
 from cronstable_builtin.control.cancellable_work import CancellableWork
 from cronstable_builtin.control.cancelling import Cancelling
 from cronstable_builtin.control.commands import Commands
@@ -41,6 +43,17 @@ class ControlFeature:
             status_exchange=view.status_exchange,
             calls=view.leader_calls,
         )
+        self._actions = ActionLog(
+            current=core.current, state=core.state_client, clock=core.clock, ids=core.ids, log=core.log
+        )
+        self._reader = ActionReader(
+            current=core.current,
+            own=self._actions,
+            runs=view.shared_runs,
+            work=view.own_work,
+            messenger=view.messenger,
+        )
+        view.request_handlers.serve(AskActions, self._reader.answer)
         self._commands = Commands(
             current=core.current,
             gate=core.gate,
@@ -57,7 +70,7 @@ class ControlFeature:
             idempotent=idempotent,
             shutdown=core.daemon_host.request_stop,
             ids=core.ids,
-            log=core.log,
+            actions=self._actions,
         )
 
     @feature_hook
@@ -66,11 +79,15 @@ class ControlFeature:
 
     @feature_hook
     def list_phases(self) -> Phases:
-        return Phases(scheduling_loops=[self._commands.note_ready])
+        return Phases(on_load=[self._actions.record_reload], scheduling_loops=[self._commands.note_ready])
 
     @feature_hook
     def list_advisers(self) -> list[Adviser]:
         return [self._commands]
+
+    @feature_hook
+    def fill_snapshot(self, fields: SnapshotFields) -> None:
+        fields.actions = self._reader
 
 
 def _build_pausing(core: Components, view: ClusterViewFeature) -> Pausing:

@@ -36,6 +36,13 @@ COMMANDS: Final = {
         "list the next times an expression or a job is due",
         "cronstable_builtin.remote.next_runs:next_command",
     ),
+    "actions": Subcommand(
+        Task.SEE,
+        8,
+        "list who has done what, when and why",
+        "cronstable_builtin.remote.history.actions:actions_command",
+        replaceable=True,
+    ),
     "run": Subcommand(
         Task.WORK, 1, "start a job now, or run a past occurrence again", "cronstable_builtin.remote.run:run_command"
     ),

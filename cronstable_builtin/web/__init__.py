@@ -29,8 +29,25 @@ def cronstable_services() -> Iterable[ServiceProvider]:
 
 @hookimpl
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
-    """Report a ``socketMode`` without a socket."""
-    web = config.get("web")
-    if isinstance(web, Mapping) and web.get("socketMode") is not None and "unix:" not in str(web.get("listen")).lower():
+    """Report a ``socketMode`` without a socket, and access that is wider than it may seem."""
+    if not isinstance(web := config.get("web"), Mapping):
+        return
+    yield from _check_access(web)
+    if web.get("socketMode") is not None and "unix:" not in str(web.get("listen")).lower():
         hint = "add a unix:// address to `listen`; `authTokens` protect the other addresses"
         yield Problem(("web", "socketMode"), "has no effect without a Unix socket", Severity.ADVISORY, hint=hint)
+
+
+def _check_access(web: Mapping[str, Json]) -> Iterable[Problem]:
+    listen, tokens, tls, metrics = (web.get(key) for key in ("listen", "authTokens", "tls", "metrics"))
+    open_schemes = ("http:",) if isinstance(tls, dict) and tls.get("clientCa") else ("http:", "https:")
+    addresses = (str(each).strip().lower() for each in listen) if isinstance(listen, list) else ()
+    if not (tokens or web.get("authToken")) and any(each.startswith(open_schemes) for each in addresses):
+        message = "there is no token, so any program or web page that reaches this port can read logs and start jobs"
+        hint = "add `authTokens`, or listen only on a unix:// socket"
+        yield Problem(("web", "listen"), message, Severity.ADVISORY, hint=hint)
+    is_limited = isinstance(tokens, list) and any(isinstance(each, dict) and each.get("jobs") for each in tokens)
+    if is_limited and isinstance(metrics, dict) and metrics.get("public") and metrics.get("enabled") is not False:
+        message = "the metrics show the names and results of all jobs, also to tokens that are limited to some `jobs`"
+        hint = "remove `public`, and give Prometheus a token with the scope `view`"
+        yield Problem(("web", "metrics", "public"), message, Severity.ADVISORY, hint=hint)

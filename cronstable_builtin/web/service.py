@@ -11,6 +11,7 @@ from cronstable.api import Host, Reloaded, Service, Started
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
 from cronstable_builtin.web.server.listeners import Listeners
+from cronstable_builtin.web.server.revocation import Revocation
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
 from cronstable_builtin.web.settings import WebSettings
 
@@ -35,7 +36,7 @@ class WebService:
         self._settings = settings
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Serve until cancelled. When a token file changes, the host restarts the service."""
+        """Serve until cancelled. When a reload changes the settings, the host restarts the service."""
         settings = self._settings
         guard = AccessControl(settings.tokens, settings.anonymous, host.clock, host.log)
         tls_contexts = TlsContexts()
@@ -43,10 +44,11 @@ class WebService:
         runner = web.AppRunner(api.create_application(), handle_signals=False, shutdown_timeout=SHUTDOWN_TIMEOUT)
         await runner.setup()
         listeners = Listeners(settings, cast("web.Server", runner.server), host, tls_contexts)
-        lock = anyio.Lock()
+        lock, revocation = anyio.Lock(), Revocation(host, settings.tokens, guard, api.streams)
 
         async def rotate_at_reloads() -> None:
             async for _ in host.events(Reloaded):
+                await revocation.check()
                 async with lock:
                     await listeners.rotate_tls()
 
@@ -58,6 +60,7 @@ class WebService:
                 tasks.start_soon(api.events.watch_other_nodes)
                 tasks.start_soon(api.load.run)
                 tasks.start_soon(api.leadership.run)
+                tasks.start_soon(revocation.run)
                 tasks.start_soon(rotate_at_reloads)
                 task_status.started()
                 while True:

@@ -8,7 +8,7 @@ import math
 import os
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -17,6 +17,7 @@ from msgspec import Struct, convert
 from cronstable.api import InvalidSettings, Json, KeyPath, Problem, Section, read_text_file
 
 VIEW: Final = "view"
+START: Final = "start"
 CONTROL: Final = "control"
 ALL_SCOPES: Final = frozenset({VIEW, CONTROL})
 ANONYMOUS: Final = "anonymous"
@@ -24,6 +25,7 @@ ANONYMOUS: Final = "anonymous"
 DEFAULT_PORTS: Final[Mapping[str, int]] = {"http": 80, "https": 443}
 
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_SECRET_HEADERS = ("authorization", "cookie", "x-cronstable-token")
 _LISTEN_FORMS = ("http://HOST:PORT", "https://HOST:PORT", "unix:///PATH")
 
 
@@ -60,11 +62,17 @@ class Secret:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A bearer token. If ``scopes`` contains ``control``, it also contains ``view``."""
+    """A bearer token. If ``scopes`` contains ``control``, it also contains ``view``.
+
+    ``jobs``: the names and patterns to which it is limited, if any. ``file``: where ``secret`` was read.
+    """
 
     label: str
     scopes: frozenset[str]
     secret: bytes = field(repr=False)
+    jobs: tuple[str, ...] = ()
+    user_header: str | None = None
+    file: str | None = field(default=None, repr=False)
 
 
 class Tls(Struct, frozen=True):
@@ -121,6 +129,11 @@ def parse(section: Section) -> WebSettings:
         problems.append(
             Problem(path=("anonymousScopes",), message="anonymousScopes needs at least one token", hint=hint)
         )
+    if anonymous and (limited := next((token for token in tokens if token.jobs), None)):
+        message = (
+            f"anonymousScopes shows all jobs to everyone, so the `jobs` of token {limited.label!r} would hide none"
+        )
+        problems.append(Problem(path=("anonymousScopes",), message=message, hint="remove one of the two keys"))
     headers = _parse_headers(section, problems)
     settings = WebSettings(
         listen=listen,
@@ -244,7 +257,7 @@ def _parse_tokens(section: Section, problems: list[Problem]) -> tuple[Token, ...
     tokens: list[Token] = []
     single, many = section.get("authToken"), section.get("authTokens")
     if isinstance(single, dict):
-        _add_token(tokens, "authToken", ALL_SCOPES, _parse_secret(single, ("authToken",)), problems)
+        _add_token(tokens, Token("authToken", ALL_SCOPES, b""), _parse_secret(single, ("authToken",)), problems)
     for index, item in enumerate(many if isinstance(many, list) else ()):
         if not isinstance(item, dict):
             continue
@@ -253,22 +266,24 @@ def _parse_tokens(section: Section, problems: list[Problem]) -> tuple[Token, ...
             why = "is reserved" if label == ANONYMOUS else "is used twice"
             problems.append(Problem(path=("authTokens", index, "label"), message=f"the label {label!r} {why}"))
         scopes = frozenset(_get_texts(item.get("scopes")))
-        scopes = ALL_SCOPES if CONTROL in scopes else scopes
-        _add_token(tokens, label, scopes, _parse_secret(item, ("authTokens", index)), problems)
+        header = _get_text(item.get("userHeader"))
+        if header is not None and (not _HEADER_NAME.fullmatch(header) or header.lower() in _SECRET_HEADERS):
+            message, hint = "this is not a header for a person's name", "write only its name, such as X-Forwarded-Email"
+            problems.append(Problem(path=("authTokens", index, "userHeader"), message=message, hint=hint))
+        token = Token(label, ALL_SCOPES if CONTROL in scopes else scopes, b"", _get_texts(item.get("jobs")), header)
+        _add_token(tokens, token, _parse_secret(item, ("authTokens", index)), problems)
     return tuple(tokens)
 
 
-def _add_token(
-    tokens: list[Token], label: str, scopes: frozenset[str], source: Secret, problems: list[Problem]
-) -> None:
+def _add_token(tokens: list[Token], token: Token, source: Secret, problems: list[Problem]) -> None:
     result = resolve_secret(source)
     if isinstance(result, Problem):
         problems.append(result)
         return
     secret = result.encode("utf-8", "surrogateescape")
     if any(hmac.compare_digest(secret, other.secret) for other in tokens):
-        problems.append(Problem(path=source.path, message=f"token {label!r} is the same as an earlier token"))
-    tokens.append(Token(label, scopes, secret))
+        problems.append(Problem(path=source.path, message=f"token {token.label!r} is the same as an earlier token"))
+    tokens.append(replace(token, secret=secret, file=source.from_file if source.value is None else None))
 
 
 def _parse_secret(item: Mapping[str, Json], path: KeyPath) -> Secret:
@@ -309,6 +324,8 @@ def _parse_origins(section: Section, headers: tuple[tuple[str, str], ...], probl
         if name.lower() == "access-control-allow-origin":
             origin = "*" if value.strip() == "*" else normalize_origin(value)
             origins.update({origin} if origin else ())
+    site = re.match(r"https?://[^/]+", _get_text(section.get("publicUrl")) or "")
+    origins.update(filter(None, [site and normalize_origin(site[0])]))
     return frozenset(origins)
 
 

@@ -29,19 +29,22 @@ class LiveLog:
     """The last lines of one run. ``is_whole``: no line was dropped or truncated.
 
     ``unfinished`` has the line of each stream that is being redrawn. It has no number yet.
+    ``job`` is known from the first line on.
     """
 
-    __slots__ = ("done", "is_whole", "lines", "size", "unfinished", "waiting")
+    __slots__ = ("done", "is_whole", "job", "lines", "size", "unfinished", "waiting")
 
     def __init__(self) -> None:
         self.lines: deque[Line] = deque()
         self.unfinished: dict[str, Line] = {}
+        self.job: str | None = None
         self.size = 0
         self.done = False
         self.is_whole = True
         self.waiting: list[anyio.Event] = []
 
     def add(self, batch: LineBatch) -> None:
+        self.job = batch.key.job
         for line in batch.lines(LINES_PER_RUN):
             kept = line if len(line.text) <= LONGEST_LINE else truncate_line(line, LONGEST_LINE)
             self.lines.append(kept)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Literal, TypeAlias
+from typing import Literal, Protocol, TypeAlias
 
 from cronstable.model.account import Series, Standing
 from cronstable.model.admission import OccurrenceStatus
@@ -12,10 +13,15 @@ from cronstable.model.cluster_runs import CancelReport
 
 @dataclass(frozen=True, slots=True)
 class Actor:
-    """The sender of a command. ``label`` is logged; ``channel`` is, for example, ``api``, ``cli`` or ``signal``."""
+    """The sender of a command. ``label`` is logged; ``channel`` is, for example, ``api``, ``cli`` or ``signal``.
+
+    ``reason`` and ``alias`` are the sender's own words: why it acts, and a name that it gives itself.
+    """
 
     label: str
     channel: str
+    reason: str = field(default="", repr=False)
+    alias: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,3 +268,39 @@ class Refused:
 
 
 CommandOutcome: TypeAlias = Done | NoSuchJob | Refused
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """A command that ``node`` has received at the Unix time ``at``, or a reload that has changed something there.
+
+    ``kind``: ``start``, ``rerun``, ``cancel``, ``dismiss``, ``confirm``, ``pause``, ``resume``, ``drain``, ``undrain``,
+    ``shutdown`` or ``reload``. ``outcome``: ``done``, ``refused``, or ``unknown`` if the sender has stopped waiting.
+    ``detail`` has the rest of the command in words, and ``result`` the rest of the outcome.
+    ``patterns``: those of a pause or a resume. ``tokens``: the labels of the tokens that a reload has changed.
+    """
+
+    id: str
+    at: float
+    node: str
+    kind: str
+    by: Actor
+    outcome: str = "done"
+    jobs: tuple[str, ...] = ()
+    patterns: tuple[str, ...] = ()
+    forced: bool = False
+    detail: str = ""
+    result: str = ""
+    tokens: tuple[str, ...] = ()
+
+
+class Actions(Protocol):
+    """Reads the record of actions from the state store and the other nodes. Use it on the event loop."""
+
+    async def read(
+        self, since: float, before: float, limit: int, *selections: Sequence[str]
+    ) -> tuple[Sequence[Action], Sequence[str]]:
+        """Return the newest actions between two Unix times, newest first, and the reasons why some may be missing.
+
+        A selection has names or shell patterns. With selections, an action must concern a job that is in all of them.
+        """

@@ -22,7 +22,7 @@ from cronstable.model.metrics import Metrics
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Line, LiveRun, PendingRetry, Resources, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories, PeerExchange, RunLogs
-from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Pause
+from cronstable.plugin.contract.commands import Actions, Actor, Command, CommandOutcome, Pause
 from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Started, Threads
 
 if TYPE_CHECKING:
@@ -179,6 +179,10 @@ class HostSnapshot:
     """Like ``undone``, for other jobs: the newest time that was blocked or failed under a former name."""
     min_nodes: int = 0
     """The value of ``notify.minNodes``, or 0."""
+    actions: Actions | None = None
+    """Access to the record of actions of all nodes."""
+    hidden_parents: Mapping[str, Job] = field(default_factory=lambda: MappingProxyType({}))
+    """The parents that ``jobs`` lacks, in a snapshot that is limited to some jobs. Show only their names."""
 
 
 class Host(Protocol):

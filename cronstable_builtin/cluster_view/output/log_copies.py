@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 
 from attrs import define
 
+from cronstable.config.current import Current
 from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.recent_output import LiveLog, RecentOutput
 from cronstable.engine.state.output_archive import ArchivedRun
@@ -97,6 +98,7 @@ def is_known(log: RunLog) -> bool:
 class NearCopies:
     """The copies in the log store and in this node's memory."""
 
+    _current: Current
     _stores: LogStores
     _recent: RecentOutput
     _host: Host
@@ -122,7 +124,7 @@ class NearCopies:
         if saved:
             record = self._open_record(job, run_id)
             return record if record.is_complete else pick(record, await self.open_stored(find, saved=True))
-        live = _wrap_live(self._recent.find(run_id))
+        live = _wrap_live(self._find_live(job, run_id))
         if live.is_complete or (live.total and after > 0 and after >= live.total - live.kept):
             return live
         deadline = self._host.clock.now().boot + patience
@@ -135,6 +137,16 @@ class NearCopies:
         if log.problem is None and self._stores.section is None:
             log = live
         return log if log.is_complete or log.active or saved is False else pick(log, self._open_record(job, run_id))
+
+    def _find_live(self, job: str, run_id: str) -> LiveLog | None:
+        """Return a run's live log, unless it belongs to another job. A token may reach only one of the two."""
+        if (live := self._recent.find(run_id)) is None or live.job == job:
+            return live
+        snapshot, renames = self._host.snapshot(), self._current.renames
+        keys = (run.key for runs in snapshot.live.values() for run in runs)
+        owner = live.job or next((key.job for key in keys if key.run_id == run_id), job)
+        is_listed = any(row.key.run_id == run_id for row in snapshot.history.get(job, ()))
+        return live if is_listed or renames.get_present(owner) == job else None
 
     def _open_record(self, job: str, run_id: str) -> RunLog:
         history = self._host.snapshot().history.get(job, ())

@@ -294,15 +294,22 @@ def describe_history(records: Sequence[RunRecord]) -> list[PastOutcomeJson]:
     ]
 
 
+def join_names(caller: str, alias: str) -> str:
+    """Return the ``by`` of a pause. It has both names, because the history and older nodes know only that field."""
+    return caller if alias in ("", caller) else f"{caller} (as {alias})"
+
+
 def describe_pause(pause: Pause) -> PauseStateJson:
     """Return the JSON object for a job's pause."""
-    return {
+    caller, _, alias = pause.by.partition(" (as ")
+    state: PauseStateJson = {
         "since": format_time(pause.since),
         "until": format_time(pause.until),
         "note": pause.note,
         "by": pause.by,
         "channel": pause.channel,
     }
+    return state | {"by": alias[:-1], "caller": caller} if alias.endswith(")") else state
 
 
 def describe_event(event: Event) -> Answer:

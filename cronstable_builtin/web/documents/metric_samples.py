@@ -40,6 +40,7 @@ DROPPED_WRITE_KINDS: Final = (
     "slot",
     "log",
     "fleet",
+    "action",
 )
 _CLAIM_ANSWERS: Final = ("won", "taken", "fenced", "full", "unknown")
 _BLOCKED_CAUSES: Final = ("log-full", "log-unavailable", "log-slow", "clock-behind")

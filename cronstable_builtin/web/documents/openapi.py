@@ -14,12 +14,12 @@ from cronstable.api import Json
 from cronstable_builtin.answers.cluster import LeaseJson
 from cronstable_builtin.answers.common import ErrorJson, JsonObject
 from cronstable_builtin.answers.node import OpenApiJson
-from cronstable_builtin.answers.requests import PauseJson, StartJson
+from cronstable_builtin.answers.requests import PauseJson, ReasonJson, StartJson
 from cronstable_builtin.answers.summary import ConditionsJson
 from cronstable_builtin.web.server.routes import JSON, Route
 
 _SCHEMAS: Final = "#/components/schemas/"
-_OPEN_TYPES: Final = (LeaseJson, OpenApiJson, StartJson)
+_OPEN_TYPES: Final = (LeaseJson, OpenApiJson, ReasonJson, StartJson)
 """The objects that may have other fields than those of their type."""
 
 

@@ -34,7 +34,7 @@ from cronstable_builtin.answers.actions import (
     StartedJson,
     StartWarningJson,
 )
-from cronstable_builtin.answers.requests import DismissJson, RerunJobsJson, RerunJson, StartJson
+from cronstable_builtin.answers.requests import DismissJson, ReasonJson, RerunJobsJson, RerunJson, StartJson
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
 from cronstable_builtin.web.endpoints.start_request import (
@@ -62,7 +62,6 @@ class ActionEndpoints:
     def __init__(self, context: ApiContext, events: EventLog) -> None:
         self._context = context
         self._events = events
-        self._start_locks: dict[str, anyio.Lock] = {}
 
     @post(
         "/jobs/{name}/start",
@@ -90,7 +89,7 @@ class ActionEndpoints:
             done = await self._context.run_command(request, command)
             return respond_json(StartedJson(started=name, run_id=str(done.detail), **_add_warning(warning, done)))
         # Start one run of a job at a time, because a refusal event has no run id.
-        async with self._start_locks.setdefault(name, anyio.Lock()):
+        async with self._context.starts.locks.setdefault(name, anyio.Lock()):
             last_event = self._events.last
             done = await self._context.run_command(request, command)
             refused = await self._wait_for_refusal(name, done.detail, last_event)
@@ -154,7 +153,7 @@ class ActionEndpoints:
             answer["warning"] = done.message
         return respond_json(answer)
 
-    @post("/shutdown", "Stop the daemon as SIGTERM does", ShuttingDownJson)
+    @post("/shutdown", "Stop the daemon as SIGTERM does", ShuttingDownJson, body=ReasonJson)
     async def _shut_down(self, request: web.Request) -> web.Response:
         await self._context.run_command(request, Shutdown())
         return respond_json(ShuttingDownJson(shuttingDown=True))

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from cronstable.api import Cancelled, CancelReport, CancelRun
 from cronstable_builtin.answers.actions import CancelledJson, CancelledOnNodeJson
+from cronstable_builtin.answers.requests import ReasonJson
 from cronstable_builtin.web.server.context import ApiContext, get_count
 from cronstable_builtin.web.server.responses import parse_flag, respond_json
 from cronstable_builtin.web.server.routes import Query, post
@@ -22,7 +23,15 @@ class CancelEndpoint:
         self._context = context
 
     @post(
-        "/jobs/{name}/cancel", "Cancel the active runs of a job", CancelledJson, 400, 404, 409, 503, query=(_ALL_NODES,)
+        "/jobs/{name}/cancel",
+        "Cancel the active runs of a job",
+        CancelledJson,
+        400,
+        404,
+        409,
+        503,
+        query=(_ALL_NODES,),
+        body=ReasonJson,
     )
     async def _cancel(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]

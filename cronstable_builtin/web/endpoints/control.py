@@ -11,7 +11,7 @@ from aiohttp import web
 
 from cronstable.api import Done, Drain, Json, Pause, PauseJobs, Resume, ResumeJobs, Undrain
 from cronstable_builtin.answers.actions import DrainedJson, PausedJson
-from cronstable_builtin.answers.requests import DrainJson, PauseJobsJson, PauseJson, ResumeJobsJson
+from cronstable_builtin.answers.requests import DrainJson, PauseJobsJson, PauseJson, ReasonJson, ResumeJobsJson
 from cronstable_builtin.web.documents import as_json
 from cronstable_builtin.web.server.context import ApiContext, get_count
 from cronstable_builtin.web.server.responses import fail, respond_json
@@ -34,11 +34,11 @@ class ControlEndpoints:
     @post("/jobs/{name}/pause", "Skip a job's scheduled runs for a while", PausedJson, 400, 404, body=PauseJson)
     async def _pause(self, request: web.Request) -> web.Response:
         _, job = self._context.find_job(request)
-        pause = self._parse_pause(request, job.name, await _read_body(request, _PAUSE_KEYS))
-        done = await self._context.run_command(request, pause)
+        pause, alias = self._parse_pause(request, job.name, await _read_body(request, _PAUSE_KEYS))
+        done = await self._context.run_command(request, pause, alias)
         return _respond_paused({"paused": as_json.describe_pause(pause)}, done)
 
-    @post("/jobs/{name}/resume", "End the pause of a job, if it has one", PausedJson, 404)
+    @post("/jobs/{name}/resume", "End the pause of a job, if it has one", PausedJson, 404, body=ReasonJson)
     async def _resume(self, request: web.Request) -> web.Response:
         done = await self._context.run_command(request, Resume(request.match_info["name"]))
         return _respond_paused({"paused": None}, done)
@@ -46,9 +46,9 @@ class ControlEndpoints:
     @post("/pause", "Pause several jobs, or all", PausedJson, 400, 404, 409, body=PauseJobsJson)
     async def _pause_jobs(self, request: web.Request) -> web.Response:
         body = await _read_body(request, (*_SELECTION_KEYS, *_PAUSE_KEYS))
-        (jobs, patterns), pause = _parse_selection(body), self._parse_pause(request, "", body)
+        (jobs, patterns), (pause, alias) = _parse_selection(body), self._parse_pause(request, "", body)
         command = PauseJobs(jobs, patterns, pause.until, pause.note, pause.since, pause.by, pause.channel)
-        done = await self._context.run_command(request, command)
+        done = await self._context.run_command(request, command, alias)
         return _respond_paused({"paused": as_json.describe_pause(pause), "count": get_count(done)}, done)
 
     @post("/resume", "Resume several jobs, or all", PausedJson, 400, 404, 409, body=ResumeJobsJson)
@@ -66,27 +66,29 @@ class ControlEndpoints:
         force = _parse_flag(await _read_body(request, ("force",)), "force")
         return self._respond_drained(await self._context.run_command(request, Drain(force)))
 
-    @post("/undrain", "Let this node compete for leadership again", DrainedJson)
+    @post("/undrain", "Let this node compete for leadership again", DrainedJson, body=ReasonJson)
     async def _undrain(self, request: web.Request) -> web.Response:
         return self._respond_drained(await self._context.run_command(request, Undrain()))
 
     def _respond_drained(self, done: Done) -> web.Response:
         snapshot = self._context.host.snapshot()
         running = sum(map(len, snapshot.live.values()))
-        is_idle = not (running or snapshot.queued or self._context.starting)
+        is_idle = not (running or snapshot.queued or self._context.starts.pending)
         answer = DrainedJson(node=snapshot.node_name, drained=snapshot.drained, running=running, idle=is_idle)
         if done.message is not None:
             answer["message"] = done.message
         return respond_json(answer)
 
-    def _parse_pause(self, request: web.Request, job: str, body: Mapping[str, Json]) -> Pause:
-        """Return the pause that a request body describes, or fail with 400."""
+    def _parse_pause(self, request: web.Request, job: str, body: Mapping[str, Json]) -> tuple[Pause, str]:
+        """Return the pause that a request body describes, and the name that it gives the caller. Fail with 400."""
         now, duration, moment = self._context.wall, body.get("durationSeconds"), body.get("until")
         if duration is not None and moment is not None:
             fail(400, "durationSeconds and until cannot be used together")
         until = now + _parse_duration(duration) if moment is None else _parse_until(moment, now)
-        by = _parse_text(body, "by", MAX_NAME_LENGTH) or self._context.identify_caller(request).label
-        return Pause(job, until, _parse_text(body, "note", MAX_NOTE_LENGTH), since=now, by=by, channel="api")
+        caller, alias = self._context.identify_caller(request), _parse_text(body, "by", MAX_NAME_LENGTH)
+        by = as_json.join_names(caller.name, alias) if caller.authenticated else alias or caller.name
+        note = _parse_text(body, "note", MAX_NOTE_LENGTH) or _parse_text(body, "reason", MAX_NOTE_LENGTH)
+        return Pause(job, until, note, since=now, by=by, channel="api"), alias
 
 
 def _respond_paused(answer: PausedJson, done: Done) -> web.Response:
@@ -160,6 +162,6 @@ async def _read_body(request: web.Request, keys: Sequence[str]) -> dict[str, Jso
         body = None
     if not isinstance(body, dict):
         fail(400, "the body must be a JSON object")
-    if unknown := sorted(set(body) - set(keys)):
-        fail(400, f"unknown key {unknown[0][:80]!r}; known: {', '.join(keys)}")
+    if unknown := sorted(set(body) - {*keys, "reason"}):
+        fail(400, f"unknown key {unknown[0][:80]!r}; known: {', '.join(keys)}, reason")
     return body

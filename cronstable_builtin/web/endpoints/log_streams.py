@@ -28,7 +28,7 @@ from cronstable_builtin.web.endpoints.run_lookup import (
     parse_run,
 )
 from cronstable_builtin.web.server.context import NODE, ApiContext
-from cronstable_builtin.web.server.event_log import KINDS, EventLog
+from cronstable_builtin.web.server.event_log import KINDS, EventSource
 from cronstable_builtin.web.server.responses import fail, parse_flag, parse_number, respond_json
 from cronstable_builtin.web.server.routes import EVENTS, Query, get
 from cronstable_builtin.web.server.streams import Streams, encode_event
@@ -77,7 +77,7 @@ class LineCache:
 class LogStreamEndpoints:
     """Handlers that respond with server-sent events."""
 
-    def __init__(self, context: ApiContext, streams: Streams, events: EventLog) -> None:
+    def __init__(self, context: ApiContext, streams: Streams, events: EventSource) -> None:
         self._cache = LineCache()
         self._context = context
         self._streams = streams

@@ -254,14 +254,15 @@ class QueryEndpoints:
     @get("/whoami", "Get the caller's label and scopes", WhoamiJson)
     async def _get_caller(self, request: web.Request) -> web.Response:
         caller = self._context.identify_caller(request)
-        return respond_json(
-            WhoamiJson(
-                authenticated=caller.authenticated,
-                label=caller.label,
-                scopes=sorted(caller.scopes),
-                allScopes=caller.scopes == ALL_SCOPES,
-            )
+        answer = WhoamiJson(
+            authenticated=caller.authenticated,
+            label=caller.label,
+            scopes=sorted(caller.scopes),
+            allScopes=caller.scopes == ALL_SCOPES,
         )
+        if caller.jobs:
+            answer["jobs"] = [*caller.jobs]
+        return respond_json(answer | {"user": caller.user} if caller.user else answer)
 
     @get("/healthz", "Check that the daemon is alive", HealthJson, public=True)
     async def _get_health(self, request: web.Request) -> web.Response:

@@ -48,7 +48,7 @@ def is_refused(request: web.Request, query: Query) -> bool:
 
 async def parse_rerun(request: web.Request) -> RerunOccurrence:
     """Return the command that a request describes, or fail with 400. A misspelt key must not repeat the wrong time."""
-    body = await _read_object(request, ("scheduledAt", "node", "force", "dryRun"))
+    body = await _read_object(request, ("scheduledAt", "node", "force", "dryRun", "reason"))
     force, dry_run = body.get("force", False), body.get("dryRun", False)
     if not (isinstance(force, bool) and isinstance(dry_run, bool)):
         fail(400, "force and dryRun must be true or false")
@@ -58,7 +58,7 @@ async def parse_rerun(request: web.Request) -> RerunOccurrence:
 
 async def parse_reruns(request: web.Request) -> RerunJobs:
     """Return the command that a request describes, or fail with 400."""
-    body = await _read_object(request, ("occurrences", "dryRun"))
+    body = await _read_object(request, ("occurrences", "dryRun", "reason"))
     items, dry_run = body.get("occurrences"), body.get("dryRun", False)
     if not (isinstance(items, list) and isinstance(dry_run, bool)):
         fail(400, 'occurrences must be a list such as [{"job": "backup"}], and dryRun true or false')

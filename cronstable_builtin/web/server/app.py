@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final, cast
 
 import anyio
@@ -13,6 +13,7 @@ from cronstable.api import Host
 from cronstable_builtin.answers.node import OpenApiJson
 from cronstable_builtin.web.documents import as_json, openapi
 from cronstable_builtin.web.documents.node_load import NodeLoad
+from cronstable_builtin.web.endpoints.action_list import ActionListEndpoint
 from cronstable_builtin.web.endpoints.actions import ActionEndpoints
 from cronstable_builtin.web.endpoints.cancel import CancelEndpoint
 from cronstable_builtin.web.endpoints.control import ControlEndpoints
@@ -25,17 +26,19 @@ from cronstable_builtin.web.endpoints.metrics import MetricsEndpoint
 from cronstable_builtin.web.endpoints.periods import PeriodEndpoints
 from cronstable_builtin.web.endpoints.planning import ScheduleEndpoints
 from cronstable_builtin.web.endpoints.queries import QueryEndpoints
-from cronstable_builtin.web.server.auth import AccessControl, is_cross_site, is_dashboard_behind_proxy
+from cronstable_builtin.web.limits.host import limit_host
+from cronstable_builtin.web.limits.job_limit import JobLimit
+from cronstable_builtin.web.server.auth import SAFE_METHODS, AccessControl, is_cross_site, is_dashboard_behind_proxy
 from cronstable_builtin.web.server.certificates import Certificates
 from cronstable_builtin.web.server.connection import Connection
 from cronstable_builtin.web.server.connection_limit import compute_max_connections
 from cronstable_builtin.web.server.context import ApiContext
-from cronstable_builtin.web.server.event_log import EventLog
+from cronstable_builtin.web.server.event_log import EventLog, EventSource, LimitedEvents
 from cronstable_builtin.web.server.responses import ApiError, fail, respond_error, respond_with_etag
-from cronstable_builtin.web.server.routes import Route, collect_routes, get
+from cronstable_builtin.web.server.routes import Endpoint, Route, collect_routes, get
 from cronstable_builtin.web.server.streams import Streams
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
-from cronstable_builtin.web.settings import WebSettings
+from cronstable_builtin.web.settings import CONTROL, START, VIEW, WebSettings
 
 MAX_BODY: Final = 64 * 1024
 """Maximum size of a request body in bytes. A larger body gets 413."""
@@ -47,6 +50,10 @@ WRITE_TIMEOUT: Final = 30.0
 
 TOKEN_NEEDED: Final = frozenset({"/shutdown"})
 """Paths that always need a token. They are refused if no token is configured."""
+ALL_JOBS_NEEDED: Final = frozenset(
+    {"/metrics", "/state/documents", "/state/records", "/drain", "/drain/status", "/undrain", "/shutdown"}
+)
+"""Paths that a token with ``jobs`` may not use."""
 
 
 class Api:
@@ -62,28 +69,41 @@ class Api:
         self.events = EventLog(host)
         self.leadership = LeadershipLog(host)
         self.load = NodeLoad(host, settings.node_history)
-        self.routes = tuple(self._list_routes())
+        certificates = Certificates(host, settings.tls)
+        metrics = MetricsEndpoint(self._context, self.streams, certificates).list_routes()
+        self.routes = (*self._list_routes(self._context, self.events), *metrics)
         self.pages = tuple(Dashboard(self._context).list_routes()) if settings.ui else ()
         self._openapi: bytes | None = None
         self._public_paths = frozenset(route.path for route in (*self.routes, *self.pages) if route.public)
+        self._limited: dict[tuple[str, ...], tuple[JobLimit, Mapping[tuple[str, str], Endpoint]]] = {}
 
-    def _list_routes(self) -> Iterable[Route]:
-        yield from collect_routes(
-            QueryEndpoints(self._context, self.load),
-            PeriodEndpoints(self._context),
-            DefinitionEndpoints(self._context),
-            LogStreamEndpoints(self._context, self.streams, self.events),
-            LogPageEndpoints(self._context, self.streams),
-            ScheduleEndpoints(self._context),
-            ActionEndpoints(self._context, self.events),
-            CancelEndpoint(self._context),
-            ControlEndpoints(self._context),
+    def _list_routes(self, context: ApiContext, events: EventSource) -> Iterable[Route]:
+        return collect_routes(
+            QueryEndpoints(context, self.load),
+            PeriodEndpoints(context),
+            DefinitionEndpoints(context),
+            LogStreamEndpoints(context, self.streams, events),
+            LogPageEndpoints(context, self.streams),
+            ScheduleEndpoints(context),
+            ActionEndpoints(context, self.events),
+            ActionListEndpoint(context),
+            CancelEndpoint(context),
+            ControlEndpoints(context),
             self.leadership,
             self,
         )
-        yield from MetricsEndpoint(
-            self._context, self.streams, Certificates(self._host, self._settings.tls)
-        ).list_routes()
+
+    def _find_limited_handler(self, request: web.Request, path: str, jobs: tuple[str, ...]) -> Handler:
+        """Return the handler for a token with ``jobs``. It is built on a host that has only those jobs."""
+        if jobs not in self._limited:
+            limit = JobLimit(jobs)
+            context = ApiContext(limit_host(self._host, limit), self._settings, self._guard, self._context.starts)
+            routes = self._list_routes(context, LimitedEvents(self.events, limit))
+            self._limited[jobs] = limit, {(route.method, route.path): route.endpoint for route in routes}
+        limit, handlers = self._limited[jobs]
+        if (name := request.match_info.get("name")) is not None and name not in limit:
+            fail(404, f"there is no job {name!r}")
+        return handlers["GET" if request.method == "HEAD" else request.method, path]
 
     @get("/openapi.json", "Get this OpenAPI document", OpenApiJson, 304)
     async def _get_openapi(self, request: web.Request) -> web.Response:
@@ -122,7 +142,7 @@ class Api:
         if self._tls_contexts.is_outdated(request.transport):
             connection.close()  # takes effect after this response
         try:
-            self._check_access(request)
+            handler = self._check_access(request) or handler
             if request.can_read_body:
                 await _read_body(request)
             response = await handler(request)
@@ -174,15 +194,31 @@ class Api:
         self._host.log.error("web: %s %r failed", request.method, request.path, exc_info=error)
         return respond_error(500, "internal error; see the log of this node")
 
-    def _check_access(self, request: web.Request) -> None:
+    def _check_access(self, request: web.Request) -> Handler | None:
+        """Fail with 401, 403 or 404, or return the handler that takes the place of the usual one, if any."""
         headers = request.headers
         if is_cross_site(request.method, headers.get("Origin"), headers.get("Host"), self._settings.origins):
-            fail(403, "requests from pages of other sites are refused; web.allowedOrigins lists the trusted ones")
+            fail(
+                403,
+                "requests from pages of other sites are refused; add this one to web.allowedOrigins",
+            )
         if request.path in self._public_paths:
-            return
-        self._guard.authorize(
-            self._context.identify_caller(request), request.method, token_needed=request.path in TOKEN_NEEDED
-        )
+            return None
+        caller, resource = self._guard.find_caller(request), request.match_info.route.resource
+        path = "" if resource is None else resource.canonical
+        self._guard.authorize(caller, _choose_scope(request, path), token_needed=path in TOKEN_NEEDED)
+        if not (caller.jobs and path) or request.method == "OPTIONS":
+            return None
+        if path in ALL_JOBS_NEEDED:
+            fail(403, f"token {caller.label!r} is limited to some jobs, and this needs a token for all")
+        return self._find_limited_handler(request, path, caller.jobs)
+
+
+def _choose_scope(request: web.Request, path: str) -> str | None:
+    """Return the scope that a request needs, or None if any will do."""
+    if request.method in SAFE_METHODS:
+        return None if path == "/whoami" else VIEW
+    return START if path == "/jobs/{name}/start" and request.query.get("force") != "true" else CONTROL
 
 
 async def _read_body(request: web.Request) -> None:

@@ -6,7 +6,7 @@ import hashlib
 import hmac
 import logging
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from aiohttp import web
 
@@ -17,18 +17,32 @@ from cronstable_builtin.web.settings import ALL_SCOPES, ANONYMOUS, CONTROL, VIEW
 
 TOKEN_HEADER = "X-Cronstable-Token"
 """Carries the token where a proxy uses ``Authorization`` for its own password."""
+MAX_NAME = 100
+"""The characters that the history keeps of a caller's name."""
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """Read-only HTTP methods. They need the ``view`` scope and are allowed from any origin."""
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """The sender of a request. If it is ``authenticated``, ``secret`` holds its token."""
+    """The sender of a request. If it is ``authenticated``, the fields are those of its ``Token``.
+
+    ``user`` is the person whom a proxy has named in the token's ``user_header``.
+    """
 
     label: str
     scopes: frozenset[str]
     authenticated: bool = False
     secret: bytes = field(default=b"", repr=False, compare=False)
+    jobs: tuple[str, ...] = ()
+    user_header: str | None = None
+    user: str = ""
+
+    @property
+    def name(self) -> str:
+        """The name under which the caller's actions are recorded. A long one keeps the token's label."""
+        via = f" via {self.label}"
+        return self.user[: max(1, MAX_NAME - len(via))] + via if self.user else self.label
 
 
 class AccessControl:
@@ -36,9 +50,15 @@ class AccessControl:
 
     def __init__(self, tokens: Iterable[Token], anonymous: frozenset[str], clock: Clock, log: logging.Logger) -> None:
         self._anonymous = anonymous
-        # Compare digests, because the timing of compare_digest reveals the length of its input.
-        self._tokens = tuple((hashlib.sha256(token.secret).digest(), token) for token in tokens)
+        self._tokens: dict[str, tuple[bytes, Token]] = {}  # by label
         self._warning = ThrottledWarning(clock, log)
+        for token in tokens:
+            self.set_secret(token, token.secret)
+
+    def set_secret(self, token: Token, secret: bytes) -> None:
+        """Replace a token's secret. An empty one matches no request, and the API still needs a token."""
+        # Compare digests, because the timing of compare_digest reveals the length of its input.
+        self._tokens[token.label] = hashlib.sha256(secret).digest() if secret else b"", replace(token, secret=secret)
 
     def identify(self, secret: str | None, peer: str) -> Caller | None:
         """Return the caller who sent the token ``secret``, or None if a required token is missing or wrong."""
@@ -48,23 +68,35 @@ class AccessControl:
             return Caller(ANONYMOUS, self._anonymous) if self._anonymous else None
         given = hashlib.sha256(secret.strip().encode("utf-8", "surrogateescape")).digest()
         match = None
-        for digest, token in self._tokens:  # no early exit: timing must not reveal which token matched
+        for digest, token in self._tokens.values():  # no early exit: timing must not reveal which token matched
             if hmac.compare_digest(digest, given):
                 match = token
         if match is not None:
-            return Caller(match.label, match.scopes, authenticated=True, secret=match.secret)
+            return Caller(match.label, match.scopes, True, match.secret, match.jobs, match.user_header)
         self._warning.log(f"web: refused a request from {peer} with a wrong token")
         return None
 
-    def authorize(self, caller: Caller, method: str, *, token_needed: bool) -> None:
-        """Fail with 401 or 403 unless ``caller`` may use ``method``. ``token_needed`` refuses anonymous callers."""
+    def find_caller(self, request: web.Request) -> Caller:
+        """Return the sender of a request, or fail with 401 or 403."""
+        if (caller := self.identify(find_token(request), request.remote or "a unix socket")) is None:
+            fail(401, "a valid token is needed")
+        if caller.user_header is None:
+            return caller
+        # With two values, the proxy has added its own to one that the client has sent.
+        names = request.headers.getall(caller.user_header, [])
+        if len(names) != 1 or not (user := names[0].strip()):
+            fail(403, f"token {caller.label!r} needs the person's name, once, in the header {caller.user_header}")
+        return replace(caller, user="".join(char if char.isprintable() else "?" for char in user))
+
+    def authorize(self, caller: Caller, scope: str | None, *, token_needed: bool) -> None:
+        """Fail with 401 or 403 unless ``caller`` has ``scope``. ``token_needed`` refuses anonymous callers."""
         if token_needed and not self._tokens:
             fail(403, "this needs a token, and web.authToken and web.authTokens are not set")
-        scope = VIEW if method in SAFE_METHODS else CONTROL
-        if not caller.authenticated and (token_needed or scope not in caller.scopes):
+        is_allowed = scope is None or not caller.scopes.isdisjoint((scope, CONTROL))
+        if not caller.authenticated and (token_needed or not is_allowed):
             fail(401, "a valid token is needed")
-        if scope not in caller.scopes:
-            fail(403, f"token {caller.label!r} lacks the scope {scope!r} that this needs")
+        if not is_allowed:
+            fail(403, f"token {caller.label!r} lacks the scope {VIEW if scope == VIEW else CONTROL!r} that this needs")
 
 
 def find_token(request: web.Request) -> str | None:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import gzip
+import json
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
 import anyio
 from aiohttp import web
+from msgspec import Struct
 
 from cronstable.api import (
     Actor,
@@ -29,7 +31,7 @@ from cronstable_builtin.answers.common import Answer, RefusalJson
 from cronstable_builtin.web.documents.as_json import dumps
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable_builtin.web.documents.removed_jobs import make_stand_in
-from cronstable_builtin.web.server.auth import AccessControl, Caller, find_token
+from cronstable_builtin.web.server.auth import AccessControl, Caller
 from cronstable_builtin.web.server.responses import ApiError, CachedBody, accepts_gzip, fail, respond_encoded
 from cronstable_builtin.web.server.routes import Query
 from cronstable_builtin.web.settings import WebSettings
@@ -39,19 +41,28 @@ COMMAND_TIMEOUT: Final = 30.0
 RENDER_TIMEOUT: Final = 20.0
 """Seconds that building a response body in a thread may take before the request fails with 504."""
 MIN_GZIP_BYTES: Final = 1024
+MAX_REASON: Final = 500
 MAX_RUNS: Final = 10_000
 NODE: Final = Query("node", "Show only the runs of this node", {"type": "string"})
+
+
+class ManualStarts(Struct):
+    """The starts of all callers. ``pending`` counts those that the daemon has not answered yet."""
+
+    pending: int = 0
+    locks: dict[str, anyio.Lock] = {}  # by job
 
 
 class ApiContext:
     """Gives handlers access to the host, the settings and the caller of a request."""
 
-    def __init__(self, host: Host, settings: WebSettings, guard: AccessControl) -> None:
+    def __init__(
+        self, host: Host, settings: WebSettings, guard: AccessControl, starts: ManualStarts | None = None
+    ) -> None:
         self.host = host
         self.settings = settings
         self.guard = guard
-        self.starting = 0
-        """The number of manual starts that the daemon has not answered yet."""
+        self.starts = starts or ManualStarts()
 
     @property
     def wall(self) -> float:
@@ -75,11 +86,8 @@ class ApiContext:
         return web.Response(body=cached.gzipped, headers={**cached.headers, "Content-Encoding": "gzip"})
 
     def identify_caller(self, request: web.Request) -> Caller:
-        """Return the sender of the request, or fail with 401."""
-        caller = self.guard.identify(find_token(request), request.remote or "a unix socket")
-        if caller is None:
-            fail(401, "a valid token is needed")
-        return caller
+        """Return the sender of the request, or fail with 401 or 403."""
+        return self.guard.find_caller(request)
 
     def find_job(self, request: web.Request) -> tuple[HostSnapshot, Job]:
         """Return a snapshot and the job named in the request path, or fail with 404."""
@@ -142,16 +150,17 @@ class ApiContext:
             shown = await self.list_runs(snapshot, job, node, MAX_RUNS)
         return shown[-limit:]
 
-    async def run_command(self, request: web.Request, command: Command) -> Done:
-        """Run a command on behalf of the caller, or fail with 400, 404, 409, 503 or 504."""
-        self.starting += isinstance(command, StartRun)
+    async def run_command(self, request: web.Request, command: Command, alias: str = "") -> Done:
+        """Run a command on behalf of the caller, who calls itself ``alias``. Fail with 400, 404, 409, 503 or 504."""
+        actor = Actor(self.identify_caller(request).name, "api", _find_reason(await request.read()), alias)
+        self.starts.pending += isinstance(command, StartRun)
         try:
             with anyio.fail_after(COMMAND_TIMEOUT):
-                outcome = await self.host.do(command, Actor(self.identify_caller(request).label, "api"))
+                outcome = await self.host.do(command, actor)
         except TimeoutError:
             fail(504, f"no answer within {COMMAND_TIMEOUT:g} s; it may still take effect")
         finally:
-            self.starting -= isinstance(command, StartRun)
+            self.starts.pending -= isinstance(command, StartRun)
         if isinstance(outcome, NoSuchJob):
             fail(404, f"there is no job {outcome.job!r}")
         if isinstance(outcome, Refused):
@@ -159,6 +168,15 @@ class ApiContext:
             fields: RefusalJson = {"admission": outcome.admission} if outcome.admission else {}
             raise ApiError(status, outcome.reason, fields | {"repeats": True} if outcome.repeats else fields)
         return outcome
+
+
+def _find_reason(raw: bytes) -> str:
+    """Return the ``reason`` in a body. Any other body is ignored, because webhooks send their own payloads."""
+    try:
+        body = json.loads(raw)
+    except (ValueError, RecursionError):
+        return ""
+    return reason[:MAX_REASON] if isinstance(body, dict) and isinstance(reason := body.get("reason"), str) else ""
 
 
 def get_count(done: Done) -> int:

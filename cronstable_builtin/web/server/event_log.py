@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from itertools import islice
-from typing import Final
+from typing import Final, TypeAlias
 
 import anyio
 from msgspec import Struct
@@ -27,6 +27,7 @@ from cronstable.api import (
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.events import ClusterEventJson, HelloJson, RemoteEventJson, ResetJson
 from cronstable_builtin.web.documents.as_json import SPREAD, describe_event
+from cronstable_builtin.web.limits.job_limit import HIDDEN_ERROR, JobLimit
 from cronstable_builtin.web.server.streams import encode_event
 
 MAX_EVENTS: Final = 2_000
@@ -142,16 +143,16 @@ class EventLog:
             self._added.set()
         self._added = None
 
-    def open_reader(self, last_id: str, kinds: frozenset[str]) -> EventReader:
+    def open_reader(self, last_id: str, kinds: frozenset[str], limit: JobLimit | None = None) -> EventReader:
         """Return a reader of the events after ``last_id`` (default: from now on) of ``kinds`` (default: all)."""
         self._note_first_client()
         if not last_id:
-            return EventReader(self, self.last, kinds, "")
+            return EventReader(self, self.last, kinds, limit, "")
         prefix, _, number = last_id.partition(":")
         known = prefix == self._id_prefix and number.isascii() and number.isdigit() and len(number) < 16
         if not known or int(number) > self.last:
-            return EventReader(self, self.last, kinds, "the node or its service restarted")
-        return EventReader(self, int(number), kinds, "")
+            return EventReader(self, self.last, kinds, limit, "the node or its service restarted")
+        return EventReader(self, int(number), kinds, limit, "")
 
     def format_id(self, number: int) -> str:
         """Return the id that clients see for the event with this sequence number."""
@@ -192,11 +193,45 @@ class EventLog:
         return entry.encoded
 
 
+class LimitedEvents(Struct, frozen=True):
+    """The events that a token with ``jobs`` gets. All tokens share one log, so that each event is kept once."""
+
+    log: EventLog
+    limit: JobLimit
+
+    def open_reader(self, last_id: str, kinds: frozenset[str]) -> EventReader:
+        """Act like ``EventLog.open_reader``."""
+        return self.log.open_reader(last_id, kinds, self.limit)
+
+
+EventSource: TypeAlias = EventLog | LimitedEvents
+
+
+def _limit_event(entry: _NumberedEvent, limit: JobLimit) -> _NumberedEvent | None:
+    """Return an event as a token with ``jobs`` gets it, if it does. mypy refuses a kind that is missing here."""
+    match event := entry.event:
+        case RunStarted(run):
+            return entry if run.key.job in limit else None
+        case RunFinished(row):
+            return entry if row.key.job in limit else None
+        case Decided(record):
+            return entry if record.job in limit else None
+        case RemoteChange(job):
+            return entry if job in limit else None
+        case Reloaded():
+            return _NumberedEvent(entry.number, entry.kind, replace(event, error=event.error and HIDDEN_ERROR))
+        case LeaderChanged() | QuorumChanged() | ClusterState():
+            return entry
+
+
 class EventReader:
     """The ``Source`` for one client of GET /events."""
 
-    def __init__(self, log: EventLog, after: int, kinds: frozenset[str], reset_reason: str) -> None:
+    def __init__(
+        self, log: EventLog, after: int, kinds: frozenset[str], limit: JobLimit | None, reset_reason: str
+    ) -> None:
         self._log = log
+        self._limit = limit
         self._after = after
         self._kinds = kinds
         self._reset_reason = reset_reason
@@ -212,7 +247,8 @@ class EventReader:
         while not chunk:
             await self._log.wait_after(self._after)
             entries, lost = self._log.read_after(self._after)
-            wanted = [self._log.encode(e) for e in entries if not self._kinds or e.kind in self._kinds]
+            shown = entries if self._limit is None else filter(None, (_limit_event(e, self._limit) for e in entries))
+            wanted = [self._log.encode(e) for e in shown if not self._kinds or e.kind in self._kinds]
             chunk = (self._encode_reset("events were missed") if lost else b"") + b"".join(wanted)
             self._after = entries[-1].number
         return chunk

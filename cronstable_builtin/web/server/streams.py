@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import AsyncGenerator, Mapping
+import math
+from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from typing import Final, Protocol
 
 import anyio
 from aiohttp import web
 
-from cronstable.api import Clock
+from cronstable.api import Clock, Seconds
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.web.server.responses import fail
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
@@ -52,7 +53,7 @@ class Streams:
         self._clock = clock
         self._log = log
         self._tls_contexts = tls_contexts
-        self._scopes: set[anyio.CancelScope] = set()
+        self._scopes: dict[anyio.CancelScope, tuple[web.Request, Seconds]] = {}  # with the boot time of the start
         self._ended = False
 
     @property
@@ -63,8 +64,14 @@ class Streams:
     async def end(self, _: web.Application | None = None) -> None:
         """End all streams, so that they do not delay shutdown."""
         self._ended = True
-        for scope in tuple(self._scopes):
-            scope.cancel()
+        self.end_where(lambda _request, _age: True)
+
+    def end_where(self, must_end: Callable[[web.Request, Seconds], bool]) -> None:
+        """End the streams that ``must_end`` selects by request and age. A download cannot resume, so it has no age."""
+        now = self._clock.now().boot
+        for scope, (request, started) in tuple(self._scopes.items()):
+            if must_end(request, max(0.0, now - started)):
+                scope.cancel()
 
     def check_capacity(self) -> None:
         """Fail with 503 if the service is stopping or the stream limit is reached."""
@@ -83,14 +90,14 @@ class Streams:
         response = web.StreamResponse(headers=headers)
         response.force_close()
         with anyio.CancelScope() as scope:
-            self._scopes.add(scope)
+            self._scopes[scope] = request, self._clock.now().boot
             try:
                 await response.prepare(request)
                 await self._send_chunks(request, response, source)
             except ConnectionError:
                 self._log.debug("web: the client of %s disconnected", request.rel_url.raw_path)
             finally:
-                self._scopes.discard(scope)
+                del self._scopes[scope]
         return response
 
     async def download(
@@ -102,7 +109,7 @@ class Streams:
         self.check_capacity()
         response, is_sent = web.StreamResponse(headers=headers), False
         with anyio.CancelScope() as scope:
-            self._scopes.add(scope)
+            self._scopes[scope] = request, math.inf
             try:
                 await response.prepare(request)
                 async with aclosing(chunks):
@@ -114,7 +121,7 @@ class Streams:
             except OSError as error:
                 self._log.info("web: the download of %s has failed: %r", request.rel_url.raw_path, error)
             finally:
-                self._scopes.discard(scope)
+                del self._scopes[scope]
                 if not is_sent and request.transport is not None:
                     request.transport.abort()
         return response

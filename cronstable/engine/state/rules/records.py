@@ -40,6 +40,7 @@ class WriteKind(StrEnum):
     SLOT = "slot"
     LOG = "log"
     FLEET = "fleet"
+    ACTION = "action"
 
 
 RECORDS_KEPT: Final[Mapping[WriteKind, int]] = {

@@ -1,0 +1,108 @@
+"""Records this node's commands and reloads in the state store, and reads the records that it can reach there."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from attrs import define
+from msgspec import to_builtins
+
+from cronstable.config import Config
+from cronstable.config.current import Current
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import WriteKind
+from cronstable.model.clock import Clock
+from cronstable.model.decoding import decode_as
+from cronstable.plugin.contract.commands import Action, Actor, Command, CommandOutcome, PauseJobs, RerunJobs, ResumeJobs
+from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.control.actions import records, wording
+from cronstable_builtin.web.settings import Token, WebSettings
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class ActionLog:
+    """Queues its writes, so that an outage of the store blocks no command. Memory has what the store lacks."""
+
+    _current: Current
+    _state: StateClient
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._unstored: dict[str, deque[Action]] = {}  # by stream
+        self._jobs, self._tokens = self._current.jobs, _find_tokens(self._current.config)
+
+    async def record(
+        self, command: Command, by: Actor, execute: Callable[[], Awaitable[CommandOutcome]]
+    ) -> CommandOutcome:
+        """Execute a command and record it. A cancelled one is recorded too, because it may have taken effect."""
+        action, outcome = wording.add_command(self._make_blank(by), command), None
+        try:
+            outcome = await execute()
+        finally:
+            action = wording.add_outcome(action, command, outcome)
+            is_group = isinstance(command, RerunJobs | PauseJobs | ResumeJobs)
+            self._log.info("%s", wording.format_log_line(action, is_group=is_group))
+            self._store(replace(action, jobs=tuple(dict.fromkeys((*action.jobs, *wording.list_affected(outcome))))))
+        return outcome
+
+    def record_reload(self) -> None:
+        """Record the jobs and the tokens that differ from those of the last call."""
+        jobs, tokens = self._current.jobs, _find_tokens(self._current.config)
+        changes = {} if jobs is self._jobs else records.list_job_changes(self._jobs, jobs)
+        by = Actor("", "reload")
+        for detail, names in changes.items():
+            if names:
+                self._store(replace(self._make_blank(by), kind="reload", jobs=tuple(names), detail=detail))
+        if labels := sorted(
+            label for label in {*tokens, *self._tokens} if tokens.get(label) != self._tokens.get(label)
+        ):
+            self._store(replace(self._make_blank(by), kind="reload", tokens=tuple(labels), detail="changed"))
+        self._jobs, self._tokens = jobs, tokens
+
+    def _make_blank(self, by: Actor) -> Action:
+        return Action(self._ids.token(8), self._clock.now().wall, self._current.node, "", by)
+
+    def _store(self, action: Action) -> None:
+        stream = records.choose_stream(action)
+        unstored = self._unstored.setdefault(stream, deque(maxlen=records.KEPT))
+        for part in records.fit(action):
+            unstored.append(part)
+            if write := self._state.write(WriteKind.ACTION, stream, to_builtins(part), keep=records.KEPT):
+                write.on_over = partial(_forget, unstored, part)
+
+    async def read(
+        self, is_wanted: Callable[[Action], bool], limit: int, depth: int
+    ) -> tuple[list[Action], str | None]:
+        """Return the newest wanted actions among the last ``depth`` of each stream, and why some may be missing."""
+        found = [action for actions in self._unstored.values() for action in actions if is_wanted(action)]
+        streams = await self._state.streams(f"{records.PREFIX}/")
+        is_whole = streams is not None
+        for stream in streams or ():
+            rows = await self._state.read(stream, limit=min(depth, records.KEPT))
+            is_whole &= rows is not None
+            actions = filter(None, (decode_as(Action, row) for row in rows or ()))
+            found = records.take_newest([*found, *filter(is_wanted, actions)], limit)
+        problem = None
+        if self._state.configured and not is_whole:
+            problem = f"the state store of {self._current.node} does not answer"
+        elif not self._state.is_lasting:
+            problem = f"{self._current.node} has no state store on disk, so it has only the actions since its start"
+        return records.take_newest(found, limit), problem
+
+
+def _forget(unstored: deque[Action], action: Action, is_stored: bool) -> None:
+    if is_stored:
+        with suppress(ValueError):
+            unstored.remove(action)
+
+
+def _find_tokens(config: Config) -> Mapping[str, Token]:
+    web = config.settings.get("web")
+    return {token.label: token for token in web.tokens} if isinstance(web, WebSettings) else {}

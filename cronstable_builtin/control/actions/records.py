@@ -1,0 +1,70 @@
+"""Decides how actions are stored, which of them a reader gets, and what a reload has changed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from fnmatch import fnmatchcase
+from functools import cache
+from typing import Final
+
+from cronstable.engine.state.rules.records import make_stream_name
+from cronstable.model.definition import definitions
+from cronstable.model.job import Job
+from cronstable.plugin.contract.commands import Action
+from cronstable_builtin.control.actions.wording import MAX_TEXT
+
+PREFIX: Final = "actions"
+KEPT: Final = 1000
+"""The records that each stream keeps."""
+JOBS_PER_RECORD: Final = 200
+
+
+def choose_stream(action: Action) -> str:
+    """Return an action's stream. Each token has two, so that frequent starts push out nothing but their like."""
+    if action.kind == "reload":
+        return make_stream_name(PREFIX, "reloads")
+    token = action.by.label.rpartition(" via ")[2]
+    return make_stream_name(PREFIX, "starts" if action.kind == "start" else "others", token)
+
+
+def fit(action: Action) -> list[Action]:
+    """Return the records of an action. Each is small enough for a message to another node."""
+    by = replace(action.by, reason=action.by.reason[:MAX_TEXT])
+    action = replace(action, by=by, detail=action.detail[:MAX_TEXT], result=action.result[:MAX_TEXT])
+    starts = range(0, max(1, len(action.jobs)), JOBS_PER_RECORD)
+    return [replace(action, id=f"{action.id}-{at}", jobs=action.jobs[at : at + JOBS_PER_RECORD]) for at in starts]
+
+
+def make_filter(
+    selections: Sequence[Sequence[str]], jobs: Collection[str], get_present: Callable[[str], str]
+) -> Callable[[Action], bool]:
+    """Return the test of ``Actions.read``. An action under a job's former name concerns that job."""
+
+    @cache
+    def is_selected(job: str) -> bool:
+        names = job, get_present(job)
+        return all(any(name == p or fnmatchcase(name, p) for name in names for p in each) for each in selections)
+
+    @cache
+    def reaches(pattern: str) -> bool:
+        return any(fnmatchcase(name, pattern) and is_selected(name) for name in jobs)
+
+    return lambda action: not selections or any(map(is_selected, action.jobs)) or any(map(reaches, action.patterns))
+
+
+def take_newest(actions: Iterable[Action], limit: int) -> list[Action]:
+    """Return the newest actions first. A record may have been stored twice."""
+    return sorted({each.id: each for each in actions}.values(), key=lambda each: (each.at, each.id))[::-1][:limit]
+
+
+def list_job_changes(old: Mapping[str, Job], new: Mapping[str, Job]) -> dict[str, list[str]]:
+    """Return the jobs that were added, changed and removed. A job that has only moved in its file is the same."""
+    pairs = ((old[name], job) for name, job in new.items() if name in old)
+    suspects = [job.name for before, job in pairs if replace(before, source=job.source) != job]
+    defined = zip(*(definitions(jobs[name] for name in suspects) for jobs in (old, new)), strict=True)
+    return {
+        "added": [name for name in new if name not in old],
+        "changed": [job.name for (job, before), (_, after) in defined if before != after],
+        "removed": [name for name in old if name not in new],
+    }

@@ -1,0 +1,135 @@
+"""Puts a command and its outcome into words, for the record of actions and for the log.
+
+Parameters and idempotency keys are left out, because they may be secret.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final, assert_never
+
+from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.model.printable import format_count
+from cronstable.plugin.contract.commands import (
+    Action,
+    CancelRun,
+    Command,
+    CommandOutcome,
+    DismissOccurrences,
+    Done,
+    Drain,
+    Pause,
+    PauseJobs,
+    Refused,
+    RerunJobs,
+    RerunOccurrence,
+    Resume,
+    ResumeJobs,
+    Shutdown,
+    StartRun,
+    Undrain,
+)
+
+MAX_TEXT: Final = 500
+_NOUNS: Final = {"cancel": "cancellation", "dismiss": "dismissal", "confirm": "confirmation", "resume": "resumption"}
+
+
+def add_command(blank: Action, command: Command) -> Action:
+    """Return the action of a command. ``blank`` has its time, its node and its sender."""
+    match command:
+        case StartRun():
+            detail = "" if command.scheduled_at is None else f"for {_format_time(command.scheduled_at)}"
+            return replace(blank, kind="start", jobs=(command.job,), forced=command.force, detail=detail)
+        case RerunOccurrence():
+            return replace(blank, kind="rerun", jobs=(command.job,), forced=command.force, detail=_place(command.node))
+        case RerunJobs():
+            return replace(blank, kind="rerun", jobs=tuple(dict.fromkeys(each.job for each in command.occurrences)))
+        case DismissOccurrences():
+            kind, by = "confirm" if command.succeeded else "dismiss", replace(blank.by, reason=command.reason)
+            return replace(blank, kind=kind, by=by, jobs=(command.job,), detail=_place(command.node))
+        case CancelRun():
+            return replace(blank, kind="cancel", jobs=(command.job,), detail="on all nodes" * command.all_nodes)
+        case Pause() | PauseJobs():
+            by, detail = replace(blank.by, reason=command.note), f"until {_format_time(command.until)}"
+            return _add_jobs(replace(blank, kind="pause", by=by, detail=detail), command)
+        case Resume() | ResumeJobs():
+            return _add_jobs(replace(blank, kind="resume"), command)
+        case Drain():
+            return replace(blank, kind="drain", forced=command.force)
+        case Undrain():
+            return replace(blank, kind="undrain")
+        case Shutdown():
+            return replace(blank, kind="shutdown")
+        case _:
+            assert_never(command)
+
+
+def _add_jobs(action: Action, command: Pause | PauseJobs | Resume | ResumeJobs) -> Action:
+    if isinstance(command, Pause | Resume):
+        return replace(action, jobs=(command.job,))
+    return replace(action, jobs=command.jobs, patterns=command.patterns)
+
+
+def _place(node: str | None) -> str:
+    return f"on {node}" if node else ""
+
+
+def _format_time(at: float) -> str:
+    try:
+        return format_scheduled_at(int(at))
+    except (ValueError, OverflowError, OSError):
+        return str(at)
+
+
+def add_outcome(action: Action, command: Command, outcome: CommandOutcome | None) -> Action:
+    """Return the action with its outcome, which is None if the sender has stopped waiting."""
+    if outcome is None:
+        return replace(action, outcome="unknown", result="the request has ended before its answer")
+    if not isinstance(outcome, Done):
+        why = outcome.reason if isinstance(outcome, Refused) else "there is no such job"
+        return replace(action, outcome="refused", result=why)
+    repeat = "a repeated delivery" if outcome.duplicate else None
+    return replace(action, result=", ".join(filter(None, (_describe_done(command, outcome), repeat, outcome.message))))
+
+
+def _describe_done(command: Command, done: Done) -> str | None:
+    detail = None
+    if isinstance(command, DismissOccurrences) and command.incident:
+        detail = "closed the failure"
+    elif done.detail is not None:
+        unit = "run" if isinstance(command, CancelRun) else "job"
+        count = f"{done.detail} {unit}{'' if done.detail == 1 else 's'}"
+        detail = f"run {done.detail}" if isinstance(command, StartRun) else count
+    if done.cancelled is not None and (waiting := sum(each.waiting for each in done.cancelled.nodes)):
+        detail = f"{detail} and {format_count(waiting, 'waiting attempt')}"
+    if done.reruns:
+        detail = f"{format_count(len(done.reruns), 'occurrence')} from {_format_time(done.reruns[0].scheduled_at)}"
+    if left_out := sum(isinstance(each, Refused) for each in done.outcomes):
+        detail = f"{left_out} left out"
+    if done.dismissed:
+        count = format_count(sum(each.count for each in done.dismissed), "occurrence")
+        detail = f"{count} from {_format_time(done.dismissed[0].first)}"
+    return detail
+
+
+def list_affected(outcome: CommandOutcome | None) -> list[str]:
+    """Return the jobs that a command has rerun or given up, including the descendants."""
+    if not isinstance(outcome, Done):
+        return []
+    parts = (name for each in outcome.outcomes for name in list_affected(each))
+    return [*(each.job for each in outcome.reruns), *outcome.blocked, *parts]
+
+
+def format_log_line(action: Action, *, is_group: bool) -> str:
+    """Return an action as one line. ``is_group``: its command can name several jobs."""
+    by, names = action.by, ", ".join((*action.jobs, *action.patterns))
+    words = (
+        "forced" * action.forced,
+        _NOUNS.get(action.kind, action.kind),
+        names and f"of job{'s' * is_group} {names}",
+        action.detail,
+        by.reason and f'with the {"note" if action.kind == "pause" else "reason"} "{by.reason[:MAX_TEXT]}"',
+        f"by {by.label} ({by.channel}{by.alias and f', as {by.alias}'}):",
+        action.outcome + (action.result and f"{',' if action.outcome == 'done' else ':'} {action.result}"),
+    )
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in " ".join(filter(None, words)))

@@ -1,0 +1,80 @@
+"""``cronstable actions``, which says who has done what, when and why."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Final
+
+import click
+
+from cronstable.cli.terminal import WARNING, Cell, format_time, sanitize, show_json, show_table
+from cronstable_builtin.answers.actions import ActionJson, ActionsJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+
+DEFAULT_COUNT: Final = 20
+COUNT_IN_PERIOD: Final = 1000
+NAMES_SHOWN: Final = 5
+_HEADINGS: Final = ("TIME", "WHO", "ACTION", "JOBS", "NODE", "RESULT", "REASON")
+
+
+@click.command("actions", epilog=EPILOG)
+@click.argument("patterns", metavar="[JOB]...", nargs=-1, type=JOB)
+@node_options
+@period_options
+@click.option("-n", "count", type=click.IntRange(1, 10_000), help="Actions to show: 20, or 1,000 with --since.")
+@click.option("--json", "as_json", is_flag=True, help="Print the response of GET /actions as JSON.")
+def actions_command(
+    patterns: tuple[str, ...],
+    node: NodeClient,
+    first: Bound | None,
+    last: Bound | None,
+    count: int | None,
+    as_json: bool,
+) -> None:
+    """List who has started, rerun, cancelled, dismissed, paused or resumed jobs, or drained a node, newest first.
+
+    The list covers all nodes, and also has each reload that has changed a job or a token. JOB is a name, or a pattern
+    with * and ?. WHO is the label of the caller's token. A name after "as" is the caller's own word.
+
+    \b
+    cronstable actions charge-cards
+    cronstable actions --since 7d --json
+
+    Exit code: 0 on success, even if a warning calls the list incomplete, 1 if the request fails, 2 for wrong usage.
+    """
+    query = build_period_query(node, patterns, first, last)
+    query.append(("limit", count or (DEFAULT_COUNT if first is None else COUNT_IN_PERIOD)))
+    try:
+        document = fetch_period(node, ActionsJson, "/actions", query)
+    except ErrorResponse as error:
+        if error.status == HTTPStatus.NOT_FOUND and "/actions" in str(error):
+            raise NodeError(f"{node.label} keeps no record of actions; that needs version 2.7") from None
+        raise
+    if as_json:
+        show_json(document)
+    elif actions := to_rows(document.get("actions")):
+        show_table(_HEADINGS, [*map(_format_action, actions)], stack=("REASON", "RESULT", "NODE"), optional=("REASON",))
+    else:
+        click.echo("no actions")
+    if document.get("truncated") and not as_json:
+        click.echo("cronstable: there are older actions; -n shows more", err=True)
+    for problem in document.get("problems") or ():
+        click.echo(f"cronstable: the list is incomplete: {sanitize(problem)}", err=True)
+
+
+def _format_action(row: ActionJson) -> list[Cell]:
+    caller, alias, outcome = row.get("caller") or "-", row.get("by"), row.get("outcome")
+    names = [*row.get("jobs", ()), *row.get("patterns", ()), *(f"token {label}" for label in row.get("tokens", ()))]
+    more = f" and {len(names) - NAMES_SHOWN} more" if names[NAMES_SHOWN:] else ""
+    what = " ".join(filter(None, ("forced" if row.get("forced") else "", row.get("action"), row.get("detail"))))
+    return [
+        Cell(format_time(row.get("at"))),
+        Cell(sanitize(f"{caller} (as {alias})" if alias else caller), "bold"),
+        Cell(sanitize(what)),
+        Cell(sanitize(", ".join(names[:NAMES_SHOWN]) + more)),
+        Cell(sanitize(row.get("node"))),
+        Cell(sanitize(": ".join(filter(None, (outcome, row.get("result"))))), "" if outcome == "done" else WARNING),
+        Cell(sanitize(row.get("reason"))),
+    ]

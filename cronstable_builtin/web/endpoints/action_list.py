@@ -1,0 +1,62 @@
+"""GET /actions: who has done what, when and why."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from aiohttp import web
+
+from cronstable.api import Action
+from cronstable_builtin.answers.actions import ActionJson, ActionsJson
+from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.endpoints.periods import _ANY_SINCE, _PERIOD, _parse_period
+from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.responses import fail, mark_truncated, parse_limit
+from cronstable_builtin.web.server.routes import Query, get
+
+DEFAULT_LIMIT: Final = 100
+MAX_LIMIT: Final = 10_000
+
+_LIMIT: Final = Query("limit", "Return only the newest N entries", {"type": "integer", "minimum": 1})
+
+
+class ActionListEndpoint:
+    """The handler that reads the record of actions."""
+
+    def __init__(self, context: ApiContext) -> None:
+        self._context = context
+
+    @get(
+        "/actions", "List who has done what, when and why", ActionsJson, 400, 404, query=(*_PERIOD, _ANY_SINCE, _LIMIT)
+    )
+    async def _get_actions(self, request: web.Request) -> web.Response:
+        first, last = _parse_period(request, self._context.wall, None)
+        limit, jobs = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT), request.query.getall("job", [])
+        if (record := (await self._context.refresh_runs()).actions) is None:
+            fail(404, "this host keeps no record of actions")
+        # Another node's clock may be ahead, so only `to` leaves out later actions.
+        before = last + 1 if "to" in request.query else math.inf
+        found, problems = await record.read(first, before, limit + 1, *filter(None, [jobs]))
+        response = await self._context.respond_from_thread(
+            lambda: ActionsJson(actions=[*map(_describe, found[:limit])], problems=[*problems])
+        )
+        return mark_truncated(response, len(found) > limit)
+
+
+def _describe(action: Action) -> ActionJson:
+    return {
+        "at": format_time(action.at),
+        "node": action.node,
+        "action": action.kind,
+        "forced": action.forced,
+        "jobs": [*action.jobs],
+        "patterns": [*action.patterns],
+        "detail": action.detail,
+        "caller": action.by.label,
+        "by": action.by.alias,
+        "reason": action.by.reason,
+        "outcome": action.outcome,
+        "result": action.result,
+        "tokens": [*action.tokens],
+    }
