@@ -13,6 +13,7 @@ RELATED = {
     "builtin": ["unit/config"],
     "check_ins": ["scenarios/reporting"],
     "cluster": ["unit/test_facades.py"],
+    "control": ["scenarios/access"],
     "cron": ["scenarios/schedule"],
     "dispatcher": ["scenarios/gate", "scenarios/stories"],
     "ending": ["scenarios/recovery", "scenarios/retry", "scenarios/runs"],
@@ -27,6 +28,7 @@ RELATED = {
     "reporting": ["scenarios/audit/test_one_state.py", "scenarios/recovery"],
     "scope": ["scenarios/state", "unit/engine/state"],
     "statsd": ["scenarios/daemon/test_observers.py"],
+    "web": ["scenarios/access"],
 }
 """The tests that cover a part of the product, but are named after another."""
 STORIES = Path("tests/scenarios/stories")

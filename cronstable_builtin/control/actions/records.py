@@ -62,7 +62,7 @@ def list_job_changes(old: Mapping[str, Job], new: Mapping[str, Job]) -> dict[str
     """Return the jobs that were added, changed and removed. A job that has only moved in its file is the same."""
     pairs = ((old[name], job) for name, job in new.items() if name in old)
     suspects = [job.name for before, job in pairs if replace(before, source=job.source) != job]
-    defined = zip(*(definitions(jobs[name] for name in suspects) for jobs in (old, new)), strict=True)
+    defined = zip(definitions(old[name] for name in suspects), definitions(new[name] for name in suspects), strict=True)
     return {
         "added": [name for name in new if name not in old],
         "changed": [job.name for (job, before), (_, after) in defined if before != after],

@@ -1,0 +1,115 @@
+"""What a limited token may do, also where a chain or a pool connects two teams."""
+
+import anyio
+import pytest
+
+from tests.daemons import DUE, virtual
+from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, job
+
+TOKENS = {
+    "admin": CONTROL,
+    "web": {**CONTROL, "jobs": ["web-*", "sitemap"]},
+    "billing": {**CONTROL, "jobs": ["billing-*"]},
+    "support": {"scopes": ["view", "start"], "jobs": ["billing-resend"]},
+    "shop": {"scopes": ["start"]},
+}
+NIGHT = {"scheduledAt": "2027-01-15T08:00:00Z"}
+CHAIN = job("billing-invoice", onMissed="run-all"), job("web-report", None, after="billing-invoice")
+
+
+@virtual
+async def test_the_scope_start_allows_only_a_start_without_force():
+    async with StoreSite(job("billing-resend"), job("billing-charge"), tokens=TOKENS).running() as site:
+        node = await site.start()
+        table = [
+            ("shop", "/jobs/billing-charge/start", {}, 200),
+            ("shop", "/whoami", None, 200),
+            ("shop", "/jobs/billing-charge/start?force=true", {}, 403),
+            ("shop", "/jobs/billing-charge/start?force=false&force=true", {}, 200),
+            ("shop", "/jobs/billing-charge/logs/text", None, 403),
+            ("shop", "/jobs", None, 403),
+            ("shop", "/shutdown", {}, 403),
+            ("support", "/jobs/billing-resend/start", {}, 200),
+            ("support", "/jobs/billing-resend/runs", None, 200),
+            ("support", "/jobs/billing-charge/start", {}, 404),
+            *(("support", f"/jobs/billing-resend/{end}", {}, 403) for end in ("cancel", "pause", "rerun", "dismiss")),
+        ]
+        assert [(*row[:3], (await site.ask(node, *row[:3])).status) for row in table] == table
+        assert not any(action["forced"] for action in (await site.list_actions(node, "admin"))[0])
+
+
+@pytest.mark.parametrize("kind", SITES)
+@pytest.mark.parametrize(
+    ("selection", "paused"),
+    [
+        ({"all": True}, ["sitemap", "web-cache", "web-later"]),
+        ({"patterns": ["*-cache"]}, ["web-cache"]),
+        ({"patterns": ["web-*"], "jobs": ["sitemap"]}, ["sitemap", "web-cache", "web-later"]),
+    ],
+)
+@virtual
+async def test_a_pattern_pauses_only_the_tokens_jobs(kind, selection, paused):
+    jobs = [job(name) for name in ("web-cache", "sitemap", "billing-cache")]
+    async with SITES[kind](*jobs, tokens=TOKENS).running() as site:
+        nodes = await site.start_all()
+        await anyio.sleep(10)
+        assert (await site.ask(nodes[1], "web", "/pause", selection)).status == 200
+        await nodes[0].reload(*jobs, job("web-later"), job("billing-later"))
+        assert sorted(nodes[0].snapshot().paused) == paused
+        await site.ask(nodes[0], "admin", "/pause", {"all": True})
+        await site.ask(nodes[0], "web", "/resume", {"all": True})
+        assert sorted(nodes[0].snapshot().paused) == ["billing-cache", "billing-later"]
+
+
+@virtual
+async def test_a_child_of_another_team_is_blocked_alike_and_follows_the_parents_repair():
+    async with StoreSite(*CHAIN, tokens=TOKENS).running() as site:
+        site.failing, site.script = {"billing-invoice"}, lambda process: setattr(process, "stderr", b"card 4711\n")
+        _, node = await site.start_all()
+        await site.wait_until(70)
+        own, whole = [(await site.ask(node, token, "/jobs/web-report")).json for token in ("web", "admin")]
+        assert (own["health"], own["to_repair"], own["parents"]) == (whole["health"], 1, ["billing-invoice"])
+        listed = await site.ask(node, "web", "/audit/to-repair")
+        for repair in (own["next_repair"]["repair"], listed.json["undone"][0]["repair"]):
+            assert repair["note"] == "your token does not reach billing-invoice, so ask its owners"
+        assert "4711" not in listed.text + (await site.ask(node, "web", "/audit")).text
+        plan = (await site.ask(node, "web", "/audit/repair-plan")).json
+        assert (plan["queues"], [each["job"] for each in plan["left_out"]]) == ([], ["web-report"])
+
+        site.failing, site.script = set(), lambda process: None
+        rerun = await site.ask(node, "billing", "/jobs/billing-invoice/rerun", NIGHT)
+        assert [each["job"] for each in rerun.json["occurrences"]] == ["billing-invoice"]
+        await anyio.sleep(20)
+        assert [(start.job, start.at) for start in site.starts[1:]] == [("billing-invoice", DUE), ("web-report", DUE)]
+        ((action,), _) = await site.list_actions(node, "web")
+        assert (action["action"], action["caller"], action["jobs"]) == ("rerun", "billing", ["web-report"])
+
+        forced = await site.ask(node, "billing", "/jobs/billing-invoice/rerun", {**NIGHT, "force": True})
+        await anyio.sleep(20)
+        assert (forced.status, len(site.starts)) == (409, 3)
+        assert "web-report" in forced.json["error"]
+
+
+@virtual
+async def test_a_shared_pool_shows_its_holders_and_another_pool_is_hidden():
+    jobs = job("billing-a", pool="db"), job("web-a", pool="db"), job("billing-b", pool="bank")
+    pools = {"db": {"limit": 1}, "bank": {"limit": 1}}
+    async with StoreSite(*jobs, tokens=TOKENS, pools=pools, lasts=100).running() as site:
+        nodes = await site.start_all()
+        await site.wait_until(10)
+        for node in nodes:
+            (pool,) = (await site.ask(node, "web", "/summary")).json["pools"]
+            assert (pool["name"], pool["active"], pool["waiting"]) == ("db", ["billing-a"], 1)
+
+
+@virtual
+async def test_a_run_stays_with_its_team_after_a_rename():
+    async with StoreSite(job("old", command="same"), tokens=TOKENS, lasts=100).running() as site:
+        site.script = lambda process: setattr(process, "stderr", b"half done\n")
+        node = await site.start()
+        await site.wait_until(5)
+        await node.reload(job("web-new", command="same"))
+        await anyio.sleep(5)
+        stream = await site.ask(node, "web", "/jobs/web-new/logs", wait=1)
+        assert "half done" in stream.text
+        assert not stream.is_over
