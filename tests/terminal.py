@@ -20,9 +20,9 @@ import anyio
 from multidict import CIMultiDict, MultiDict
 
 from cronstable.cli.main import run
-from cronstable_builtin.remote import node_options
-from cronstable_builtin.remote.client import Message, NodeClient
-from cronstable_builtin.remote.repair import backfill, rerun_plans
+from cronstable_builtin.remote import node_options, polling
+from cronstable_builtin.remote.client import NodeClient
+from cronstable_builtin.remote.repair import backfill
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
 from cronstable_builtin.web.server.responses import ApiError
@@ -59,13 +59,6 @@ async def type_in(node, line):
                 declared.append(_find_route(chosen, method, path)[0].response)
                 return answer
 
-            def stream(self, path, after="", idle=None):
-                """Each "hello" makes a waiting command read the history."""
-                assert path.startswith("/events"), path
-                while True:
-                    sleep(1)
-                    yield Message("hello", {}, "")
-
             def _parse_object(self, kind, status, body):
                 assert status != 200 or kind is declared[-1], "the command expects another type than the route's"
                 return super()._parse_object(kind, status, body)
@@ -83,7 +76,7 @@ async def type_in(node, line):
     with (
         patch.object(node_options, "select_node", select_node),
         patch.object(backfill, "NodeTimer", lambda _: timer),
-        patch.object(rerun_plans, "threading", SimpleNamespace(Event=lambda: SimpleNamespace(wait=sleep))),
+        patch.object(polling, "threading", SimpleNamespace(Event=lambda: SimpleNamespace(wait=sleep))),
         redirect_stdout(output),
         redirect_stderr(output),
     ):

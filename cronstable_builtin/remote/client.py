@@ -26,7 +26,7 @@ from cronstable_builtin.answers.common import Answer, ErrorJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
 
 if TYPE_CHECKING:
-    from cronstable_builtin.answers.events import LogEndJson, LogGapJson, LogStartJson, StartedEventJson, UnfinishedJson
+    from cronstable_builtin.answers.events import LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
     from cronstable_builtin.answers.logs import LogLineJson
 
 NODE_TIMEOUT: Final[Seconds] = 10.0
@@ -44,15 +44,14 @@ MAX_PATH_BYTES: Final = 8_190
 """A node refuses a request whose path and query are longer."""
 READ_BYTES: Final = 256 << 10
 LOOPBACK_FOR_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": "::1"}
-RECONNECT_INTERVAL: Final[Seconds] = 1.0
-MAX_RECONNECTS: Final = 60
+_PROXY_FAILURES: Final = (502, 503, 504)
 _DATE_ERRORS: Final = (9, 10)
 """OpenSSL's codes for a trusted certificate that is not yet valid, or has expired."""
 
 _Answer = TypeVar("_Answer", bound=Answer)
 _Object = TypeVar("_Object", bound=Mapping[str, object])
 
-EventData: TypeAlias = "LogStartJson | LogLineJson | LogGapJson | UnfinishedJson | LogEndJson | StartedEventJson"
+EventData: TypeAlias = "LogStartJson | LogLineJson | LogGapJson | UnfinishedJson | LogEndJson"
 """The data of the events that commands read. The name of an event says which it has."""
 Opener: TypeAlias = Callable[[Seconds], http.client.HTTPConnection]
 """A function that creates an unopened connection with the given timeout."""
@@ -72,7 +71,7 @@ class ErrorResponse(NodeError):
 
 
 class ConnectionLost(NodeError):
-    """A connection that could not be opened, broke or timed out."""
+    """A connection that could not be opened, broke or timed out. It may be that of a proxy to the node."""
 
 
 class Message(Struct, frozen=True):
@@ -163,6 +162,8 @@ class NodeClient:
     proxy_login: bytes = field(default=b"", repr=False)
     token_source: str = ""
     """The file or variable that ``token`` came from."""
+    token_hint: str = "--token-file names a file with a token"
+    """What to say if the node needs a token, and there is none."""
 
     def get(self, kind: type[_Answer], path: str, timeout: Seconds = NODE_TIMEOUT) -> _Answer:
         """Fetch the JSON object at ``path``, or raise ``NodeError``."""
@@ -174,7 +175,7 @@ class NodeClient:
         rows = _parse_json(body)
         if status != http.HTTPStatus.OK or not isinstance(rows, list):
             self._parse_object(ErrorJson, status, body)
-            raise NodeError(self._describe_bad_response(status))
+            raise self._explain_bad_response(status)
         return to_rows(rows)
 
     def get_runs(self, job: str, query: str = "") -> list[RunRowJson]:
@@ -212,7 +213,7 @@ class NodeClient:
             with closing(response):
                 if response.status != http.HTTPStatus.OK:
                     self._parse_object(ErrorJson, response.status, response.read(MAX_RESPONSE_BYTES))
-                    raise NodeError(self._describe_bad_response(response.status))
+                    raise self._explain_bad_response(response.status)
                 sock.settimeout(STREAM_TIMEOUT)
                 with closing(_parse_events(response)) as messages:
                     for message in messages:
@@ -270,18 +271,25 @@ class NodeClient:
     def _parse_object(self, kind: type[_Answer], status: int, body: bytes) -> _Answer:
         document: ErrorJson | None = _parse_json(body)
         if not isinstance(document, dict):
-            raise NodeError(self._describe_bad_response(status))
+            raise self._explain_bad_response(status)
         if status == http.HTTPStatus.UNAUTHORIZED and self.token is not None and self.token_source:
             raise ErrorResponse(f"{self.label}: the token in {self.token_source} was refused", status, document)
         if status != http.HTTPStatus.OK:
-            hint = "; --token-file names a file with a token" if status == http.HTTPStatus.UNAUTHORIZED else ""
+            hint = f"; {self.token_hint}" if status == http.HTTPStatus.UNAUTHORIZED else ""
             raise ErrorResponse(f"{self.label}: {document.get('error', f'status {status}')}{hint}", status, document)
         return cast("_Answer", document)
 
-    def _describe_bad_response(self, status: int) -> str:
+    def _explain_bad_response(self, status: int) -> NodeError:
+        text = f"{self.label} answers {status}"
+        if status == http.HTTPStatus.UNAUTHORIZED and self.proxy_login:
+            return NodeError(f"{text}: the proxy has refused the user or the password")
         if status == http.HTTPStatus.UNAUTHORIZED:
-            return f"{self.label} answers 401; if a proxy needs a password, use https://USER:PASSWORD@HOST"
-        return f"{self.label} answers {status} without a JSON object: is this the API of a cronstable 2?"
+            return NodeError(f"{text}; if a proxy needs a password, use https://USER:PASSWORD@HOST")
+        if status == http.HTTPStatus.FORBIDDEN:
+            return NodeError(f"{text}: a proxy or another server has refused the request")
+        if status in _PROXY_FAILURES:
+            return ConnectionLost(f"{text}: a proxy gets no answer from the node")
+        return NodeError(f"{text} without a JSON object: is this the API of a cronstable 2?")
 
     def _explain_failure(self, error: Exception, timeout: Seconds | None) -> ConnectionLost:
         if isinstance(error, TimeoutError):

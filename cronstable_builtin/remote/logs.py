@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import threading
 from collections import deque
 from collections.abc import Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
@@ -24,9 +23,6 @@ from cronstable_builtin.answers.logs import LineTextJson, LogPageJson
 from cronstable_builtin.answers.runs import ActiveRunJson, RunRowJson
 from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import (
-    MAX_RECONNECTS,
-    RECONNECT_INTERVAL,
-    ConnectionLost,
     ErrorResponse,
     EventData,
     Message,
@@ -39,7 +35,9 @@ from cronstable_builtin.remote.client import (
 from cronstable_builtin.remote.log_search import TROUBLE, LogSearch, fetch_log_page
 from cronstable_builtin.remote.log_writer import LineWriter
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable_builtin.remote.polling import MAX_FAILURES, may_pass, poll, sleep
 from cronstable_builtin.remote.run_ids import expand_run_id, require_run
+from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
 from cronstable_builtin.remote.waiting import AnyRun, name_outcome
 
@@ -52,6 +50,8 @@ SAVED_LINE: Final = ":kept-"
 STREAMED_LINES: Final = 2_000
 """Lines of one connection after which the command catches up in pages."""
 PAGE_LINES: Final = 10_000
+MAX_DOUBTS: Final = 3
+"""How often ``-f`` asks again for output that a node lacks. That node may just have started, or another may have it."""
 _EXCLUSIVE: Final = (
     ("--grep", "--follow"),
     ("--grep", "--tail"),
@@ -112,7 +112,6 @@ class _RunPrinter(Struct, kw_only=True):
     is_first: bool  # False for the later runs that ``follow`` shows
     zone: tzinfo | None  # for ``times``
     shown: str = ""  # the id of the run, once the stream has named it
-    in_cluster: bool = False
     _has_ended: bool = False
     _has_cut_line: bool = False
     _cutoff: datetime | None = None
@@ -188,7 +187,7 @@ class _RunPrinter(Struct, kw_only=True):
 
     def _begin(self, run: EventData) -> None:
         node, job, follow = self.options.node, self.options.job, self.options.follow
-        self.shown, self.in_cluster = str(run.get("run_id") or ""), "node" in run
+        self.shown = str(run.get("run_id") or "")
         if (note := run.get("note")) and self.is_first and not self.options.run_id:
             self.writer.notify(str(note))
         other = None if run.get("node") == self.summary.get("node_name") else run.get("node")
@@ -315,24 +314,25 @@ def _print_runs(options: _LogOptions, zone: tzinfo | None) -> None:
     node, job, writer = options.node, options.job, LineWriter(options.output)
     summary = to_object(None if options.follow else node.get(SummaryJson, "/summary"))
     earlier = deque[str](maxlen=100)
+    goes_on = options.follow and options.run_id is None
+    since = max(map(_read_start, _fetch_latest_runs(options)), default=0.0) if goes_on else 0.0
     stream = _open_first_log(options, writer)
     while True:
         printer = _RunPrinter(options=options, writer=writer, zone=zone, summary=summary, is_first=not earlier)
         with closing(stream) as messages:
             printer.print_all(messages)
-        if not options.follow or options.run_id is not None:
+        if not goes_on:
             writer.finish()
             if writer.is_short and options.output is not None:
                 raise click.exceptions.Exit(FAILED)
             return
         earlier.append(printer.shown)
         try:
-            newest = _wait_for_next(node, job, earlier, options.ran_on, printer.in_cluster)
+            run_id = poll(lambda: _find_next_run(options, earlier, since))
         except _JobRemoved:
             writer.notify(f"the job {job} was removed")
             return
-        # In a cluster, the default may be an older run that failed on another node.
-        stream = _stream_log(options, newest if printer.in_cluster else None)
+        stream = _stream_log(options, run_id)
 
 
 def _open_first_log(options: _LogOptions, writer: LineWriter) -> Generator[Message, None, None]:
@@ -405,7 +405,9 @@ class _LogStream(Struct):
     idle_timeout: Seconds | None
     _in_cluster: bool = False
     _received: bool = False
+    _has_begun: bool = False
     _failures: int = 0
+    _doubts: int = 0
 
     def read(self) -> Generator[Message, None, None]:
         """Yield the events."""
@@ -419,13 +421,14 @@ class _LogStream(Struct):
                     # The stream of an active run may also be silent because the log store is slow.
                     yield from _end_active_log((yield from self._read_pages()))
                     return
-            except ConnectionLost:
+            except NodeError as error:
                 self._failures += 1
                 # The node drops a client that reads nothing for a while, as behind a pager.
-                may_retry = bool(self.last or self._failures > 1) if self.options.follow else self.last != before
-                if not may_retry or self._failures > MAX_RECONNECTS:
+                has_answered = self._received or bool(self.last) or self.options.run_id is None
+                may_retry = has_answered if self.options.follow else self.last != before
+                if not (may_retry and may_pass(error)) or self._failures > MAX_FAILURES:
                     raise
-            threading.Event().wait(RECONNECT_INTERVAL)
+            sleep()
 
     def _read_connection(self) -> Generator[Message, None, bool]:
         """Yield events until the log ends, which returns True, or the connection does."""
@@ -436,6 +439,8 @@ class _LogStream(Struct):
             path = build_job_path(options.job, f"/logs{query}")
             with closing(options.node.stream(path, self.last, self.idle_timeout)) as stream:
                 for count, message in enumerate(stream):
+                    if message.event == "end" and self._doubt(message.data):
+                        return False
                     if self._accept(message):
                         yield message
                     if message.event == "end":
@@ -449,12 +454,21 @@ class _LogStream(Struct):
     def _accept(self, message: Message) -> bool:
         """Note the position of an event. Return False if a reconnect has repeated it."""
         self._failures, self._received, self.last = 0, True, message.id or self.last
-        if message.event == "run" and not self.options.follow:
-            if self._in_cluster:
+        if message.event == "line":
+            self._doubts = 0
+        elif message.event == "run":
+            if self._has_begun:
                 return False
             self._in_cluster = "node" in message.data
             self.run_id = str(message.data.get("run_id") or "") or self.run_id
+            self._has_begun = bool(self.run_id)
         return True
+
+    def _doubt(self, end: EventData) -> bool:
+        """Return True to ask again for a log that ends with a loss."""
+        self._doubts += 1
+        is_loss = bool(end.get("detail") or end.get("lost")) or end.get("reason") == "forgotten"
+        return is_loss and self.options.follow and self.run_id is not None and self._doubts <= MAX_DOUBTS
 
     def _read_pages(self) -> Generator[Message, None, LogPageJson]:
         """Yield the lines that the node has now after the last one, and the gaps between them. Return the last page."""
@@ -518,31 +532,18 @@ def _fetch_job(node: NodeClient, job: str, ran_on: str | None) -> JobJson:
         raise
 
 
-def _wait_for_next(node: NodeClient, job: str, shown: Collection[str], ran_on: str | None, in_cluster: bool) -> str:
-    """Wait until a run that is not in ``shown`` has begun, and return its id."""
-    failures, kinds = 0, "started,remote" if in_cluster else "started"
-    while True:
-        try:
-            with closing(node.stream(f"/events?kinds={kinds}")) as stream:
-                for message in stream:
-                    failures, concerns_job = 0, message.data.get("job") == job
-                    # The next run may have started before the stream opened.
-                    if message.event in ("hello", "reset") or (in_cluster and concerns_job):
-                        newest = _fetch_newest_run_id(node, job, ran_on, in_cluster)
-                    else:
-                        newest = str(message.data.get("run_id")) if concerns_job else ""
-                    if newest and newest not in shown:
-                        return newest
-        except (ConnectionLost, TimeoutError) as error:
-            failures += 1
-            if failures > MAX_RECONNECTS:
-                raise NodeError(str(error)) from None
-        threading.Event().wait(RECONNECT_INTERVAL)
+def _find_next_run(options: _LogOptions, shown: Collection[str], since: float) -> str | None:
+    """Return the id of the oldest run that is not in ``shown``, and is active or has started after ``since``."""
+    active = to_rows(_fetch_job(options.node, options.job, options.ran_on).get("running_on"))
+    ended = (row for row in _fetch_latest_runs(options) if _read_start(row) > since)
+    rows: list[RunRowJson | ActiveRunJson] = [*active, *ended]
+    new = ((_read_start(row), run_id) for row in rows if (run_id := row.get("run_id")) and run_id not in shown)
+    return min(new, default=(0.0, None))[1]
 
 
-def _fetch_newest_run_id(node: NodeClient, job: str, ran_on: str | None, in_cluster: bool) -> str:
-    entry = _fetch_job(node, job, ran_on)
-    rows = to_rows(entry.get("running_on") if in_cluster else None)[-1:] or node.get_runs(
-        job, build_query(limit=5, node=ran_on)
-    )
-    return next((str(row["run_id"]) for row in rows if row.get("run_id")), "")
+def _fetch_latest_runs(options: _LogOptions) -> list[RunRowJson]:
+    return options.node.get_runs(options.job, build_query(limit=20, node=options.ran_on))
+
+
+def _read_start(run: RunRowJson | ActiveRunJson) -> float:
+    return read_time(run.get("started_at")) or 0.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final, TypeVar
@@ -15,6 +15,7 @@ from click.shell_completion import CompletionItem
 
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.required_config import require_config
+from cronstable.model.job import Json
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import (
     ErrorResponse,
@@ -81,20 +82,23 @@ def select_node(*, url: str | None, socket: str | None, config: str | None, toke
             raise click.UsageError(f"which node? --url http://HOST:PORT, --socket PATH, -c CONFIG, or {URL_VARIABLE}")
     source = token_file or os.environ.get(TOKEN_FILE_VARIABLE) or ""
     token = read_token(source) if source else os.environ.get(TOKEN_VARIABLE) or None
-    certificate = None
+    certificate, hint = None, ""
     if socket is None and url is None:
-        url, configured, certificate = _read_web_section(config or DEFAULT_CONFIG)
-        if token is None and configured is not None:
-            token, source = read_token(configured), configured
+        url, web, certificate = _read_web_section(config or DEFAULT_CONFIG)
+        if token is None:
+            try:
+                token, source = find_local_token(web)
+            except NodeError as error:
+                hint = error.message  # The request may need no token.
     try:
         client = create_socket_client(str(socket), token) if url is None else create_client(url, token, certificate)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
-    return replace(client, token_source=source or TOKEN_VARIABLE)
+    return replace(client, token_source=source or TOKEN_VARIABLE, token_hint=hint or client.token_hint)
 
 
-def _read_web_section(path: str) -> tuple[str, str | None, str | None]:
-    """Return a configuration's first address, and the files of its first ``control`` token and of its certificate."""
+def _read_web_section(path: str) -> tuple[str, Mapping[str, Json], str | None]:
+    """Return a configuration's first address, its section ``web``, and the file of its certificate."""
     from cronstable.cli.loading import load_section
 
     config = load_section(path, "web").config
@@ -105,12 +109,28 @@ def _read_web_section(path: str) -> tuple[str, str | None, str | None]:
     first = listen[0] if isinstance(listen, list) and listen else listen
     if not isinstance(first, str):
         raise NodeError(f"{path} has no web.listen, so its daemon cannot be reached")
+    certificate = str(tls["cert"]) if isinstance(tls := web.get("tls"), dict) and tls.get("cert") else None
+    return first, web, certificate
+
+
+def find_local_token(web: Mapping[str, Json]) -> tuple[str, str]:
+    """Return a token of the section ``web`` that may do everything, and its file. Raise ``NodeError`` if there is none.
+
+    The label ``local`` comes first, so that actions are not recorded under the label of a person.
+    """
     tokens = given if isinstance(given := web.get("authTokens"), list) else []
     labelled = (row for row in tokens if isinstance(row, dict) and "control" in str(row.get("scopes")))
-    rows = (row for row in (web.get("authToken"), *labelled) if isinstance(row, dict))
-    files = (row.get("fromFile") for row in rows if not row.get("value"))
-    certificate = str(tls["cert"]) if isinstance(tls := web.get("tls"), dict) and tls.get("cert") else None
-    return first, next((file for file in files if isinstance(file, str) and file), None), certificate
+    rows = [row for row in (web.get("authToken"), *labelled) if isinstance(row, dict)]
+    problems = []
+    for row in sorted(rows, key=lambda row: row.get("label") != "local"):
+        if isinstance(file := row.get("fromFile"), str) and not any(map(row.get, ("value", "jobs", "userHeader"))):
+            try:
+                return read_token(file), file
+            except NodeError as error:
+                problems.append(error.message)
+    remedy = "add one with the label `local` to web.authTokens, or give --token-file"
+    lack = "no token of the configuration has `fromFile` and the scope `control`, without `jobs` and `userHeader`"
+    raise NodeError("; ".join([*problems, "--token-file names another file"] if problems else [lack, remedy]))
 
 
 def is_pattern(node: NodeClient, text: str) -> bool:

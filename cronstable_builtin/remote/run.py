@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import threading
-from contextlib import closing
 from datetime import UTC
+from http import HTTPStatus
+from typing import Final, TypeVar, cast
 
 import click
 
@@ -12,29 +12,31 @@ from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import convert_times, format_duration, format_time, sanitize, show_json
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
-from cronstable.system.clock import SystemIds
+from cronstable.system.clock import SystemClock, SystemIds
 from cronstable_builtin.answers.actions import RerunsJson, StartedJson
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.answers.runs import RunRowJson
-from cronstable_builtin.remote.client import (
-    MAX_RECONNECTS,
-    RECONNECT_INTERVAL,
-    ConnectionLost,
-    ErrorResponse,
-    NodeClient,
-    NodeError,
-    build_job_path,
-    to_object,
-    to_rows,
-)
+from cronstable_builtin.answers.runs import RunRowJson, RunsJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options
 from cronstable_builtin.remote.overlap import can_ask, start_with_consent
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
+from cronstable_builtin.remote.polling import poll
 from cronstable_builtin.remote.repair.rerun_plans import format_batch, post_batch
 from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 from cronstable_builtin.remote.why_not_due import fetch_not_due_reason, format_not_due
+
+POLLS_PER_CHECK: Final = 5
+"""How often ``--wait`` reads the history between two checks that the run still exists."""
+MAX_MISSES: Final = 2
+"""The checks in a row after which a single daemon has lost the run."""
+MAX_CLUSTER_MISSES: Final = 24
+"""The same in a cluster. The row of a lost node's run arrives within two minutes."""
+MAX_NODES: Final = 9
+"""How many requests in a row are taken to reach each node behind a load balancer."""
+
+_Answer = TypeVar("_Answer", bound=Answer)
 
 
 @click.command("run", epilog=EPILOG)
@@ -45,6 +47,7 @@ from cronstable_builtin.remote.why_not_due import fetch_not_due_reason, format_n
 @click.option("--force", is_flag=True, help="Start even into a full pool or beside a retry, and accept any T.")
 @click.option("--repair", is_flag=True, help="Refuse a T that has succeeded, wait, and rerun the blocked children.")
 @click.option("--wait", is_flag=True, help="Wait for the run to finish and print its outcome.")
+@click.option("--reason", metavar="TEXT", help="Say why, for the record of actions.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the run's record.")
 def run_command(
@@ -56,6 +59,7 @@ def run_command(
     force: bool,
     repair: bool,
     wait: bool,
+    reason: str | None,
     yes: bool,
     as_json: bool,
 ) -> int:
@@ -76,24 +80,28 @@ def run_command(
     cronstable run unlock --param-from PASSPHRASE=prompt
 
     Exit code: 0 if the job started, 1 if the request fails, 2 for wrong usage. With --wait, it is also 1 if the run
-    does not succeed or the node loses track of it.
+    does not succeed or the node loses track of it. --wait needs the scope `view`.
     """
     if repair and when is None:
         raise click.UsageError("--repair needs the time of the occurrence in --scheduled-at")
     moment = None if when is None else parse_moment(when)
     ask = not yes and can_ask()
-    needs_entry = params or sources or moment is not None or ask
-    entry = to_object(node.get(JobJson, build_job_path(job)) if needs_entry else None)
+    needs_view = "--repair" if repair else "--wait" if wait else ""
+    if moment is not None and moment.instant is None:
+        needs_view = needs_view or "--scheduled-at without an offset"
+    seen = _fetch_entry(node, job, needs_view) if needs_view or params or sources or moment or ask else None
+    # Without the scope `view`, only the node can check the parameters.
+    entry = seen or cast("JobJson", {"params": [{"name": name} for name in (*params, *sources)]})
     params = read_params(node, entry, params, sources)
     if ask and moment is None and not params:
         _offer_repair(entry)
-    body: dict[str, Json] = {}
+    body: dict[str, Json] = {} if reason is None else {"reason": reason}
     if params:
         check_params(node, entry, params)
         body["params"] = {**params}
     key, started = None, f"started {job}"
     if moment is not None:
-        at = format_rfc3339(_choose_time(node, job, entry, moment, force=force, ask=ask))
+        at = format_rfc3339(_choose_time(node, job, seen, moment, force=force, ask=ask))
         # Without a key of its own, a second start for the same time would count as a repeated delivery.
         body["scheduledAt"], key = at, SystemIds().token(16)
         started += f" for {format_time(at, choose_shown_zone(entry))}"
@@ -118,17 +126,29 @@ def run_command(
         click.echo(f"{started}, run {run_id}; waiting for it to finish", err=True)
     code = _show_end(job, _wait_for_run(node, job, run_id), as_json=as_json)
     if repair and not code:
-        _rerun_children(node, job, body["scheduledAt"])
+        _rerun_children(node, job, body["scheduledAt"], reason)
     return code
 
 
-def _rerun_children(node: NodeClient, job: str, at: Json) -> None:
+def _fetch_entry(node: NodeClient, job: str, needed_by: str) -> JobJson | None:
+    """Return a job's entry, or None if the token may only start jobs. The option ``needed_by`` cannot do without it."""
+    try:
+        return node.get(JobJson, build_job_path(job))
+    except ErrorResponse as error:
+        if error.status != HTTPStatus.FORBIDDEN:
+            raise
+        if needed_by:
+            raise NodeError(f"{job} was not started, as {needed_by} needs the scope `view`: {error.message}") from None
+    return None
+
+
+def _rerun_children(node: NodeClient, job: str, at: Json, reason: str | None) -> None:
     """Rerun the descendants of an occurrence that are not done."""
     plan = node.post(RerunsJson, build_job_path(job, "/rerun"), {"scheduledAt": at, "dryRun": True})
     rows = (row for row in to_rows(plan.get("occurrences"))[1:] if row.get("standing") == "not_done")
     wanted: list[Json] = [{"job": row.get("job"), "scheduledAt": row.get("scheduled_at")} for row in rows]
     if wanted:
-        click.echo(format_batch(post_batch(node, wanted), "rerunning", UTC), err=True)
+        click.echo(format_batch(post_batch(node, wanted, reason=reason), "rerunning", UTC), err=True)
 
 
 def _show_end(job: str, run: RunRowJson, *, as_json: bool) -> int:
@@ -149,13 +169,22 @@ def _offer_repair(entry: JobJson) -> None:
             raise click.ClickException("not started")
 
 
-def _choose_time(node: NodeClient, job: str, entry: JobJson, moment: TimeArgument, *, force: bool, ask: bool) -> int:
-    """Return the Unix time that ``moment`` stands for, and warn or refuse if the job was not due then."""
-    now = read_node_time(node)
-    at, is_due = resolve_moment(node, job, entry, moment, now)
+def _choose_time(
+    node: NodeClient, job: str, entry: JobJson | None, moment: TimeArgument, *, force: bool, ask: bool
+) -> int:
+    """Return the Unix time that ``moment`` stands for, and warn or refuse if the job was not due then.
+
+    Without an ``entry``, ``moment`` has an offset, and the node is not asked.
+    """
+    if entry is None:
+        now = SystemClock().now().wall
+        at, is_due = moment.get_spans(now, UTC)[0][0], True
+    else:
+        now = read_node_time(node)
+        at, is_due = resolve_moment(node, job, entry, moment, now)
     if force:
         return at
-    zone = choose_shown_zone(entry)
+    zone = choose_shown_zone(to_object(entry))
     shown = format_time(format_rfc3339(at), zone)
     if at > now:
         today = f"{moment.text} means today, and " if (moment.instant or moment.on or moment.day) is None else ""
@@ -171,48 +200,54 @@ def _choose_time(node: NodeClient, job: str, entry: JobJson, moment: TimeArgumen
 
 
 def _wait_for_run(node: NodeClient, job: str, run_id: str) -> RunRowJson:
-    """Wait for a run to finish and return its record. Raise ``NodeError`` if a restart of the node lost it."""
-    failures, has_started, instance, restarted = 0, False, "", False
-    while True:
-        try:
-            # Check the history at each "hello", because the run may have finished before the stream opened.
-            with closing(node.stream("/events?kinds=finished")) as stream:
-                for message in stream:
-                    failures = 0
-                    before, instance = instance, message.id.partition(":")[0]
-                    restarted = restarted or (has_started and instance != before)
-                    relevant = message.data.get("run_id") == run_id or (restarted and message.data.get("job") == job)
-                    if relevant or message.event in ("hello", "reset"):
-                        found = _find_run(node, job, run_id)
-                        if found is None and restarted:
-                            found = _find_after_restart(node, job, run_id)
-                        if found is not None:
-                            return found
-                    has_started = True
-        except (ConnectionLost, TimeoutError) as error:
-            has_started = True
-            failures += 1
-            if failures > MAX_RECONNECTS:
-                raise NodeError(str(error)) from None
-        threading.Event().wait(RECONNECT_INTERVAL)
+    """Wait for a run to finish and return its record. Raise ``NodeError`` if it is lost or cannot be followed."""
+    try:
+        return poll(_RunWatch(node, job, run_id).look)
+    except NodeError as error:
+        raise NodeError(f"the result of the run {run_id} is unknown: {error.message}") from None
 
 
-def _find_after_restart(node: NodeClient, job: str, run_id: str) -> RunRowJson | None:
-    """Return a run's record after a restart of the node, or None while the job is still active.
+class _RunWatch:
+    """Looks for a run in the history, and notices when a restart has lost it."""
 
-    Raises ``NodeError`` if the run is lost, which happens when the node has no state store.
-    """
-    entry = node.get(JobJson, build_job_path(job))
-    if entry.get("running") or entry.get("queued") or entry.get("retry"):
+    def __init__(self, node: NodeClient, job: str, run_id: str) -> None:
+        self._node, self._job, self._run_id = node, job, run_id
+        self._polls = self._misses = 0
+        self._in_cluster = False
+
+    def look(self) -> RunRowJson | None:
+        """Return the run's record, or None while it may still come."""
+        self._polls += 1
+        is_check = not self._polls % POLLS_PER_CHECK
+        if (found := self._find_row(20)) is not None or not is_check:
+            return found
+        # Only the node of a queued run knows of it.
+        self._misses = 0 if any(self._may_be_active() for _ in range(MAX_NODES)) else self._misses + 1
+        # The runs of a frequent job may have pushed it down the history.
+        if self._misses and (found := self._find_row(1000)) is not None:
+            return found
+        if self._misses >= (MAX_CLUSTER_MISSES if self._in_cluster else MAX_MISSES):
+            raise NodeError(f"{self._node.label} forgot the run of {self._job!r}, probably in a restart")
         return None
-    found = _find_run(node, job, run_id)  # It may have finished since the last check.
-    if found is None:
-        raise NodeError(f"{node.label} restarted, and the node forgot the run {run_id} of {job!r}")
-    return found
 
+    def _find_row(self, limit: int) -> RunRowJson | None:
+        rows = to_rows(self._fetch(RunsJson, f"/runs?limit={limit}").get("runs"))
+        return next((row for row in rows if row.get("run_id") == self._run_id), None)
 
-def _find_run(node: NodeClient, job: str, run_id: str) -> RunRowJson | None:
-    return next((row for row in node.get_runs(job) if row.get("run_id") == run_id), None)
+    def _may_be_active(self) -> bool:
+        entry = self._fetch(JobJson, "?removed=true")
+        self._in_cluster |= "runs_source" in entry
+        active = [row.get("run_id") for row in to_rows(entry.get("running_on"))]
+        return bool(entry.get("queued") or (self._run_id in active if active else entry.get("running")))
+
+    def _fetch(self, kind: type[_Answer], rest: str) -> _Answer:
+        """Return an empty answer if this node lacks the job, as it may during a deployment."""
+        try:
+            return self._node.get(kind, build_job_path(self._job, rest))
+        except ErrorResponse as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+        return to_object(None)
 
 
 def _print_result(response: Answer, as_json: bool, text: str) -> None:

@@ -19,6 +19,7 @@ from cronstable_builtin.answers.actions import DrainedJson, StartedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.remote.polling import may_pass
 from cronstable_builtin.remote.repair.backfill_rules import SETTLE_TIME, Run, SeenRuns
 
 T = TypeVar("T")
@@ -196,8 +197,13 @@ class Backfill:
         return Event(at, Step.STARTED, f"{'already ' if is_old else ''}started (run {run_id})")
 
     def _find_drained(self) -> str | None:
-        """Return the name of the node if it is drained."""
-        status = self._node.get(DrainedJson, "/drain/status")
+        """Return the name of the node if it is drained. A token that is limited to some jobs may not ask."""
+        try:
+            status = self._node.get(DrainedJson, "/drain/status")
+        except ErrorResponse as error:
+            if error.status != HTTPStatus.FORBIDDEN:
+                raise
+            return None
         return str(status.get("node")) if status.get("drained") else None
 
     def _follow(self, at: EpochSeconds, flight: _Flight) -> Event | None:
@@ -238,8 +244,7 @@ class Backfill:
             try:
                 return request(), is_repeated
             except NodeError as error:
-                is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
-                if is_final or self._timer.now() >= deadline:
+                if not may_pass(error) or self._timer.now() >= deadline:
                     raise
             is_repeated = True
             self._timer.sleep(MAX_POLL)

@@ -18,9 +18,10 @@ from cronstable_builtin.answers.audit import PlannedRepairJson, RepairPlanJson, 
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import fetch_period, find_common_zone
+from cronstable_builtin.remote.polling import MIN_POLL, sleep
 from cronstable_builtin.remote.repair.rerun_plans import (
     MAX_FAILURES,
-    MIN_POLL,
+    MAX_POLL,
     RerunEnds,
     RerunRow,
     RerunWatch,
@@ -29,7 +30,6 @@ from cronstable_builtin.remote.repair.rerun_plans import (
     list_distinct,
     name_row,
     post_batch,
-    sleep,
 )
 from cronstable_builtin.remote.repair.rerun_selection import MAX_JOBS
 
@@ -142,7 +142,7 @@ class _Progress:
             active += [waiting.popleft() for _ in range(min(len(waiting), QUEUES_AT_ONCE - len(active)))]
             before = len(self._tried)
             if active := [queue for queue in active if next(queue, False)]:
-                pause = sleep(pause if len(self._tried) == before else MIN_POLL)
+                pause = sleep(pause if len(self._tried) == before else MIN_POLL, MAX_POLL)
         return len(self._tried) > tried
 
     def _follow_queue(self, queue: Sequence[Sequence[PlannedRepairJson]], plan: RepairPlanJson) -> Iterator[bool]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Collection, Sequence
 from datetime import UTC, tzinfo
 from http import HTTPStatus
@@ -21,17 +20,11 @@ from cronstable_builtin.answers.actions import (
     RerunStatusJson,
     RerunTargetJson,
 )
-from cronstable_builtin.remote.client import (
-    ConnectionLost,
-    ErrorResponse,
-    NodeClient,
-    NodeError,
-    build_job_path,
-    to_rows,
-)
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.remote.polling import may_pass, poll
 
-MIN_POLL: Final[Seconds] = 0.2
 MAX_POLL: Final[Seconds] = 5.0
+"""The longest pause between two dry runs, which cost the leader more than other polls."""
 MAX_FAILURES: Final = 20
 """How many polls in a row may fail, as they do during a failover."""
 
@@ -55,10 +48,13 @@ def list_undone(rows: Sequence[RerunRow]) -> list[RerunRow]:
     return [row for row in needed if row.get("status") != "success"]
 
 
-def post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool = False) -> RerunBatchJson:
+def post_batch(
+    node: NodeClient, occurrences: list[Json], *, dry_run: bool = False, reason: str | None = None
+) -> RerunBatchJson:
     """Send POST /rerun."""
+    body: dict[str, Json] = {"occurrences": occurrences, "dryRun": dry_run}
     try:
-        return node.post(RerunBatchJson, "/rerun", {"occurrences": occurrences, "dryRun": dry_run})
+        return node.post(RerunBatchJson, "/rerun", body if reason is None else body | {"reason": reason})
     except ErrorResponse as error:
         if error.status == HTTPStatus.NOT_FOUND:
             raise NodeError(f"{error.message}; a node older than 2.6 reruns only one job at a time") from None
@@ -67,16 +63,7 @@ def post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool = Fal
 
 def wait_for_ends(node: NodeClient, response: RerunsJson, zone: tzinfo | None) -> RerunEnds:
     """Return the statuses of the repeated occurrences once none is pending."""
-    watch, pause = RerunWatch(node, response, zone), sleep(MIN_POLL)
-    while (ends := watch.poll()) is None:
-        pause = sleep(pause)
-    return ends
-
-
-def sleep(pause: Seconds) -> Seconds:
-    """Wait before a poll, and return the pause before the next."""
-    threading.Event().wait(pause)
-    return min(MAX_POLL, pause * 1.5)
+    return poll(RerunWatch(node, response, zone).poll, MAX_POLL)
 
 
 class RerunWatch:
@@ -92,10 +79,9 @@ class RerunWatch:
         path = build_job_path(str(self._response.get("job")), "/rerun")
         try:
             plan = self._node.post(RerunsJson, path, select_again(self._response) | {"dryRun": True})
-        except (ErrorResponse, ConnectionLost) as error:
+        except NodeError as error:
             self._failures += 1
-            is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
-            if is_final or self._failures > MAX_FAILURES:
+            if not may_pass(error) or self._failures > MAX_FAILURES:
                 raise NodeError(f"the started reruns go on, but cannot be followed: {error.message}") from None
             return None
         self._failures = 0

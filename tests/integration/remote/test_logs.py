@@ -10,12 +10,13 @@ import socket
 import threading
 from collections.abc import Iterator
 from contextlib import closing
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable_builtin.remote import client, logs
+from cronstable_builtin.remote import client, logs, polling
 from cronstable_builtin.remote.client import NODE_TIMEOUT, STREAM_TIMEOUT, NodeClient
 from cronstable_builtin.remote.log_writer import LineWriter
 from cronstable_builtin.remote.logs import logs_command
@@ -38,7 +39,10 @@ BREAK = b"event: li"
 
 
 class ScriptedNode:
-    """A fake node. ``streams`` has the data for each connection. A stream without an "end" event stays open."""
+    """A fake node. ``streams`` has the data for each connection. A stream without an "end" event stays open.
+
+    A number in place of the data is the status of a proxy's own answer.
+    """
 
     def __init__(self) -> None:
         self.streams: list[bytes] = []
@@ -48,6 +52,8 @@ class ScriptedNode:
         self.pages: list[dict[str, Any]] = []
         """The answers for pages and searches. Without any, the node answers with an empty page."""
         self.asked_pages: list[str] = []
+        self.latest: list[dict[str, Any]] = []
+        """The answers to a follower that looks for the next run."""
         self.over = threading.Event()
         self.url = ""
 
@@ -57,12 +63,14 @@ class ScriptedNode:
             return self.pages.pop(0) if self.pages else {}
         if path == "/summary":
             return {"generated_at": AT}
+        if path == "/jobs/a/runs?limit=20":
+            return self.latest.pop(0)
         return {"runs": self.rows} if path == "/jobs/a/runs" else self.entry
 
 
 @pytest.fixture
 def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
-    monkeypatch.setattr(logs, "RECONNECT_INTERVAL", 0.0)
+    monkeypatch.setattr(polling, "threading", SimpleNamespace(Event=lambda: SimpleNamespace(wait=lambda _: None)))
     # Time out as soon as a connection has no data.
     monkeypatch.setattr(logs, "IDLE_TIMEOUT", 1e-6)
     node = ScriptedNode()
@@ -71,7 +79,10 @@ def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
         def do_GET(self) -> None:
             tail = self.path.partition("?")[0] == "/jobs/a/logs"
             document = {} if tail else node.document(self.path)
-            self.send_response(404 if "error" in document else 200)
+            if tail and isinstance(node.streams[0], int):
+                self.send_error(node.streams.pop(0))
+                return
+            self.send_response(document.get("status", 404) if "error" in document else 200)
             self.send_header("Content-Type", "text/event-stream" if tail else "application/json")
             self.end_headers()
             if not tail:
@@ -411,3 +422,37 @@ def test_only_a_follower_asks_for_the_states_of_a_progress_bar(scripted):
     result = run_logs(scripted, "-f", "--run", "r1")
     assert (result.stdout, result.stderr) == ("100%\n", "1%\n")
     assert scripted.asked == [("/jobs/a/logs?run=r1&unfinished=true", "")]
+
+
+LOST = event("end", reason="forgotten", detail="b is not in contact")
+
+
+@pytest.mark.parametrize(
+    ("streams", "stderr"),
+    [
+        ([RUN + BREAK, 502, RUN + line(1, "one") + BREAK, 504, line(2, "two") + END], ""),
+        ([RUN + line(1, "one") + LOST, LOST, line(2, "two") + END], ""),
+        ([RUN + line(1, "one") + line(2, "two") + LOST, LOST, LOST, LOST], "b is not in contact"),
+    ],
+)
+def test_a_follower_outlasts_a_restart_behind_a_proxy(scripted, streams, stderr):
+    scripted.streams, scripted.rows = streams, [{"run_id": "r1"}]
+    result = run_logs(scripted, "-f", "--run", "r1")
+    assert (result.exit_code, result.stdout, scripted.streams) == (0, "one\ntwo\n", [])
+    assert (stderr in result.stderr, result.stderr.count("\n")) == (True, bool(stderr))
+
+
+def test_a_follower_shows_each_later_run_once_until_its_token_is_refused(scripted, monkeypatch):
+    monkeypatch.setenv("CRONSTABLE_TOKEN", "token")
+
+    def latest(*numbers):
+        return {"runs": [{"run_id": f"r{each}", "started_at": f"2026-11-30T19:5{each}:00Z"} for each in numbers]}
+
+    # The nodes differ in how much of the history they have.
+    scripted.latest = [latest(1), latest(0), {"error": "", "status": 503}, latest(3, 2, 1), latest(1), latest(3, 2)]
+    scripted.latest += [latest(3, 2, 1, 0), {"error": "", "status": 401}]
+    scripted.streams = [event("run", run_id=f"r{each}") + line(1, str(each)) + END for each in (1, 2, 3)]
+    result = run_logs(scripted, "-f")
+    assert [path.partition("?")[2] for path, _ in scripted.asked[1:]] == [f"run=r{n}&unfinished=true" for n in (2, 3)]
+    assert (result.exit_code, result.stdout) == (1, "1\n2\n3\n")
+    assert "the token in CRONSTABLE_TOKEN was refused" in result.stderr

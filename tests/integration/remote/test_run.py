@@ -1,119 +1,134 @@
-"""``run --wait`` across node restarts and lost connections."""
-
-from __future__ import annotations
+"""``run`` behind a load balancer, across restarts, and with a token that may only start jobs."""
 
 import http.server
 import json
 import threading
-from collections.abc import Iterator, Mapping
-from typing import Any
+from itertools import cycle
+from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import CliRunner
 
-from cronstable_builtin.remote import run as run_module
+from cronstable_builtin.remote import polling
 from cronstable_builtin.remote.run import run_command
 
 ROW = {"run_id": "r1", "outcome": "success", "exit_code": 0, "duration": 2.0, "fail_reason": None}
-IDLE: Mapping[str, Any] = {"running": False}
+IDLE = {"running": False}
+PROXY_ERROR = (502, "<html>Bad Gateway</html>")
 
 
-class ScriptedNode:
-    """A node whose streams send "hello" and close. ``marks``, ``entries`` and ``rows`` have one item per request.
+class Balancer:
+    """Sends each GET to the next of ``nodes``. A node is a function of the path and of the number of polls so far."""
 
-    The last item of each is repeated.
-    """
+    def __init__(self):
+        self.nodes, self.polls, self.posts, self.url = None, 0, [], ""
 
-    def __init__(self) -> None:
-        self.marks: list[str] = ["a"]
-        self.entries: list[Mapping[str, Any]] = [IDLE]
-        self.rows: list[list[Mapping[str, Any]]] = [[]]
-        self.more = b""
-        self.streams = 0
-        self.url = ""
+    def sleep(self, seconds):
+        self.polls += 1
+        assert self.polls < 1000, "the command waits for ever"
 
-    def answer(self, path: str) -> tuple[str, bytes]:
-        def now(items: list[Any]) -> Any:
-            return items.pop(0) if len(items) > 1 else items[0]
-
-        if path.startswith("/events"):
-            self.streams += 1
-            return "text/event-stream", b"id: %s:5\nevent: hello\ndata: {}\n\n" % now(self.marks).encode() + self.more
-        found = {"runs": now(self.rows)} if path.startswith("/jobs/a/runs") else now(self.entries)
-        return "application/json", json.dumps(found).encode()
+    def run(self, nodes, *options):
+        self.nodes = cycle(nodes)
+        return CliRunner().invoke(run_command, ["a", "--url", self.url, *options], catch_exceptions=False)
 
 
 @pytest.fixture
-def scripted(monkeypatch: pytest.MonkeyPatch) -> Iterator[ScriptedNode]:
-    monkeypatch.setattr(run_module, "RECONNECT_INTERVAL", 0.0)
-    node = ScriptedNode()
+def balancer(monkeypatch):
+    balancer = Balancer()
+    monkeypatch.setattr(polling, "threading", SimpleNamespace(Event=lambda: SimpleNamespace(wait=balancer.sleep)))
 
     class Handler(http.server.BaseHTTPRequestHandler):
-        def do_GET(self) -> None:
-            self.respond(*node.answer(self.path))
+        def do_GET(self):
+            self.respond(*next(balancer.nodes)(self.path, balancer.polls))
 
-        def do_POST(self) -> None:
-            self.respond("application/json", b'{"started": "a", "run_id": "r1"}')
+        def do_POST(self):
+            balancer.posts.append(json.loads(self.rfile.read(int(self.headers["Content-Length"])) or "null"))
+            self.respond(200, {"started": "a", "run_id": "r1"})
 
-        def respond(self, kind: str, body: bytes) -> None:
-            self.send_response(200)
-            self.send_header("Content-Type", kind)
+        def respond(self, status, body):
+            self.send_response(status)
             self.end_headers()
-            self.wfile.write(body)
+            self.wfile.write((body if isinstance(body, str) else json.dumps(body)).encode())
 
-        def log_message(self, format: str, *args: Any) -> None:
+        def log_message(self, *arguments):
             """Suppress the request log, because the tests check stderr."""
 
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    node.url = f"http://127.0.0.1:{server.server_port}"
-    thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-    thread.start()
-    yield node
-    server.shutdown()
-    server.server_close()
-    thread.join()
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        balancer.url = f"http://127.0.0.1:{server.server_port}"
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        yield balancer
+        server.shutdown()
+        thread.join()
 
 
-def run_and_wait(scripted: ScriptedNode) -> Result:
-    result = CliRunner().invoke(run_command, ["a", "--wait", "--url", scripted.url])
-    assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
-    return result
+def make_node(entry, *, ends_at=1000, failure=None, failing=()):
+    def answer(path, polls):
+        if polls in failing:
+            return failure
+        return 200, {"runs": [ROW] * (polls >= ends_at)} if "/runs" in path else entry
+
+    return answer
 
 
-def test_wait_fails_if_a_restart_lost_the_run(scripted: ScriptedNode) -> None:
-    scripted.marks = ["a", "b"]
-    result = run_and_wait(scripted)
-    assert result.exit_code == 1
-    assert result.stdout == ""
-    assert "restarted, and the node forgot the run r1 of 'a'" in result.stderr
-    assert scripted.streams == 2
-
-
-@pytest.mark.parametrize("busy", [{"running": True}, {"running": False, "queued": True}, {"retry": {"attempt": 1}}])
-def test_wait_continues_if_the_job_is_active_after_a_restart(scripted: ScriptedNode, busy: Mapping[str, Any]) -> None:
-    scripted.marks = ["a", "b", "b", "c"]
-    scripted.entries = [busy, busy]
-    scripted.rows = [[], [], [], [], [ROW]]
-    result = run_and_wait(scripted)
+@pytest.mark.parametrize(
+    "nodes",
+    [
+        [make_node({"running": True, "running_on": [{"run_id": "r1"}]}, ends_at=30)],
+        [make_node(IDLE, ends_at=30), make_node({"queued": True}, ends_at=30)],
+        [make_node({"queued": True}, ends_at=30), make_node(IDLE), make_node(IDLE)],
+        [make_node({"runs_source": "store"}, ends_at=60)],
+        [make_node({"running": True}, ends_at=50, failure=PROXY_ERROR, failing=range(1, 50))],
+        [make_node({"running": True}, ends_at=9, failure=(503, {"error": "stopping"}), failing=range(1, 9))],
+        [make_node({"running": True}, ends_at=9), make_node(IDLE, failure=(404, {}), failing=range(1, 99))],
+    ],
+    ids=["running", "queued on one", "known to one", "a lost node's row", "a restart", "a stop", "a deployment"],
+)
+def test_wait_finds_the_result(balancer, nodes):
+    result = balancer.run(nodes, "--wait")
     assert (result.exit_code, result.stdout) == (0, "a: success in 2.0 s\n")
 
 
-def test_wait_checks_again_when_another_run_finishes_after_a_restart(scripted: ScriptedNode) -> None:
-    scripted.marks = ["a", "b"]
-    scripted.entries = [{"running": True}, IDLE]
-    scripted.more = b'id: b:6\nevent: finished\ndata: {"job": "a", "run_id": "r2"}\n\n'
-    result = run_and_wait(scripted)
-    assert (result.exit_code, "forgot the run r1" in result.stderr) == (1, True)
-    assert scripted.streams == 2
+@pytest.mark.parametrize(
+    ("node", "text", "most_polls"),
+    [
+        (make_node(IDLE), "forgot the run", 10),
+        (make_node({"running": True, "running_on": [{"run_id": "r2"}]}), "forgot the run", 10),
+        (make_node({"runs_source": "peers"}), "forgot the run", 120),
+        (make_node(IDLE, failure=PROXY_ERROR, failing=range(1, 99)), "a proxy gets no answer", 61),
+        (make_node(IDLE, failure=(401, {}), failing=range(2, 99)), "the token in CRONSTABLE_TOKEN was refused", 2),
+    ],
+)
+def test_wait_says_why_the_result_is_unknown(balancer, monkeypatch, node, text, most_polls):
+    monkeypatch.setenv("CRONSTABLE_TOKEN", "token")
+    result = balancer.run([node], "--wait")
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert "the result of the run r1 is unknown" in result.stderr
+    assert text in result.stderr
+    assert balancer.polls <= most_polls
 
 
-def test_wait_finds_a_run_that_finishes_between_two_requests(scripted: ScriptedNode) -> None:
-    scripted.marks, scripted.rows = ["a", "b"], [[], [], [ROW]]
-    assert run_and_wait(scripted).exit_code == 0
-    assert scripted.streams == 2
+def test_wait_finds_a_run_behind_many_newer_ones(balancer):
+    def node(path, polls):
+        return 200, {"runs": [ROW] * (path.endswith("=1000"))} if "/runs" in path else IDLE
+
+    assert balancer.run([node], "--wait").exit_code == 0
 
 
-def test_wait_survives_a_lost_stream(scripted: ScriptedNode) -> None:
-    scripted.rows = [[], [], [], [], [ROW]]  # it waits for a slot, say, and is neither running nor queued here
-    assert run_and_wait(scripted).exit_code == 0
-    assert scripted.streams == 5
+@pytest.mark.parametrize(
+    ("options", "posts", "text"),
+    [
+        ("", [None], "started a"),
+        ("--reason deploy", [{"reason": "deploy"}], "started a"),
+        ("-p R=us", [{"params": {"R": "us"}}], "started a"),
+        ("--scheduled-at 2026-01-01T03:00+01:00", [{"scheduledAt": "2026-01-01T02:00:00Z"}], "started a for"),
+        ("--scheduled-at 2099-01-01T00:00Z", [], "is in the future"),
+        ("--scheduled-at 02:30", [], "--scheduled-at without an offset needs the scope `view`"),
+        ("--wait", [], "a was not started, as --wait needs the scope `view`"),
+        ("--repair --scheduled-at 2026-01-01T00:00Z", [], "--repair needs the scope `view`"),
+    ],
+)
+def test_a_token_without_view_starts_what_needs_no_reading(balancer, options, posts, text):
+    result = balancer.run([lambda *_: (403, {"error": "it lacks the scope"})], *options.split())
+    assert (result.exit_code, balancer.posts) == (int(not posts), posts)
+    assert text in result.output

@@ -76,6 +76,16 @@ def _check_web(web: Mapping[str, Any]) -> Iterator[str]:
         except OSError as error:
             remedy = "give the full paths of a certificate and of its key, which must have no passphrase"
             yield f"web.tls: {tls['cert']} and {tls['key']} cannot be used: {error.strerror}; {remedy}"
+    has_limits = any("jobs" in token or "userHeader" in token for token in web.get("authTokens") or ())
+    if has_limits and not (os.environ.get("CRONSTABLE_TOKEN") or os.environ.get("CRONSTABLE_TOKEN_FILE")):
+        # A release that has accepted those keys has this function.
+        from cronstable_builtin.remote.client import NodeError
+        from cronstable_builtin.remote.node_options import find_local_token
+
+        try:
+            find_local_token(web)
+        except NodeError:
+            yield "the role needs a `control` token from a file, without `jobs` and `userHeader`; label it `local`"
 
 
 def log_in(folder: str) -> None:
