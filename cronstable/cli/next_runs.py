@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 import click
 from msgspec import Struct
 
-from cronstable.cli.required_config import require_config
+from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.schedule_tools import (
     Fire,
     check_quoting,
@@ -139,7 +139,8 @@ def preview_from_config(
     context: click.Context, path: str, name: str, query: OccurrenceQuery, parse_error: str
 ) -> Preview:
     """Preview the job ``name`` of the configuration at ``path``."""
-    config = require_config(path)
+    config = require_config(path, offline=True)
+    refuse_gaps(path, list_time_gaps(config, [name]))
     job = next((job for job in config.jobs if job.name == name), None)
     if job is None:
         raise click.ClickException(f"{path} has no job {name!r}, and as an expression: {parse_error}")

@@ -2,21 +2,58 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
 
 import click
 
 if TYPE_CHECKING:
-    from cronstable.config import Config
+    from cronstable.config import Config, LoadResult
+    from cronstable.config.model import Gap
+
+_TIME_KEYS: Final = frozenset({"schedule", "timezone", "except", "after"})
 
 
-def require_config(path: str) -> Config:
-    """Load the configuration at ``path``, or fail the command with its findings."""
+def require_config(path: str, *, offline: bool = False) -> Config:
+    """Load the configuration at ``path``, or fail the command with its findings.
+
+    ``offline``: it may be a copy without the site's secrets, variables and users. ``Config.gaps`` then lists them.
+    """
     # Imported here, so that a command that is given no configuration does not load YAML and the schema.
     from cronstable.cli.loading import load_once
+
+    return require_valid(path, load_once(path, offline=offline))
+
+
+def require_valid(path: str, result: LoadResult) -> Config:
+    """Return the configuration that was loaded from ``path``, or fail the command with its findings."""
+    from cronstable.config import format_findings
+    from cronstable.config.model import SKIPPED
+
+    if result.config is None:
+        findings = [each for each in result.findings if not each.message.startswith(SKIPPED)]
+        raise click.ClickException(f"{path} cannot be used:\n{format_findings(findings, 'text')}")
+    return result.config
+
+
+def list_time_gaps(config: Config, names: Iterable[str]) -> list[Gap]:
+    """Return the gaps because of which the named jobs may be missing, or have wrong times."""
+    jobs = set(queue := list(names))
+    for name in queue:
+        queue += (parents := set(config.rules.list_parents(name)) - jobs)
+        jobs |= parents
+    calendars = {("calendars", name) for job in config.jobs if job.name in jobs for name in job.options.calendars}
+    return [
+        gap
+        for gap in config.gaps
+        if (gap.job is None and (gap.path[:1] == ("include",) or gap.path[:2] in calendars))
+        or (gap.job in jobs and not _TIME_KEYS.isdisjoint(gap.path[:1]))
+    ]
+
+
+def refuse_gaps(path: str, gaps: Iterable[Gap]) -> None:
+    """Fail the command if there is one of these gaps."""
     from cronstable.config import format_findings
 
-    result = load_once(path)
-    if result.config is None:
-        raise click.ClickException(f"{path} cannot be used:\n{format_findings(result.findings, 'text')}")
-    return result.config
+    if findings := list(dict.fromkeys(gap.finding for gap in gaps)):
+        raise click.ClickException(f"{path} cannot be used:\n{format_findings(findings, 'text')}")

@@ -14,7 +14,7 @@ from zoneinfo import ZoneInfo
 import click
 from msgspec import Struct
 
-from cronstable.cli.required_config import require_config
+from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import UTC_NAMES
@@ -147,7 +147,8 @@ def describe_job_schedule(config: Config, job: Job) -> str:
 
 
 def _find_job(path: str, name: str) -> tuple[Schedule, str, Sequence[RuleScope]]:
-    config = require_config(path)
+    config = require_config(path, offline=True)
+    refuse_gaps(path, list_time_gaps(config, [name]))
     job = next((job for job in config.jobs if job.name == name), None)
     if job is None:
         raise click.ClickException(f"{path} has no job {name!r} (hint: to explain an expression, leave out -c)")

@@ -16,6 +16,7 @@ from cronstable.config.calendars import Calendars
 from cronstable.config.crontabs.jobs import CrontabJobs
 from cronstable.config.document import Map, YamlDocument
 from cronstable.config.files import Reader, Source, list_includes
+from cronstable.config.gaps import list_gaps
 from cronstable.config.interpolate import Interpolator
 from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
 from cronstable.config.jobs import JobCollector, MergedJobs
@@ -71,8 +72,8 @@ def load(
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
     ``environ`` supplies ``${VAR}`` values and secrets. ``hostname`` is the default node name. ``now`` is the Unix time,
-    for warnings about dates. ``offline`` turns what this machine lacks into notes. Such a result must not be run.
-    ``make_reader`` can select a part of the files.
+    for warnings about dates. ``offline`` turns what this machine lacks into notes and ``Config.gaps``. No
+    daemon may run such a result. ``make_reader`` can select a part of the files.
     """
     findings = Findings(offline)
     reader = make_reader(findings)
@@ -119,6 +120,7 @@ class _Loader(Struct):
     _file_keys: dict[str, set[str]] = field(default_factory=dict)
     _empty_files: set[str] = field(default_factory=set)
     _unset: dict[str, list[KeyPath]] = field(default_factory=dict)  # by file, and only offline
+    _unparsed_cluster: ClusterConfig | None = None  # offline, if the backend has refused an unset variable
     _job_count: int = 0
 
     def finish(self, path: str) -> LoadResult:
@@ -145,7 +147,7 @@ class _Loader(Struct):
         jobs = tuple(self.job_set.jobs)
         config = Config(
             jobs=jobs,
-            cluster=self.cluster,
+            cluster=self.cluster or self._unparsed_cluster,
             sections=self.sections,
             settings=self.settings,
             logging=self.sections.pop("logging", None),
@@ -158,6 +160,7 @@ class _Loader(Struct):
             file_keys=self._file_keys,
             empty_files=self._empty_files,
             min_nodes=read_min_nodes(self.sections.get("notify", {}), self.plugins),
+            gaps=tuple(list_gaps(self.job_set, self._unset)),
         )
         return LoadResult(config, findings, watched)
 
@@ -488,6 +491,8 @@ class _Loader(Struct):
         except InvalidSettings as error:
             owner = self.plugins.election_backends[backend.name].plugin.distribution
             self._report_invalid(source, ("cluster", backend.name), error, owner)
+            unparsed = replace(backend, parse=None)
+            self._unparsed_cluster = backends.parse_cluster(section, unparsed, schema, self.hostname, services)
             return
         for key, value in self.cluster.service_sections.items():
             if isinstance(value, Mapping):

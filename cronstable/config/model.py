@@ -24,6 +24,8 @@ from cronstable.plugin.share_reads import NO_ANSWER, ShareReads
 
 SKIPPED: Final = "skipped "
 """The beginning of each note about a check that offline validation leaves out."""
+DISABLED: Final = " (the job is disabled)"
+"""The end of each error that is only an advisory for this reason."""
 UNREAD_HORIZON: Final = date(1970, 1, 1)
 """The horizon of a calendar whose file has never answered. Any day may be excluded, so none counts as free."""
 _READ_AGAIN: Final = frozenset({"jobs", "defaults", "notify", "heartbeat"})
@@ -65,6 +67,20 @@ class StateConfig(Struct, frozen=True):
     slot_ttl: Seconds = 30.0
 
 
+class Gap(Struct, frozen=True):
+    """An error that an offline load has passed over, because it is this machine's or concerns a disabled job.
+
+    ``path`` starts at ``job``, or at the top of the file if that is None. ``is_unset``: the value holds a ``${VAR}``.
+    ``is_mistake``: it is wrong on every machine.
+    """
+
+    finding: Finding
+    job: str | None
+    path: KeyPath
+    is_unset: bool
+    is_mistake: bool
+
+
 class Config(Struct, frozen=True, dict=True):
     """A valid configuration.
 
@@ -88,6 +104,7 @@ class Config(Struct, frozen=True, dict=True):
     file_keys: Mapping[str, Set[str]] = field(default_factory=dict)
     empty_files: Set[str] = frozenset()
     min_nodes: int = 0  # ``notify.minNodes``
+    gaps: tuple[Gap, ...] = ()
 
     def explain_unread_calendars(self) -> str | None:
         """Say which calendars hold their jobs back because a file has never answered, or return None."""
@@ -139,6 +156,7 @@ class Findings(Struct):
     """
 
     offline: bool = False
+    passed_over: dict[Finding, bool] = field(default_factory=dict)  # each gap's finding, and its ``is_mistake``
     _places: dict[str, dict[Finding, None]] = field(default_factory=dict)  # by the message of ``add_once``
     _unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
     _above_unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
@@ -167,6 +185,10 @@ class Findings(Struct):
 
     def add_problem(self, problem: Problem, file: str, line: int, column: int, owner: str) -> None:
         """Record a problem at a position. ``owner`` is the distribution whose schema or check found it."""
+        is_skipped = self.offline and isinstance(problem, MachineProblem)
+        if (is_skipped and problem.severity is Severity.ERROR) or (self.offline and problem.message.endswith(DISABLED)):
+            message = problem.message.removesuffix(DISABLED)
+            self.passed_over[Finding(file, line, column, problem.path, message, hint=problem.hint)] = not is_skipped
         if self.offline and isinstance(problem, MachineProblem):
             if "${" in problem.subject and self.is_unknown(file, problem.path):
                 return  # Its variable is listed already.
@@ -223,7 +245,7 @@ def excuse_disabled(problem: Problem) -> Problem:
     """Turn an error of a disabled job into an advisory, so that it does not stop the other jobs."""
     if problem.severity is not Severity.ERROR:
         return problem
-    return replace(problem, message=f"{problem.message} (the job is disabled)", severity=Severity.ADVISORY)
+    return replace(problem, message=problem.message + DISABLED, severity=Severity.ADVISORY)
 
 
 def prefix_paths(prefix: KeyPath, problems: Iterable[Problem]) -> list[Problem]:

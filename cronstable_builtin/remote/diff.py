@@ -5,15 +5,15 @@ from __future__ import annotations
 import json
 import os
 import shlex
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 import click
 from msgspec import Struct
 
-from cronstable.cli.required_config import require_config
+from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.decoding import decode_as
@@ -40,6 +40,7 @@ from cronstable_builtin.remote.start_options import read_node_time
 
 if TYPE_CHECKING:
     from cronstable.config import Config
+    from cronstable.config.model import Gap
     from cronstable_builtin.remote.source_locations import KeyLocator
 
 DIFFERENT: Final = 3
@@ -101,8 +102,8 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     + marks an added job, - a removed job and ~ a changed job. > marks a job that counts as renamed, so that the audit
     gives its past to the new name. Each changed key is shown with its old value, new value and position in CONFIG.
     Values of variables and secrets are never shown. They are compared only if the token has the scope `control`.
-    Otherwise the output counts the jobs that could not be fully compared. A calendar is shown with the dates that it
-    gains and loses.
+    Otherwise the output counts the jobs that could not be fully compared. So it does if CONFIG lacks variables or an
+    env_file; it needs no secrets. A calendar is shown with the dates that it gains and loses.
 
     A warning names each pending retry that the edit would end, each history that it would hide, the work that it would
     leave not done, and each new job that lacks the alerts of the others. It also names the date to which a moved
@@ -116,9 +117,10 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     """
     from cronstable_builtin.remote.source_locations import KeyLocator
 
-    config = require_config(path)
+    config = require_config(path, offline=True)
+    refuse_gaps(path, list_time_gaps(config, (job.name for job in config.jobs if job.options.enabled)))
     running, configured = node.get(DefinitionsJson, "/definitions"), config.job_set_id
-    difference = compare(running, config.jobs, configured, node.token, config.calendars)
+    difference = compare(running, config.jobs, configured, node.token, config.calendars, config.gaps)
     locator = KeyLocator(config.section_files)
     losses = (
         [*_list_losses(difference, node.get_rows(JobJson, "/jobs"))] if difference.removed or difference.changed else []
@@ -217,6 +219,7 @@ def compare(
     job_set_id: str,
     token: str | None,
     defined: Iterable[NamedCalendar] = (),
+    gaps: Iterable[Gap] = (),
 ) -> Difference:
     """Compare ``running``, the response to GET /definitions with ``token``, with these jobs and calendars."""
     nonce, rows = running.get("nonce"), running.get("jobs")
@@ -224,8 +227,12 @@ def compare(
     before = {str(row.get("name")): row for row in to_rows(rows)}
     changed: list[tuple[Job, tuple[KeyChange, ...]]] = []
     not_compared: dict[str, tuple[str, ...]] = {}
+    lacking = defaultdict[str | None, set[str]](set)
+    for gap in gaps:
+        if gap.job is not None and (gap.is_unset or gap.path == ("env_file",)):
+            lacking[gap.job].add(str(gap.path[0]))
     for job, definition in definitions(job for job in wanted if job.name in before):
-        changes, unknown = _compare_job(before[job.name], job, definition, key)
+        changes, unknown = _compare_job(before[job.name], job, definition, key, lacking.get(job.name, ()))
         if changes:
             changed.append((job, tuple(changes)))
         if unknown:
@@ -233,7 +240,7 @@ def compare(
     names = {job.name for job in wanted}
     added = tuple(job for job in wanted if job.name not in before)
     removed = tuple(name for name in before if name not in names)
-    other = running.get("job_set_id") != job_set_id and not (added or removed or changed)
+    other = running.get("job_set_id") != job_set_id and not (added or removed or changed or lacking)
     calendars = dict(_compare_calendars(to_mapping(running.get("calendars")), define_calendars(defined)))
     reworked = (job for job, changes in changed if any(each.path[0] in (*WORK_KEYS, job.runner) for each in changes))
     successors = find_successors(before, wanted, reworked, key)
@@ -241,14 +248,18 @@ def compare(
 
 
 def _compare_job(
-    running: DefinitionJson, job: Job, definition: Definition, key: bytes | None
+    running: DefinitionJson, job: Job, definition: Definition, key: bytes | None, lacking: Collection[str]
 ) -> tuple[list[KeyChange], list[str]]:
-    """Return the job's changed keys, and the masked keys that cannot be compared. ``key`` seals masked values."""
+    """Return the job's changed keys, and the keys that cannot be compared.
+
+    ``key`` seals masked values. ``lacking`` names the keys that need a variable or a file that this machine lacks.
+    """
     old, seals = to_mapping(running.get("keys")), to_object(running.get("hidden"))
     old_source = str(running.get("source"))
     changes = [one for one in _find_changes(old, definition.keys) if not _is_copied(one, old_source, job.source)]
-    unknown = []
-    for name in [name for name in definition.hidden if name in seals]:
+    changes = [one for one in changes if not (one.path[0] in lacking and "${" in str(one.new))]
+    unknown = sorted(lacking)
+    for name in [name for name in definition.hidden if name in seals and name not in lacking]:
         previous = seals[name]
         if previous is None or key is None or _find_masked(old, name) != _find_masked(definition.keys, name):
             unknown.append(name)

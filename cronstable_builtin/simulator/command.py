@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, TextIO
 import click
 
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK, USAGE
+from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.schedule_tools import Length, parse_start
 from cronstable.model.printable import format_count
 from cronstable.plugin.descriptors import Capability
@@ -74,18 +75,15 @@ def simulate_command(
 
     Exit code: 0 if every invariant held, 1 after a violation, 2 if the configuration or options cannot be simulated.
     """
-    from cronstable.cli.loading import load_once, print_findings
     from cronstable_builtin.simulator import public
 
-    loaded = load_once(path)
-    if loaded.config is None:
-        print_findings(loaded, "text")
+    if (config := _load(path)) is None:
         return USAGE
     if backend == EACH and years is None:
         raise click.UsageError(f"--backend {EACH} is for --years: the backends take turns from month to month")
     seconds = (hours if years is None else years * 8760) * 3600
     setup = replace(
-        _build_setup(loaded.config, BACKENDS[0] if backend == EACH else backend),
+        _build_setup(config, BACKENDS[0] if backend == EACH else backend),
         kinds=_parse_faults(faults),
         start=float(parse_start(start, UTC)),
         nodes=nodes,
@@ -156,6 +154,18 @@ def _parse_faults(text: str) -> tuple[Kind, ...]:
         if name not in FAULTS:
             raise click.UsageError(f"--faults: there is no {name!r}; choose from {', '.join(FAULTS)}, or all")
     return tuple(Kind(name) for name in dict.fromkeys(names))
+
+
+def _load(path: str) -> Config | None:
+    """Load a configuration, which needs none of its secrets. If it cannot be used, say why and return None."""
+    try:
+        config = require_config(path, offline=True)
+        gaps = list_time_gaps(config, (job.name for job in config.jobs if job.options.enabled))
+        refuse_gaps(path, [*gaps, *(gap for gap in config.gaps if gap.path == ("cluster", "backend"))])
+    except click.ClickException as error:
+        error.show()
+        return None
+    return config
 
 
 def _build_setup(config: Config, backend: str | None) -> Setup:
