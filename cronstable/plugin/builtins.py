@@ -28,7 +28,7 @@ BUILTIN_MODULES: tuple[str, ...] = (
 BUILTIN_PARTS = {"cronstable.builtin.jobs": "cronstable_builtin.http"}
 """The module that adds further hooks to a plugin. Both are listed and disabled as one plugin."""
 
-BUILTIN_COMMANDS = ("cronstable_builtin.remote", "cronstable_builtin.simulator")
+BUILTIN_COMMANDS = ("cronstable_builtin.remote", "cronstable_builtin.simulator", "cronstable_builtin.trial")
 """The plugins that add subcommands, each in a table ``COMMANDS``. They have no hooks, and cannot be disabled."""
 
 FEATURES: tuple[str, ...] = (

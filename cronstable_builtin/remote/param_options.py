@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, TypeVar, cast
 
 import click
@@ -73,11 +74,17 @@ def read_params(
     node: NodeClient, entry: JobJson, given: Mapping[str, str], sources: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the values of both options for the job's ``entry``, and warn of a secret among the arguments."""
+    return read_values(read_param_options(entry), given, sources, partial(check_params, node, entry))
+
+
+def read_values(
+    options: JobOptions, given: Mapping[str, str], sources: Mapping[str, str], check: Callable[[dict[str, str]], object]
+) -> dict[str, str]:
+    """Do the same for a job with these ``options``. ``check`` raises if the job refuses some values."""
     if twice := given.keys() & sources.keys():
         raise click.UsageError(f"{min(twice)!r} is given twice, with -p and with --param-from")
-    options = read_param_options(entry)
     # Nobody should type a secret for a command that is wrong anyway.
-    check_params(node, entry, {**given, **{name: "" for name in sources if name not in options.params}})
+    check({**given, **{name: "" for name in sources if name not in options.params}})
     for name in (name for name in options.secret_params if given.get(name)):
         click.echo(
             f"cronstable: warning: {name} is secret, but -p shows it to other users in the process list; "

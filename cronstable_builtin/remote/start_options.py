@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from collections.abc import Callable, Sequence
+from datetime import datetime, tzinfo
+from functools import partial
 from typing import Final
 
 import click
@@ -35,10 +37,15 @@ def read_node_time(node: NodeClient) -> float:
     return now
 
 
-def list_occurrences(node: NodeClient, job: str, first: int, last: int, limit: int) -> list[int]:
-    """Return up to ``limit`` occurrences of ``job`` from the Unix time ``first`` to ``last``, both included."""
+def check_range(first: int, last: int) -> None:
+    """Refuse Unix times that no run can have."""
     if not (0 < first <= LAST_TIME and last <= LAST_TIME):
         raise click.UsageError("a time must be after 1970-01-01T00:00:00Z and before 2100")
+
+
+def list_occurrences(node: NodeClient, job: str, first: int, last: int, limit: int) -> list[int]:
+    """Return up to ``limit`` occurrences of ``job`` from the Unix time ``first`` to ``last``, both included."""
+    check_range(first, last)
     times: list[int] = []
     while len(times) < limit:
         count, after = min(PAGE, limit - len(times)), times[-1] if times else first - 1
@@ -54,16 +61,22 @@ def list_occurrences(node: NodeClient, job: str, first: int, last: int, limit: i
 
 
 def resolve_moment(node: NodeClient, job: str, entry: ZonedJson, moment: TimeArgument, now: float) -> tuple[int, bool]:
+    """Call ``choose_occurrence`` with the occurrences that a node lists."""
+    return choose_occurrence(job, get_job_zone(entry), moment, now, partial(list_occurrences, node, job))
+
+
+def choose_occurrence(
+    job: str, zone: tzinfo | None, moment: TimeArgument, now: float, list_due: Callable[[int, int, int], Sequence[int]]
+) -> tuple[int, bool]:
     """Return the Unix time that ``moment`` stands for, and whether the job is due then.
 
     A time of day, such as 02:30, selects the latest past occurrence at that time. A date selects the occurrence of
-    that day, and is refused if there are several.
+    that day, and is refused if there are several. ``list_due`` takes the first time, the last time and a limit.
     """
-    zone = get_job_zone(entry)
     if moment.instant is None and moment.is_in_dst_gap(now, zone):
         raise click.ClickException(f"clocks go forward and skip {moment.text}; give a time with its offset")
     spans = moment.get_spans(now, zone)
-    due = [at for start, end in spans for at in list_occurrences(node, job, start, end - 1, min(end - start, 60))]
+    due = [at for start, end in spans for at in list_due(start, end - 1, min(end - start, 60))]
     if moment.day is not None and len(due) > 1:
         first = datetime.fromtimestamp(due[0], zone).isoformat()
         raise click.ClickException(f"{job} is due more than once on {moment.day}; give a time (hint: {first})")

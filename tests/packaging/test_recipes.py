@@ -151,7 +151,7 @@ def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path)
     recipe.expect_messages("'invoice' has failed", "'invoice' has recovered")
     assert "6 done" in shell.run("cronstable audit --since 7d")
     assert (tmp_path / "work").read_text().splitlines() == [
-        f"{program} {night}"
+        f"{program} {night[:10]}"
         for night in (recipe.last_night, recipe.night_before)
         for program in ("make-invoices", "charge-cards", "send-receipts")
     ]
@@ -159,7 +159,7 @@ def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path)
     (tmp_path / "broken-charge-cards").touch()
     recipe.fail_night("invoice", recipe.third_night)
     recipe.reader.follow("Repair a failed night", 2)
-    wait_until(lambda: f"send-receipts {recipe.third_night}" in (tmp_path / "work").read_text(), 60, "the receipts")
+    wait_until(lambda: f"receipts {recipe.third_night[:10]}" in (tmp_path / "work").read_text(), 60, "the receipts")
     assert not recipe.reader.unused
 
 

@@ -201,10 +201,7 @@ class Launcher:
                 values = sorted(job.options.fill_params(key.params).items())
                 record = replace(record, param_values=job.options.mask_params(values))
             record = mark_interruption(job, record, stopping=self._current.stopping)
-            if record.outcome is Outcome.CANCELLED and active.is_failed:
-                record = replace(record, outcome=Outcome.FAILURE)
-            elif record.outcome is Outcome.CANCELLED:
-                record = replace(record, cancelled_by=active.cancellation.by)
+            record = judge_cancellation(active, record)
             self._log_result(record)
             self._ending.finish(job, record)
             self._notify(RunObserver.on_finished, job, record)
@@ -301,6 +298,15 @@ class Launcher:
             self._log.warning("job %s: %s (run %s)", name, record.fail_text, run)
         else:
             self._log.info("job %s: %s in %.3f s (run %s)", name, record.outcome, record.duration or 0.0, run)
+
+
+def judge_cancellation(active: ActiveRun, record: RunRecord) -> RunRecord:
+    """Return a cancelled run as a failure if an observer has ended it, and otherwise with the caller's label."""
+    if record.outcome is not Outcome.CANCELLED:
+        return record
+    if active.is_failed:
+        return replace(record, outcome=Outcome.FAILURE)
+    return replace(record, cancelled_by=active.cancellation.by)
 
 
 def _check_overlap(attempt: Attempt, runs: Sequence[ActiveRun]) -> Overlap:

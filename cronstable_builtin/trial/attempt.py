@@ -1,0 +1,165 @@
+"""Runs one attempt with the components that the daemon uses, and without its stores, reporters and retries."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Final, cast
+
+import anyio
+from anyio.abc import TaskStatus
+from msgspec import structs
+
+from cronstable.cli.alert_test.idle_host import IdleHost
+from cronstable.config import Config
+from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
+from cronstable.daemon.runners import Runners
+from cronstable.engine.journal.active import ActiveRun, ActiveRuns
+from cronstable.engine.journal.deferred_ends import DeferredEnds
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest, build_variables
+from cronstable.engine.occurrences.ids import make_start_id
+from cronstable.engine.recovery.durable_runs import DurableRuns
+from cronstable.engine.runs.command import RunTools
+from cronstable.engine.runs.launcher import judge_cancellation
+from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.prepare import add_date, prepare
+from cronstable.engine.runs.remote_run import RemoteRuns
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.model.job import MASK, Job
+from cronstable.model.redaction import is_secret_variable
+from cronstable.model.renames import Renames
+from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
+from cronstable.plugin.manager import Plugins
+from cronstable.process.process_scan import create_scanner
+from cronstable.process.spawn import PosixSpawner
+from cronstable_builtin.trial.output import TerminalSink
+
+_JUDGES: Final = ("memory-limit",)
+"""The observers that can fail a run. The others send messages."""
+_STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+
+
+class _Untracked:
+    """Takes the place of ``DurableRuns``, because no other daemon may find or adopt the run."""
+
+    async def track(self, request: RunRequest, start: Callable[[], Awaitable[RunRecord]]) -> RunRecord:
+        return await start()
+
+
+class Trial:
+    """One attempt of ``job`` for the Unix time ``at``. Use it inside ``open``."""
+
+    def __init__(self, config: Config, plugins: Plugins, job: Job, at: int | None, params: Params) -> None:
+        self._config, self._plugins, self._job = config, plugins, _capture_all(job)
+        host = self._host = IdleHost(config)
+        # A manual start has its own identity in an engine, even if it names the time of another run.
+        key = RunKey(host.ids.token(8), job.name, None, trigger=Trigger.MANUAL, requested_for=at, params=params)
+        self._run = ActiveRun(self._job, key, host.clock.now().wall, None)
+        variables = build_variables(job, key, host.snapshot().node_name, None, None)
+        # A receiver would otherwise drop the cluster's run as a duplicate of this one.
+        variables["CRONSTABLE_OCCURRENCE_ID"] = make_start_id(key.run_id)
+        self._request = RunRequest(key, self._job, self._run.cancellation, variables)
+        self._sink, self._observers = TerminalSink(), Observers(host.log)
+        self._active = ActiveRuns(self._observers, DeferredEnds(host.clock), Renames())
+
+    @asynccontextmanager
+    async def open(self) -> AsyncIterator[None]:
+        """Build the components, and end their tasks afterwards."""
+        host = self._host
+        async with anyio.create_task_group() as self._tasks:
+            self._secrets = Secrets(
+                list_sources=lambda: self._config.secret_sources,
+                environ=os.environ,
+                threads=host.threads,
+                start=self._tasks.start_soon,
+                clock=host.clock,
+            )
+            self._factories = RunnerFactories(tasks=self._tasks, backends=self._plugins.runners, host=host)
+            self._remote = RemoteRuns(
+                factories=self._factories, active=self._active, host=host, sink=self._sink, secrets=self._secrets
+            )
+            yield
+            self._tasks.cancel_scope.cancel()
+        with anyio.move_on_after(5):
+            await host.http.close()
+        self._sink.close()
+
+    async def describe(self, account: Mapping[str, str]) -> tuple[Callable[[str], str], dict[str, str]]:
+        """Return the run's mask and its masked variables. ``account`` has the variables of the job's user.
+
+        Raise ``SpawnFailed`` or ``PluginError``. Neither the directory nor the right to become that user is needed.
+        """
+        request, options = self._request, self._job.options
+        if self._job.runner is None:
+            job = replace(self._job, options=replace(options, user=None, group=None, working_directory=None))
+            environ = add_date({**os.environ, **account}, request)
+            variables = (await prepare(job, request.variables, environ=environ, threads=self._host.threads)).env
+        else:
+            variables = (await self._remote.prepare_start(request)).request.variables
+        mask = self._secrets.open(structs.replace(request, variables=variables))
+        await mask.refresh()
+        # The mask passes over short values, which would hide too much of the output.
+        declared = {*options.secret_params, *dict(options.secret_files)}
+        return mask.apply, {
+            name: MASK if name in declared or is_secret_variable(name, value) else mask.apply(value)
+            for name, value in variables.items()
+        }
+
+    async def run(self) -> RunRecord:
+        """Execute the attempt, and return its record."""
+        host, run = self._host, self._run
+        spawner = PosixSpawner(create_scanner(host.threads, host.clock))
+        tools = RunTools(
+            spawner,
+            host.clock,
+            host.threads,
+            self._sink,
+            self._secrets,
+            host.log,
+            os.environ,
+            (),
+            self._active.set_stuck,
+        )
+        durable = cast(DurableRuns, _Untracked())
+        runners = Runners(tools=tools, factories=self._factories, remote=self._remote, durable=durable)
+        judges = {name: each for name, each in self._plugins.observers.items() if name in _JUDGES}
+        context = DaemonContext(host, os.environ, self._tasks, self._active)
+        await PluginObservers(tasks=self._tasks, providers=judges, context=context, observers=self._observers).start()
+        self._active.add(run)
+        record = RunRecord(run.key, Outcome.UNKNOWN, None, None, run.at, None, "the run may still be going")
+        with anyio.CancelScope() as waiting:
+            await self._tasks.start(self._stop_on_signals, waiting)
+            record = await runners.execute(self._request, partial(self._active.set_started, run), lambda: None)
+            self._observers.notify(RunObserver.on_ended, run.job, run.key, record)
+            if (remote := self._remote.take(run.key.run_id)) is not None and remote.handle and not remote.is_lost:
+                await remote.runner.discard_output(remote.handle)
+        return judge_cancellation(run, record)
+
+    async def _stop_on_signals(self, waiting: anyio.CancelScope, *, task_status: TaskStatus[None]) -> None:
+        """End the run at the first signal, kill it at the second, and stop waiting for it at the third."""
+        # Under nohup, SIGHUP stays ignored.
+        numbers = [each for each in _STOP_SIGNALS if each != signal.SIGHUP or signal.getsignal(each) != signal.SIG_IGN]
+        with anyio.open_signal_receiver(*numbers) as signals:
+            task_status.started()
+            for grace, text in (None, "ending the run; Ctrl-C kills it"), (FORCED_KILL_GRACE, "killing the run"):
+                await anext(signals)
+                self._run.cancellation.request("cancelled", grace=grace)
+                self._host.log.info(text)
+            async for _ in signals:
+                waiting.cancel()
+
+
+def _capture_all(job: Job) -> Job:
+    """Capture both streams, so that all output is shown and masked. ``failsWhen`` still sees only the job's own."""
+    options, rule = job.options, job.options.fails_when
+    rule = replace(
+        rule,
+        produces_stdout=rule.produces_stdout and options.capture_stdout,
+        produces_stderr=rule.produces_stderr and options.capture_stderr,
+    )
+    return replace(job, options=replace(options, capture_stdout=True, capture_stderr=True, fails_when=rule))

@@ -1,0 +1,150 @@
+"""The command line of ``cronstable try``."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+
+import anyio
+import click
+
+from cronstable.cli.loading import load_plugins_and_warn, warn
+from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
+from cronstable.cli.schedule_tools import read_clock
+from cronstable.cli.terminal import format_duration, sanitize
+from cronstable.model.job import Job
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable.plugin.errors import PluginError
+from cronstable.process.posix_spawn import keep_descriptors_from_children
+from cronstable.process.spawn import SpawnFailed, clean_signal_state
+from cronstable.system.console import hold_standard_descriptors
+from cronstable_builtin.remote.param_options import param_options, read_values
+from cronstable_builtin.trial.attempt import Trial
+from cronstable_builtin.trial.environment import build_environment, parse_variables, swap_environment
+from cronstable_builtin.trial.inputs import check_params, check_user, choose_time, load_job
+from cronstable_builtin.trial.output import open_log
+
+
+@click.command("try")
+@click.argument("name", metavar="JOB")
+@click.option("-c", "--config", "path", metavar="PATH", default=DEFAULT_CONFIG, help="Configuration file or directory.")
+@click.option("--scheduled-at", "when", metavar="T", help="The scheduled time (default: the latest occurrence).")
+@click.option(
+    "-e",
+    "--env",
+    "passed",
+    metavar="NAME[=VALUE]",
+    multiple=True,
+    callback=parse_variables,
+    help="Pass on one of your variables, or set one. May be repeated.",
+)
+@param_options
+@click.option("--as-me", is_flag=True, help="Ignore the job's `user` and `group`.")
+@click.option("--dry-run", is_flag=True, help="Print the command, user, directory and masked variables. Run nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
+@click.pass_context
+def try_command(
+    context: click.Context,
+    name: str,
+    path: str,
+    when: str | None,
+    passed: dict[str, str],
+    params: dict[str, str],
+    sources: dict[str, str],
+    as_me: bool,
+    dry_run: bool,
+    yes: bool,
+) -> int:
+    """Run one attempt of JOB now, as a daemon would, and print its output and its result. It needs no daemon.
+
+    The work is real, and can overlap a run of the cluster. Nothing is recorded, reported or retried, and no parent or
+    child is started. A terminal asks first. Ctrl-C ends the run, also on another machine.
+
+    The job gets a service's environment and not yours: PATH, LANG, HOME, USER, LOGNAME and SHELL. -e adds to that,
+    also for ${VAR} in the configuration. Only this job's secrets and variables must exist. The run has its own
+    CRONSTABLE_OCCURRENCE_ID, and no fence. A job without `workingDirectory` runs in the current directory.
+
+    T is a time such as 2026-11-30T02:30, or a date. Without an offset it is in the job's time zone.
+
+    \b
+    cronstable try export -c site/cronstable.d --dry-run
+    cronstable try export -c site/cronstable.d --scheduled-at 2026-10-25 -e PGHOST
+
+    Exit code: 0 if the run succeeded, 1 if it did not or could not start, 2 for wrong usage.
+    """
+    hold_standard_descriptors()
+    keep_descriptors_from_children()
+    clean_signal_state()
+    plugins, environ, now = load_plugins_and_warn(warn), build_environment(passed), read_clock(context)
+    callers = swap_environment(environ)
+    config, job = load_job(path, name, plugins, environ, now)
+    if as_me:
+        job = replace(job, options=replace(job.options, user=None, group=None))
+    at, account = choose_time(job, when, now), check_user(job, must_switch=not dry_run)
+    swap_environment(callers)  # --param-from can name one of them.
+    values = check_params(job, read_values(job.options, params, sources, lambda given: check_params(job, given)))
+    swap_environment(environ)
+    open_log()
+    trial = Trial(config, plugins, job, at, values)
+    time = "none" if at is None else datetime.fromtimestamp(at, job.schedule.zone).isoformat()
+    if dry_run:
+        return anyio.run(_describe, trial, job, time, account)
+    subject = name if at is None else f"{name}, for {time}"
+    click.echo(f"This really runs {sanitize(subject)}. The run is not recorded.", err=True)
+    if not yes and os.isatty(0) and os.isatty(2) and not click.confirm("Start it?", err=True):
+        raise click.ClickException("not started")
+    record = anyio.run(_run, trial)
+    with suppress(OSError):  # The terminal may have been closed.
+        _show_verdict(job, record)
+    return OK if record.outcome is Outcome.SUCCESS else FAILED
+
+
+async def _run(trial: Trial) -> RunRecord:
+    async with trial.open():
+        return await trial.run()
+
+
+async def _describe(trial: Trial, job: Job, time: str, account: Mapping[str, str]) -> int:
+    async with trial.open():
+        try:
+            mask, variables = await trial.describe(account)
+        except (PluginError, SpawnFailed) as error:
+            click.echo(f"Error: {sanitize(error)}", err=True)
+            return FAILED
+        for label, value in {"time": time, **_describe_work(job, mask)}.items():
+            click.echo(f"{label + ':':<11}" + f"\n{'':<11}".join(map(sanitize, value.splitlines())))
+        click.echo("variables:")
+        for name, value in sorted(variables.items()):
+            click.echo(sanitize(f"  {name}={value}"))
+    return OK
+
+
+def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
+    options = job.options
+    command = mask(job.command) if isinstance(job.command, str) else shlex.join(map(mask, job.command))
+    if job.runner is not None:
+        return {"runner": job.runner, "command": command}
+    user = os.environ.get("USER", os.geteuid()) if options.user is None else options.user
+    return {
+        "command": command,
+        "shell": (options.shell or "/bin/sh") if isinstance(job.command, str) else "none",
+        "user": str(user) if options.group is None else f"{user}, group {options.group}",
+        "directory": mask(
+            options.working_directory or f"{os.getcwd()} (a daemon uses its own; set `workingDirectory`)"
+        ),
+    }
+
+
+def _show_verdict(job: Job, record: RunRecord) -> None:
+    reason = f": {record.fail_text}" if record.fail_text not in (None, record.outcome) else ""
+    took = f" in {duration}" if (duration := format_duration(record.duration)) else ""
+    print(sanitize(f"{job.name}: {record.outcome}{took}{reason}"), file=sys.stderr)
+    if "producesStderr" in (record.fail_reason or ""):
+        print("hint: to let only the exit code count, write `failsWhen: {producesStderr: false}`", file=sys.stderr)
+    elif record.exit_code == 127 and record.started_at is not None and job.runner is None:
+        print("hint: the job has a service's PATH; write the program's whole path, or set PATH", file=sys.stderr)

@@ -1,0 +1,122 @@
+"""Finds the job to try, its time, its parameters and its user, or fails the command with a remedy."""
+
+from __future__ import annotations
+
+import difflib
+import math
+import os
+import socket
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+import click
+from msgspec.structs import replace
+
+from cronstable.cli.loading import warn
+from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_valid
+from cronstable.config import Config, format_findings, load
+from cronstable.config.model import Gap
+from cronstable.config.shares import load_in_time
+from cronstable.config.validation.params import InvalidParams, accept_values
+from cronstable.model.finding import Severity
+from cronstable.model.job import JOB_KEYS, Job
+from cronstable.model.runs import Params
+from cronstable.plugin.manager import Plugins
+from cronstable.plugin.share_reads import ShareReads
+from cronstable.process.user import UserSwitchError, resolve_process_user
+from cronstable_builtin.remote.start_options import check_range, choose_occurrence
+from cronstable_builtin.remote.time_of_day import parse_moment
+
+_RUN_KEYS: Final = frozenset({"environment", "params", "memoryLimit"})
+"""The keys that affect an attempt, apart from those with a field in ``JobOptions`` and the runner's."""
+_LOCAL_KEYS: Final = frozenset({"env_file", "workingDirectory", "user", "group", "memoryLimit"})
+
+
+def load_job(path: str, name: str, plugins: Plugins, environ: Mapping[str, str], now: float) -> tuple[Config, Job]:
+    """Load a configuration that may lack whatever this job does not use. Print the job's advisories."""
+    read = partial(load, path, plugins=plugins, environ=environ, hostname=socket.gethostname(), now=now, offline=True)
+    result = load_in_time(read, ShareReads())
+    config = require_valid(path, result)
+    jobs = {job.name: job for job in config.jobs}
+    gaps = [*list_time_gaps(config, [name]), *(gap for gap in config.gaps if gap.job == name and _is_needed(gap, jobs))]
+    refuse_gaps(path, map(_explain_variable, gaps))
+    if name not in jobs:
+        near = difflib.get_close_matches(name, jobs, n=1)
+        raise click.ClickException(f"{path} has no job {name!r}{f'; did you mean {near[0]!r}?' if near else ''}")
+    file, first = _locate(jobs[name])
+    end = min((line for other, line in map(_locate, config.jobs) if other == file and line > first), default=math.inf)
+    own = [each for each in result.findings if each.file == file and first <= each.line < end]
+    if advisories := [each for each in own if each.severity is Severity.ADVISORY]:
+        click.echo(format_findings(advisories, "text"), err=True)
+    if config.cluster is not None and any(gap.path == ("cluster", "nodeName") for gap in config.gaps):
+        config = replace(config, cluster=None)  # The host's name takes its place.
+    return config, jobs[name]
+
+
+def _locate(job: Job) -> tuple[str, int]:
+    file, _, line = job.source.rpartition(":")
+    return file, int(line)
+
+
+def _is_needed(gap: Gap, jobs: Mapping[str, Job]) -> bool:
+    """Return True if the attempt would use the value. The start itself reports a missing user or file."""
+    runner, key = jobs[str(gap.job)].runner, str(next(iter(gap.path), ""))
+    if gap.is_mistake or key == runner:
+        return True
+    if key in _LOCAL_KEYS and (runner is not None or not gap.is_unset):
+        return False
+    is_used = key in _RUN_KEYS or (key in JOB_KEYS and JOB_KEYS[key].field is not None)
+    return is_used and (gap.is_unset or gap.path[-1] != "fromFile")
+
+
+def _explain_variable(gap: Gap) -> Gap:
+    if not gap.is_unset and gap.path[-1:] != ("fromEnvVar",):
+        return gap
+    return replace(gap, finding=replace(gap.finding, hint="pass it on with -e NAME, or set it with -e NAME=VALUE"))
+
+
+def choose_time(job: Job, text: str | None, now: float) -> int | None:
+    """Return the time of ``--scheduled-at``, or else the latest occurrence. A job that has none yet gets its first."""
+    schedule = job.schedule
+    if text is None:
+        return schedule.prev_before(int(now) + 1) or schedule.next_after(int(now))
+
+    def list_due(first: int, last: int, limit: int) -> tuple[int, ...]:
+        check_range(first, last)
+        return schedule.fires(first - 1, last, limit)
+
+    at, is_due = choose_occurrence(job.name, schedule.zone, parse_moment(text), now, list_due)
+    if schedule.timed and not is_due:
+        warn(f"{job.name} is not due at {text}")
+    return at
+
+
+def check_params(job: Job, given: Mapping[str, str]) -> Params:
+    """Return the values that differ from the job's defaults."""
+    try:
+        return accept_values(job.options, given)
+    except InvalidParams as error:
+        raise click.ClickException(str(error)) from None
+
+
+def check_user(job: Job, *, must_switch: bool) -> dict[str, str]:
+    """Return the variables of the job's user. With ``must_switch``, fail unless this process can become that user."""
+    user, group = job.options.user, job.options.group
+    if job.runner is not None or (user is None and group is None):
+        return {}
+    resolve = partial(resolve_process_user, user, group, effective_gid=os.getegid())
+    try:
+        variables = dict(resolve(effective_uid=0).variables)
+    except UserSwitchError as error:
+        if must_switch:
+            raise click.ClickException(f"{error}; create it, or add --as-me to run the job as yourself") from None
+        warn(str(error))
+        return {}
+    try:
+        resolve(effective_uid=os.geteuid() if must_switch else 0)
+    except UserSwitchError:
+        who = f"the group {group}" if user is None else user
+        remedy = "repeat the command with sudo, or add --as-me to run the job as yourself"
+        raise click.ClickException(f"{job.name} runs as {who}, and only root can switch; {remedy}") from None
+    return variables
