@@ -64,6 +64,11 @@ class JobCollector(Struct):
         """A live view of the usable jobs."""
         return MappingProxyType(self._jobs)
 
+    @property
+    def documents(self) -> list[YamlDocument]:
+        """The YAML files, included ones first."""
+        return [document for document, _ in self._files]
+
     def replace(self, job: Job) -> None:
         """Put ``job`` in place of the job of its name."""
         self._jobs[job.name] = job
