@@ -88,7 +88,14 @@ def _confirm(destination: Destination) -> bool:
 async def _send_all(config: Config, destinations: Sequence[Destination], *, as_json: bool) -> int:
     """Send to one destination after the other, because several may share an incident or a rate limit."""
     host, rows, code = IdleHost(config), list[Json](), OK
-    samples = Samples(config.sections.get("notify", {}), socket.gethostname(), host.snapshot().at, host.ids.token(8))
+    samples = Samples(
+        notify=config.sections.get("notify", {}),
+        public_url=str(config.sections.get("web", {}).get("publicUrl") or ""),
+        node=host.snapshot().node_name,
+        hostname=socket.gethostname(),
+        now=host.snapshot().at,
+        run_id=host.ids.token(8),
+    )
     secrets = Secrets(
         list_sources=lambda: config.secret_sources,
         environ=os.environ,

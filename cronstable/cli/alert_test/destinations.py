@@ -11,10 +11,11 @@ from msgspec import Struct, field
 
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.config.schema import fill_defaults
+from cronstable.engine.reporting.descriptions import name_page
 from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import MASK_KEY, Job, Json
 from cronstable.model.printable import format_count
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord
 from cronstable.plugin.contract.notifier import (
     SAMPLE_NAME,
     HealthChange,
@@ -28,6 +29,8 @@ from cronstable.plugin.descriptors import NotifierBackend, Section
 from cronstable.plugin.manager import Provided
 
 NOTE: Final = "this is a test from `cronstable test-alert`, and nothing has failed"
+_BLOCKED: Final = (f"{SAMPLE_NAME}-child", f"{SAMPLE_NAME}-grandchild")
+_NO_PUBLIC_URL: Final = "https://cronstable.example"
 _JOB_KEYS: Final = ("alert", "onFailure", "onPermanentFailure", "onLate", "onSuccess")
 """The job keys that have reporters. A destination's sample is that of its first key."""
 _NODE_PROBLEMS: Final[Mapping[str, HealthEvent | None]] = {
@@ -123,9 +126,14 @@ def _identify(backend: NotifierBackend, section: Section) -> str:
 
 
 class Samples(Struct, frozen=True):
-    """Builds sample messages. They have a name of their own, so they touch no incident of a real job or node."""
+    """Builds sample messages. They have a name of their own, so they touch no incident of a real job or node.
+
+    A sample sets every variable that its kind of message can have, so that it tests all parts of a template.
+    """
 
     notify: Section
+    public_url: str
+    node: str
     hostname: str
     now: float
     run_id: str
@@ -137,19 +145,23 @@ class Samples(Struct, frozen=True):
             return self._build_node_events()
         job = replace(jobs[0], name=SAMPLE_NAME)
         if key == "alert":
-            failing = replace(self._build_report(job, "onFailure"), alert=Alert("failing", 1, self.now))
-            return failing, replace(self._build_report(job, "onSuccess"), alert=Alert("recovered", 1, self.now))
+            failing = Alert("failing", 1, self.now, last_success_at=self.now - 3600)
+            sample = replace(self._build_report(job, "onFailure"), alert=failing)
+            return sample, replace(self._build_report(job, "onSuccess"), alert=replace(failing, kind="recovered"))
         sample = self._build_report(job, next(event for event in get_args(JobEvent) if event == key))
         has_end = key != "onSuccess" and "onSuccess" in destination.users
         return sample, self._build_report(job, "onSuccess") if has_end else None
 
     def _build_report(self, job: Job, event: JobEvent) -> Report:
-        key, output = RunKey(self.run_id, job.name, None, trigger=Trigger.MANUAL), f"{NOTE}\n"
+        key, output = RunKey(self.run_id, job.name, int(self.now)), f"{NOTE}\n"
         record = RunRecord(key, Outcome.SUCCESS, 0, self.now, self.now, 0.0, stdout=output, stderr=output)
+        record = replace(record, resources=Resources(0.2, 0.1, 1 << 20), node=self.node, handle=SAMPLE_NAME)
         if event != "onSuccess":
             record = replace(record, outcome=Outcome.FAILURE, exit_code=1, fail_reason=NOTE)
-        facts = Lateness("lateAfter", 60.0, 61.0, since=self.now) if event == "onLate" else None
-        return Report(event, job, record, self.hostname, facts)
+        facts = Lateness("lateAfter", 60.0, 61.0, self.now - 3600, self.now) if event == "onLate" else None
+        blocked = () if event in ("onSuccess", "onLate") else _BLOCKED
+        report = Report(event, job, record, self.hostname, facts, blocked=blocked, node=self.node)
+        return replace(report, url=f"{(self.public_url or _NO_PUBLIC_URL).rstrip('/')}/#/{name_page(report)}")
 
     def _build_node_events(self) -> tuple[Message, Message | None]:
         events = _list_node_events(self.notify)

@@ -37,6 +37,9 @@ def test_the_default_body_is_valid_json_for_any_output(output: str) -> None:
         ('{"code": {{ exit_code }}}', {"code": 3}),
         ('{"ok": {{ success }}}', {"ok": False}),
         ('{"env": {{ environment }}}', {"env": {"A": 'x"y'}}),
+        ('{"a": "\\"{{ blocked }}", "b": {{ blocked }}}', {"a": '"["x", "y"]', "b": ["x", "y"]}),
+        ('["\\\\", "{{ stdout }}{{ environment }}"]', ["\\", '"\\\n{"A": "x\\"y"}']),
+        ('{"a": {{ leader }}, "b": "c: {{ leader }}"}', {"a": None, "b": "c: "}),
         ('{"gone": "{{ no_such_thing.at.all }}"}', {"gone": ""}),
         ('{"nothing": "{{ leader }}", "null": {{ leader | tojson }}}', {"nothing": "", "null": None}),
         ('["{% for c in stdout %}{{ c }}{% endfor %}"]', ['"\\\n']),
@@ -48,6 +51,7 @@ def test_values_keep_their_json_type(template: str, document: object) -> None:
         "success": False,
         "environment": {"A": 'x"y'},
         "leader": None,
+        "blocked": ["x", "y"],
         "stdout": '"\\\n',
     }
     assert json.loads(Body(template, as_json=True).render(variables)) == document

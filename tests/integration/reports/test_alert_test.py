@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 from msgspec import structs
 
-from cronstable.api import HealthChange, LeaderChange, NotifierBackend, QuorumLoss, Report
+from cronstable.api import HealthChange, LeaderChange, NotifierBackend, QuorumLoss, Report, template_variables
 from cronstable.cli.alert_test import command
 from cronstable.plugin.manager import PluginInfo, Provided, load_plugins
 
@@ -90,6 +90,19 @@ def test_a_webhook_with_its_own_body_gets_the_recovery_that_an_alert_would_send(
     assert [json.loads(each.body) for each in endpoint.requests] == [
         {"key": SAMPLE, "resolved": each} for each in (False, True)
     ]
+
+
+def test_a_sample_fills_every_variable_of_its_kind(run, endpoint, monkeypatch):
+    empty = []
+
+    def spy(message, environ):
+        variables = template_variables(message, environ)
+        empty.append({name for name, value in variables.items() if value in (None, "", [])})
+        return variables
+
+    monkeypatch.setattr("cronstable_notify_webhook.notifier.template_variables", spy)
+    assert run({"defaults": {"alert": hook(webhook=webhook(endpoint, "ok"))}})[0] == 0
+    assert empty == [{"sla_check", "threshold_seconds", "observed_seconds"}]
 
 
 @pytest.mark.parametrize(

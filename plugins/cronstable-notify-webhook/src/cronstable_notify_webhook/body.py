@@ -5,7 +5,7 @@ from __future__ import annotations
 import html
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from jinja2 import ChainableUndefined, Template, TemplateError, TemplateSyntaxError, Undefined
@@ -20,10 +20,20 @@ class BodyError(Exception):
     """A template failed to render a valid body. The message contains no variable's value."""
 
 
+class _JsonText(str):
+    """The JSON of a value that is no string, or nothing for None. Its final form depends on the text before it."""
+
+    __slots__ = ()
+
+    def __str__(self) -> str:
+        return self  # Jinja2 converts each value with `str`, which would drop the type.
+
+
 class Body:
     """A compiled body template. Undefined variables render as empty strings.
 
     With ``as_json``, the result must be valid JSON. Strings are escaped, except for the output of ``tojson``.
+    A list or a mapping is JSON, which is escaped too if it stands between quotes.
     """
 
     def __init__(self, text: str, *, as_json: bool) -> None:
@@ -33,7 +43,7 @@ class Body:
     def render(self, variables: Mapping[str, Json]) -> str:
         """Return the rendered body, or raise ``BodyError``."""
         try:
-            text = self._template.render(variables)
+            text = _join(self._template.generate(variables))
         except Exception as error:  # noqa: BLE001 - a template can raise whatever its expressions raise
             cause = f"{type(error).__name__}: {error}" if isinstance(error, TemplateError) else type(error).__name__
             raise BodyError(cause[:_MAX_ERROR_LENGTH]) from None
@@ -57,7 +67,7 @@ def find_syntax_error(text: str) -> str | None:
 
 def render_default(variables: Mapping[str, Json], *, as_json: bool) -> str:
     """Return the body to send when there is no template or the template fails."""
-    message = variables.get("short_message", variables["message"])  # Hosts up to 2.4 have no short one.
+    message = variables.get("short_message", variables["message"])
     text = f"{variables['subject']}\n\n{message}".rstrip()
     return json.dumps({"text": _escape_chat(text)}) if as_json else text
 
@@ -77,16 +87,28 @@ def _build_environment(*, as_json: bool) -> ImmutableSandboxedEnvironment:
     )
 
 
+def _join(pieces: Iterable[str]) -> str:
+    text = ""
+    for piece in pieces:
+        if not isinstance(piece, _JsonText):
+            text += piece
+        elif re.sub(r"\\.", "", text).count('"') % 2:
+            text += json.dumps(piece)[1:-1]
+        else:
+            text += piece or ("null" if text.rstrip().endswith(":") else "")
+    return text
+
+
 def _blank_none(value: object) -> object:
     return "" if value is None else value
 
 
 def _escape_json(value: object) -> object:
-    if value is None or isinstance(value, Undefined):
+    if isinstance(value, Undefined):
         return ""
     if hasattr(value, "__html__"):
         # ``tojson`` marks its output as safe, and it is already JSON.
         return value
     if isinstance(value, str):
         return json.dumps(value)[1:-1]
-    return json.dumps(value, default=str)
+    return _JsonText("" if value is None else json.dumps(value, default=str))
