@@ -268,6 +268,9 @@ from cronstable.plugin.expanded_text import ExpandedText as ExpandedText
 from cronstable.plugin.hookspecs import hookimpl as hookimpl
 from cronstable.plugin.judging import make_judge as make_judge
 from cronstable.plugin.keepalive import list_keepalive_options as list_keepalive_options
+from cronstable.plugin.network import explain_connection_error as explain_connection_error
+from cronstable.plugin.network import load_system_cas as load_system_cas
+from cronstable.plugin.network import with_proxy as with_proxy
 from cronstable.plugin.reloading import Reloading as Reloading
 from cronstable.plugin.retry_after import parse_retry_after as parse_retry_after
 from cronstable.plugin.rule_context import RuleContext as RuleContext

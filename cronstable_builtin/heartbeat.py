@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct, convert
 
 from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, Section, ServiceProvider, hookimpl
-from cronstable.builtin.sections import secret, text
+from cronstable.builtin.sections import flag, secret, text
 
 if TYPE_CHECKING:
     from cronstable.api import Host, HostSnapshot, Service, Started
@@ -37,6 +37,7 @@ SCHEMA: Final = {
         },
         "body": text("Text to send with POST. Without it, the ping is a GET request."),
         "contentType": {"type": "string", "default": "application/json", "description": "The media type of `body`."},
+        "proxyFromEnvironment": flag("Use the proxy that HTTPS_PROXY, HTTP_PROXY, ALL_PROXY and NO_PROXY name.", False),
     },
     "required": ["url"],
     "additionalProperties": False,
@@ -52,6 +53,7 @@ class HeartbeatSettings(Struct, frozen=True, rename="camel"):
     every_node: bool
     content_type: str
     body: str | None = None
+    proxy_from_environment: bool = False
 
 
 @hookimpl
@@ -115,12 +117,15 @@ class Heartbeat:
 
     async def _ping(self, host: Host) -> str | None:
         """Send one ping, unless the URL is empty. Return the error, if any."""
+        from cronstable.api import explain_connection_error, with_proxy
+
         body = self._settings.body
+        http = with_proxy(host.http) if self._settings.proxy_from_environment else host.http
         try:
             url = await self._settings.url.reveal_optional(host)
             if url is None:
                 return None
-            answer = await host.http.request(
+            answer = await http.request(
                 "GET" if body is None else "POST",
                 url.strip(),
                 headers={} if body is None else {"content-type": self._settings.content_type},
@@ -132,6 +137,5 @@ class Heartbeat:
         except TimeoutError:
             return f"no answer within {TIMEOUT:g} s"
         except (OSError, ValueError) as error:
-            # The error's text may contain the URL.
-            return type(error.__cause__ or error).__name__
+            return f"the server cannot be reached: {explain_connection_error(error)}"
         return f"HTTP {answer.status}" if answer.status >= 300 else None

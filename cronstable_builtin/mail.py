@@ -28,7 +28,6 @@ from cronstable.builtin.sections import reporter, secret, template, text
 
 if TYPE_CHECKING:
     from email.message import EmailMessage
-    from ssl import SSLContext
 
     from cronstable.api import Host, Message, NotDelivered, Notifier
     from cronstable_builtin.smtp_errors import SmtpSession
@@ -189,11 +188,13 @@ class Mail:
     longest_send = SEND_TIMEOUT
 
     def __init__(self, settings: MailSettings, host: Host, plain: Templates, html: Templates | None) -> None:
+        from cronstable.api import load_system_cas
+
         self._settings = settings
         self._host = host
         self._plain = plain
         self._html = html
-        self._tls = _create_tls_context() if settings.validate_certs and (settings.tls or settings.starttls) else None
+        self._tls = load_system_cas() if settings.validate_certs and (settings.tls or settings.starttls) else None
         # These two differ in the copy that resends a mail to its deferred recipients.
         self._recipients = settings.receivers
         self._refusals: tuple[str, ...] = ()
@@ -298,18 +299,6 @@ class Mail:
         reason = "; ".join([*self._refusals, *texts.values(), *["the other recipients got the mail"] * is_partial])
         is_deferred = bool(rest._recipients)
         return NotDelivered(reason, retry=is_deferred, partial=is_partial, rest=rest if is_deferred else None)
-
-
-def _create_tls_context() -> SSLContext:
-    """Return a context that verifies the chain and the host name. Blocks while it loads the system's CAs."""
-    import ssl
-
-    from cronstable_builtin.system_cas import load_system_cas
-
-    context = load_system_cas()
-    # Python 3.13 would refuse a private CA that has no key identifier.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    return context
 
 
 def _strip_terminal_codes(value: Json) -> Json:

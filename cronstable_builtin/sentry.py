@@ -228,7 +228,7 @@ class Sentry:
         from sentry_sdk.transport import HttpTransport
         from sentry_sdk.utils import BadDsn
 
-        from cronstable.api import NotDelivered
+        from cronstable.api import NotDelivered, explain_connection_error, load_system_cas
 
         dropped: list[str] = []
         answers: list[_Answer] = []
@@ -239,14 +239,16 @@ class Sentry:
             def _get_pool_options(self) -> dict[str, object]:
                 # A redirect would leak the event and the key. Retries are the host's job.
                 no_retries = urllib3.Retry(0, redirect=0, raise_on_redirect=False)
-                return {**super()._get_pool_options(), "retries": no_retries}
+                # The SDK's own file of CAs is added to this context.
+                tls = {"ssl_context": load_system_cas()} if dsn.lower().startswith("https:") else {}
+                return {**super()._get_pool_options(), "retries": no_retries, **tls}
 
             def capture_envelope(self, envelope: Envelope) -> None:
                 # The SDK would send from a thread of its own, and lose the event in silence if that cannot start.
                 try:
                     self._send_envelope(envelope)
                 except Exception as error:  # noqa: BLE001 - its text may quote the DSN
-                    reason = dropped[0] if dropped else type(error).__name__
+                    reason = explain_connection_error(error)
                     raise NotDelivered(f"the event was not accepted ({reason})", retry=True) from None
 
             def on_dropped_event(self, _reason: str) -> None:

@@ -22,6 +22,10 @@ MAX_CONCURRENT = 50
 LIMIT_DELAY: Seconds = 5.0
 LIMIT_TRIES = 720
 """How often a delivery is tried while a limit of processes or files prevents it. That makes an hour."""
+RETRY_PERIOD: Seconds = 3600.0
+MAX_RETRY_DELAY: Seconds = 60.0
+QUICK_RETRY_PERIOD: Seconds = 5.0
+"""How long the retries of a delivery may keep a newer one waiting."""
 
 FINISH_TIMEOUT: Seconds = 5.0
 """How long a stopping daemon waits for queued deliveries."""
@@ -34,6 +38,8 @@ class DeliveryQueue:
 
     Each delivery has ``deadline`` seconds. A failure is logged once per key until a delivery succeeds again. Only the
     error's type is logged, because its text may contain a secret URL.
+
+    A delivery that asks for a retry keeps its place, so it never arrives after a newer one of its key.
     """
 
     def __init__(
@@ -56,6 +62,8 @@ class DeliveryQueue:
         self._bytes = 0
         self._waiting = 0
         self._failing: set[str] = set()
+        self._pauses: dict[str, anyio.CancelScope] = {}
+        self._finishing = 0
         self._idle = anyio.Event()
         self._concurrency = anyio.Semaphore(MAX_CONCURRENT)
         self.dropped = 0
@@ -74,15 +82,23 @@ class DeliveryQueue:
         queue = self._queues.get(key)
         if queue is not None:
             queue.append((delivery, size))
+            if key in self._pauses:
+                self._pauses[key].cancel()
             return
         self._queues[key] = deque([(delivery, size)])
         self._tasks.start_soon(self._work, key)
 
     async def finish(self, within: Seconds = FINISH_TIMEOUT) -> None:
-        """Wait for at most ``within`` seconds until the queue is empty."""
-        with anyio.move_on_after(within):
-            if self._waiting:
-                await self._idle.wait()
+        """Wait for at most ``within`` seconds until the queue is empty. A delivery that awaits a retry gets it now."""
+        for pause in self._pauses.values():
+            pause.cancel()
+        self._finishing += 1
+        try:
+            with anyio.move_on_after(within):
+                if self._waiting:
+                    await self._idle.wait()
+        finally:
+            self._finishing -= 1
 
     async def _work(self, key: str) -> None:
         queue = self._queues[key]
@@ -96,19 +112,41 @@ class DeliveryQueue:
             self._idle.set()
 
     async def _deliver(self, key: str, delivery: Delivery) -> None:
-        for _ in range(LIMIT_TRIES):
-            try:
-                async with self._concurrency:
-                    with anyio.fail_after(self._deadline):
-                        await delivery()
-            except Exception as error:  # noqa: BLE001 - a failed delivery must not affect runs
-                self._log_failure(key, error)
-                if not is_resource_limit(error):
-                    return
-            else:
-                self._failing.discard(key)
+        began = self._clock.now().boot
+        # During an outage, retries for each delivery of a frequent job would fill the queue.
+        quick_period = 0.0 if key in self._failing else QUICK_RETRY_PERIOD
+        for tries in range(LIMIT_TRIES):
+            if (error := await self._try(key, delivery)) is None:
                 return
-            await self._clock.sleep(LIMIT_DELAY)
+            if is_resource_limit(error):
+                await self._clock.sleep(LIMIT_DELAY)
+                continue
+            if not isinstance(error, NotDelivered) or not error.retry:
+                return
+            delay = max(min(2**tries, MAX_RETRY_DELAY), error.after or 0.0)
+            if tries == 0:
+                began = self._clock.now().boot  # A timeout of the first try must not use up the quick retries.
+            is_hurried = bool(self._queues[key] or self._finishing)
+            if self._clock.now().boot + delay - began > (quick_period if is_hurried else RETRY_PERIOD):
+                return
+            await (self._clock.sleep(delay) if is_hurried else self._pause(key, delay))
+
+    async def _pause(self, key: str, delay: Seconds) -> None:
+        """Sleep until the delay is over, a newer delivery waits, or the queue is finishing."""
+        with anyio.CancelScope() as self._pauses[key]:
+            await self._clock.sleep(delay)
+        del self._pauses[key]
+
+    async def _try(self, key: str, delivery: Delivery) -> Exception | None:
+        try:
+            async with self._concurrency:
+                with anyio.fail_after(self._deadline):
+                    await delivery()
+        except Exception as error:  # noqa: BLE001 - a failed delivery must not affect runs
+            self._log_failure(key, error)
+            return error
+        self._failing.discard(key)
+        return None
 
     def _log_failure(self, key: str, error: Exception) -> None:
         level = logging.DEBUG if key in self._failing else logging.WARNING

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import logging
+import os
 import ssl
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import HttpByteStream, HttpResponse, HttpStream
 from cronstable.plugin.keepalive import PROBES, list_keepalive_options
+from cronstable.plugin.network import explain_connection_error, load_system_cas
+from cronstable.system.proxies import Proxy, find_proxy
 
 if TYPE_CHECKING:
     import httpx
@@ -32,6 +35,8 @@ MAX_IDLE: Final[Seconds] = 1.0
 PATIENT_PROBES: Final = 120
 """A ``SingleConnection`` outlasts half an hour without a network, because a job's request cannot be sent again."""
 
+_ChooseContext: TypeAlias = Callable[[str, ssl.SSLContext | None], ssl.SSLContext]
+
 
 class HttpxClient:
     """Implements ``cronstable.api.Http``, ``HttpStreams`` and ``HttpConnections``.
@@ -40,12 +45,18 @@ class HttpxClient:
     """
 
     def __init__(self) -> None:
-        self._clients: dict[ssl.SSLContext | None, httpx.AsyncClient] = {}
+        self._clients: dict[ssl.SSLContext, httpx.AsyncClient] = {}
         # Plain HTTP uses an empty TLS context, because loading the system's CAs is slow.
         self._empty_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._system_context: ssl.SSLContext | None = None
 
-    def _choose_context(self, url: str, tls: ssl.SSLContext | None) -> ssl.SSLContext | None:
-        return self._empty_context if tls is None and url.startswith("http://") else tls
+    def _choose_context(self, url: str, tls: ssl.SSLContext | None) -> ssl.SSLContext:
+        if tls is not None:
+            return tls
+        if url.startswith("http://"):
+            return self._empty_context
+        self._system_context = self._system_context or load_system_cas()
+        return self._system_context
 
     async def _client(self, url: str, tls: ssl.SSLContext | None) -> httpx.AsyncClient:
         tls = self._choose_context(url, tls)
@@ -92,19 +103,26 @@ class HttpxClient:
         """Send a request and stream the response line by line. ``timeout`` limits the wait for the headers."""
 
         async def send() -> httpx.Response:
+            import anyio
+
             client = await self._client(url, tls)
             # The caller decides how long to wait for lines.
             request = client.build_request(method, url, headers=dict(headers), content=content, timeout=None)
             # httpx remembers cookies, and one job's session must not reach another job's request.
             if "cookie" not in map(str.lower, headers):
                 request.headers.pop("cookie", None)
-            return await client.send(request, stream=True)
+            with anyio.fail_after(timeout):
+                return await client.send(request, stream=True)
 
         return _open_stream(send, timeout)
 
     def create_connection(self) -> SingleConnection:
         """Return a connection outside the pools."""
-        return SingleConnection(self._choose_context)
+        return SingleConnection(self._choose_context, {})
+
+    def with_proxy(self) -> ProxyClient:
+        """Implement ``cronstable.api.with_proxy``."""
+        return ProxyClient(self._choose_context, os.environ)
 
     async def close(self) -> None:
         """Close all connections."""
@@ -113,12 +131,57 @@ class HttpxClient:
             await client.aclose()
 
 
-class SingleConnection:
-    """Implements ``cronstable.api.HttpConnection`` with an httpx transport, which is cheaper than a client."""
+class ProxyClient:
+    """Implements ``Http`` and ``HttpConnections`` with the proxies that ``environ`` names.
 
-    def __init__(self, choose_context: Callable[[str, ssl.SSLContext | None], ssl.SSLContext | None]) -> None:
+    Each request has its own connection. A pool of httpcore never frees a tunnel whose TLS handshake has failed.
+    """
+
+    def __init__(self, choose_context: _ChooseContext, environ: Mapping[str, str]) -> None:
         self._choose_context = choose_context
-        self._tls: ssl.SSLContext | None = None
+        self._environ = environ
+
+    async def request(
+        self,
+        method: str,
+        url: str,
+        *,
+        headers: Mapping[str, str] = MappingProxyType({}),
+        content: bytes = b"",
+        timeout: Seconds,
+        tls: ssl.SSLContext | None = None,
+    ) -> HttpResponse:
+        """See ``HttpxClient.request``."""
+        import anyio
+
+        headers = {"user-agent": "cronstable", "accept": "*/*"} | {key.lower(): each for key, each in headers.items()}
+        connection, deadline = self.create_connection(), anyio.current_time() + timeout
+        stream = connection.stream(method, url, headers=headers, content=content, timeout=timeout, tls=tls)
+        try:
+            async with stream as answer:
+                with anyio.fail_after(deadline - anyio.current_time()):
+                    body = b"".join([piece async for piece in answer.pieces])
+        except ValueError as error:
+            raise OSError(type(error).__name__) from error
+        finally:
+            await connection.close()
+        return HttpResponse(answer.status, answer.headers, body)
+
+    def create_connection(self) -> SingleConnection:
+        """See ``HttpConnections.create_connection``."""
+        return SingleConnection(self._choose_context, self._environ)
+
+
+class SingleConnection:
+    """Implements ``cronstable.api.HttpConnection`` with an httpx transport, which is cheaper than a client.
+
+    It uses the proxies that ``environ`` names.
+    """
+
+    def __init__(self, choose_context: _ChooseContext, environ: Mapping[str, str]) -> None:
+        self._choose_context = choose_context
+        self._environ = environ
+        self._route: tuple[ssl.SSLContext, Proxy | None] | None = None
         self._transport: httpx.AsyncHTTPTransport | None = None
 
     def stream(
@@ -130,30 +193,44 @@ class SingleConnection:
         content: bytes = b"",
         timeout: Seconds,
         tls: ssl.SSLContext | None = None,
-    ) -> AbstractAsyncContextManager[HttpStream]:
+    ) -> AbstractAsyncContextManager[HttpByteStream]:
         """See ``HttpStreams.stream``."""
 
         async def send() -> httpx.Response:
+            import anyio
             import httpx
 
             request = httpx.Request(method, url, headers=dict(headers), content=content)
             if request.url.userinfo:
                 request = next(httpx.BasicAuth(request.url.username, request.url.password).auth_flow(request))
-            await _guard_handshake(request)
-            transport = await self._get_transport(self._choose_context(url, tls))
-            return await transport.handle_async_request(request)
+            proxy = _choose_proxy(request.url, self._environ) if self._environ else None
+            transport = await self._get_transport(self._choose_context(url, tls), proxy)
+            if proxy is None:
+                await _guard_handshake(request)
+                with anyio.fail_after(timeout):
+                    return await transport.handle_async_request(request)
+            try:
+                return await _send_to_proxy(transport, request, proxy, timeout)
+            except BaseException:
+                await self.close()  # A failed tunnel would keep the only place in the transport.
+                raise
 
         return _open_stream(send, timeout)
 
-    async def _get_transport(self, tls: ssl.SSLContext | None) -> httpx.AsyncHTTPTransport:
+    async def _get_transport(self, tls: ssl.SSLContext, proxy: Proxy | None) -> httpx.AsyncHTTPTransport:
         import httpx
 
-        if tls is not self._tls:
+        if (tls, proxy) != self._route:
             await self.close()
-            self._tls = tls
+            self._route = tls, proxy
         if self._transport is None:
-            limits = httpx.Limits(max_connections=1, keepalive_expiry=MAX_IDLE)
-            self._transport = _create_transport(tls, PATIENT_PROBES, limits=limits)
+            limits, via = httpx.Limits(max_connections=1, keepalive_expiry=MAX_IDLE), None
+            if proxy is not None:
+                is_encrypted = proxy.url.lower().startswith("https:")
+                via = httpx.Proxy(
+                    proxy.url, ssl_context=self._choose_context(proxy.url, None) if is_encrypted else None
+                )
+            self._transport = _create_transport(tls, PATIENT_PROBES, limits=limits, proxy=via)
         return self._transport
 
     async def close(self) -> None:
@@ -163,14 +240,66 @@ class SingleConnection:
             await transport.aclose()
 
 
+def _choose_proxy(url: httpx.URL, environ: Mapping[str, str]) -> Proxy | None:
+    return find_proxy(url.scheme, url.host, url.port or (443 if url.scheme == "https" else 80), environ)
+
+
+async def _send_to_proxy(
+    transport: httpx.AsyncHTTPTransport, request: httpx.Request, proxy: Proxy, timeout: Seconds
+) -> httpx.Response:
+    """Send a request through a proxy. Raise ``ProxyFault`` for a failure before the proxy could pass it on."""
+    import anyio
+    import httpx
+
+    is_at_proxy = False
+    opened = []
+
+    async def trace(event: str, info: Mapping[str, Any]) -> None:
+        nonlocal is_at_proxy
+        if event == "connection.connect_tcp.started":
+            is_at_proxy = True
+        elif event == "connection.connect_tcp.complete":
+            opened.append(info["return_value"])
+            # httpcore does not apply the transport's options to the socket of a proxy.
+            for option in list_keepalive_options(PATIENT_PROBES):
+                opened[-1].get_extra_info("socket").setsockopt(*option)
+        elif event == "connection.start_tls.failed":
+            await opened.pop().aclose()  # See `_guard_handshake`.
+        elif event == "proxy.start_tls.started":
+            is_at_proxy = False
+        elif event == "http11.send_request_headers.started":
+            is_at_proxy = info["request"].method == b"CONNECT"
+
+    request.extensions["trace"] = trace
+    try:
+        with anyio.fail_after(timeout):
+            response = await transport.handle_async_request(request)
+    except httpx.ProxyError as error:
+        # The rest of the message is the proxy's own text.
+        raise proxy.blame_for_status(int(str(error).split()[0])) from None
+    except (httpx.HTTPError, OSError) as error:
+        if not is_at_proxy:
+            raise
+        if isinstance(error, TimeoutError):
+            raise proxy.blame(f"has not connected within {timeout:g} s") from None
+        if isinstance(_to_os_error(error), ConnectionResetError):
+            raise proxy.blame("has closed the connection without an answer") from None
+        raise proxy.blame(f"fails: {explain_connection_error(error)}") from error
+    if response.status_code == 407:
+        raise proxy.blame_for_status(407)
+    return response
+
+
 @asynccontextmanager
-async def _open_stream(send: Callable[[], Awaitable[httpx.Response]], timeout: Seconds) -> AsyncIterator[HttpStream]:
+async def _open_stream(
+    send: Callable[[], Awaitable[httpx.Response]], timeout: Seconds
+) -> AsyncIterator[HttpByteStream]:
+    """Yield the response of ``send``, which applies the timeout itself. Here, ``timeout`` limits the cleanup."""
     import anyio
     import httpx
 
     try:
-        with anyio.fail_after(timeout):
-            response = await send()
+        response = await send()
     except (httpx.HTTPError, httpx.InvalidURL) as error:
         raise _to_os_error(error) from error
     lines, pieces = _read_lines(response), _read_pieces(response)
@@ -195,16 +324,16 @@ def _silence_loggers() -> None:
         core.setLevel(logging.INFO)  # this empties the cache of every logger
 
 
-def _create_transport(tls: ssl.SSLContext | None, probes: int, **options: Any) -> httpx.AsyncHTTPTransport:
+def _create_transport(tls: ssl.SSLContext, probes: int, **options: Any) -> httpx.AsyncHTTPTransport:
     import httpx
 
     _silence_loggers()
     return httpx.AsyncHTTPTransport(
-        verify=tls or True, trust_env=False, socket_options=list_keepalive_options(probes), **options
+        verify=tls, trust_env=False, socket_options=list_keepalive_options(probes), **options
     )
 
 
-def _create_client(tls: ssl.SSLContext | None) -> httpx.AsyncClient:
+def _create_client(tls: ssl.SSLContext) -> httpx.AsyncClient:
     import httpx
 
     transport = _create_transport(tls, PROBES)

@@ -28,6 +28,7 @@ SCHEMA: Final[JsonSchema] = mapping(
     method=choice("The HTTP method. GET sends no body.", "POST", "GET"),
     untilRepaired=flag("If true, a success checks in as a failure while the job has something to repair.", False),
     log=flag("Send the end of the output of every run.", False),
+    proxyFromEnvironment=flag("Use the proxy that HTTPS_PROXY, HTTP_PROXY, ALL_PROXY and NO_PROXY name.", False),
 )
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from urllib.parse import urlsplit, urlunsplit
@@ -22,7 +23,10 @@ from cronstable.api import (
     RunKey,
     RunRecord,
     Seconds,
+    explain_connection_error,
     make_judge,
+    parse_retry_after,
+    with_proxy,
 )
 from cronstable_builtin.check_ins.settings import Monitor, RunVariables, join_url, parse_monitor, render_template
 
@@ -32,6 +36,8 @@ FLUSH_TIMEOUT: Seconds = 5.0
 MAX_BODY_BYTES = 10_000
 """The most bytes sent with a check-in."""
 MAX_REASON_LENGTH = 500
+_RETRYABLE_STATUSES = frozenset({408, 425, 429})
+"""HTTP statuses that are retried, in addition to 5xx."""
 
 
 def make_run_uuid(run_id: str) -> str:
@@ -105,7 +111,7 @@ class CheckIns(Observer):
         run, body = describe_run(record.key, record), build_body(record)
         self._submit(monitor, "log", run, body)
         if record.outcome is Outcome.SUCCESS and monitor.until_repaired:
-            self._queue.submit(job.name, partial(self._send_by_list, monitor, job, record))
+            self._enqueue(job.name, partial(self._send_by_list, monitor, job, record))
         elif record.outcome is Outcome.SUCCESS:
             self._submit(monitor, "success", run, b"")
         else:
@@ -116,7 +122,25 @@ class CheckIns(Observer):
 
     def _submit(self, monitor: Monitor, signal: str, run: RunVariables, body: bytes) -> None:
         if monitor.signals[signal]:
-            self._queue.submit(run.name, partial(self._send, monitor, signal, run, body))
+            self._enqueue(run.name, partial(self._send, monitor, signal, run, body))
+
+    def _enqueue(self, job: str, send: Callable[[], Awaitable[None]]) -> None:
+        """Queue a check-in. In a cluster, its retries end at the job's next time, when another node may check in."""
+        until: float | None = None
+
+        async def deliver() -> None:
+            nonlocal until
+            if until is not None and self._host.clock.now().wall >= until:
+                raise NotDelivered("it is given up, because the job's next run is due")
+            try:
+                await send()
+            except NotDelivered:
+                if until is None:
+                    snapshot = self._host.snapshot()
+                    until = (snapshot.election_configured and snapshot.next_fires.get(job)) or math.inf
+                raise
+
+        self._queue.submit(job, deliver)
 
     async def _send_by_list(self, monitor: Monitor, job: Job, success: RunRecord) -> None:
         run = describe_run(success.key, success)
@@ -140,9 +164,17 @@ class CheckIns(Observer):
             return
         headers = {"content-type": "text/plain; charset=utf-8"}
         content = body if monitor.method == "POST" else b""
-        answer = await self._host.http.request(monitor.method, url, headers=headers, content=content, timeout=TIMEOUT)
+        http = with_proxy(self._host.http) if monitor.use_proxy else self._host.http
+        try:
+            answer = await http.request(monitor.method, url, headers=headers, content=content, timeout=TIMEOUT)
+        except TimeoutError:
+            raise NotDelivered("no answer in time", retry=True) from None
+        except OSError as error:
+            raise NotDelivered(f"the server cannot be reached: {explain_connection_error(error)}", retry=True) from None
         if answer.status >= 300:
-            raise NotDelivered(f"HTTP {answer.status}")
+            retry = answer.status >= 500 or answer.status in _RETRYABLE_STATUSES
+            after = parse_retry_after(answer.headers, self._host.clock.now().wall)
+            raise NotDelivered(f"HTTP {answer.status}", retry=retry, after=after)
 
     async def _find_url(self, monitor: Monitor, signal: str, run: RunVariables) -> str | None:
         """Return the address of a check-in, or None if it needs ``url`` and that is empty."""

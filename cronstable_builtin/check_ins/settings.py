@@ -27,6 +27,7 @@ class Monitor(Struct, frozen=True):
     method: str
     signals: Mapping[str, bool | str]
     until_repaired: bool = False
+    use_proxy: bool = False
 
     def __repr__(self) -> str:
         # A template can be a whole address, which is a secret.
@@ -54,7 +55,9 @@ def parse_monitor(keys: Mapping[str, Json]) -> Monitor | None:
         return None
     signals = {key: _parse_signal(section.get(key, key != "log")) for key in ("start", "success", "fail", "log")}
     url, method = SecretSource.of(section.get("url")), str(section.get("method", "POST"))
-    return Monitor(url, method, signals, section.get("untilRepaired") is True)
+    return Monitor(
+        url, method, signals, section.get("untilRepaired") is True, section.get("proxyFromEnvironment") is True
+    )
 
 
 def _parse_signal(value: Json) -> bool | str:

@@ -42,6 +42,7 @@ _HTTP: Final = mapping(
         "fails if the server closes the connection just as it begins.",
         False,
     ),
+    proxyFromEnvironment=flag("Use the proxy that HTTPS_PROXY, HTTP_PROXY, ALL_PROXY and NO_PROXY name.", False),
     quoteIdempotencyKey=flag("Send the Idempotency-Key in quotes, as a structured header.", False),
     expectedStatus={
         **_STATUS,

@@ -12,8 +12,16 @@ from weakref import WeakValueDictionary
 
 import anyio
 
-from cronstable.api import Host, HttpConnection, HttpConnections, Seconds, TlsFiles, TlsLoader
-from cronstable_builtin.system_cas import load_system_cas
+from cronstable.api import (
+    Host,
+    HttpConnection,
+    HttpConnections,
+    Seconds,
+    TlsFiles,
+    TlsLoader,
+    load_system_cas,
+    with_proxy,
+)
 
 MAX_CONNECTIONS: Final = 800
 SERVER_SHARES: Final = 8
@@ -35,26 +43,27 @@ class Connections:
 
     def __init__(self, host: Host, limit: int) -> None:
         self._host = host
-        self._http = cast(HttpConnections, host.http)
         self._all = anyio.Semaphore(limit, fast_acquire=True)
         self._server_limit = max(1, limit // SERVER_SHARES)
-        self._by_server = WeakValueDictionary[str, _ServerQueue]()
+        self._by_server = WeakValueDictionary[tuple[str, bool], _ServerQueue]()
         self._loading = defaultdict[TlsFiles, anyio.Lock](anyio.Lock)
         self._loaders: dict[TlsFiles, TlsLoader] = {}
         self._system_tls: ssl.SSLContext | None = None
 
     @asynccontextmanager
-    async def reserve(self, server: str, *, reuse: bool) -> AsyncIterator[HttpConnection]:
+    async def reserve(self, server: str, *, reuse: bool, use_proxy: bool) -> AsyncIterator[HttpConnection]:
         """Wait for a connection to ``server``. With ``reuse``, it may still be open from another run.
 
         A connection stays open only for a run that is already waiting. A server may close an idle one at any time.
         """
-        queue = self._by_server.get(server) or self._by_server.setdefault(server, _ServerQueue(self._server_limit))
+        http = cast(HttpConnections, with_proxy(self._host.http) if use_proxy else self._host.http)
+        route = server, use_proxy
+        queue = self._by_server.get(route) or self._by_server.setdefault(route, _ServerQueue(self._server_limit))
         connection = None
         queue.waiting += 1
         try:
             async with queue.slots, self._all:
-                connection = queue.spare.pop() if queue.spare else self._http.create_connection()
+                connection = queue.spare.pop() if queue.spare else http.create_connection()
                 queue.waiting -= 1
                 if not reuse:
                     await connection.close()

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
-import socket
+import math
 import ssl
 from base64 import b64encode
 from collections.abc import Iterator
@@ -26,6 +25,7 @@ from cronstable.api import (
     StartRefused,
     StartRequest,
     WriteOutput,
+    explain_connection_error,
     is_secret_variable,
     list_secret_parts,
     parse_retry_after,
@@ -130,11 +130,13 @@ class HttpRunner:
         settings = self._settings
         missing = "was not called: too many requests are open, and no connection became free"
         status = None
+        reservation = self._connections.reserve(self._server, reuse=settings.keep_alive, use_proxy=settings.use_proxy)
         try:
             with anyio.fail_after(settings.timeout) as limit:
-                async with self._connections.reserve(self._server, reuse=settings.keep_alive) as connection:
-                    # The wait for a connection must not shorten the server's time.
-                    limit.deadline = anyio.current_time() + settings.timeout
+                async with reservation as connection:
+                    # The wait for a connection must not shorten the server's time. Until the answer begins, the
+                    # client's own timeout applies, because the client can tell a silent proxy from a silent server.
+                    deadline, limit.deadline = anyio.current_time() + settings.timeout, math.inf
                     missing = "did not answer"
                     async with connection.stream(
                         settings.method,
@@ -144,6 +146,7 @@ class HttpRunner:
                         timeout=settings.timeout,
                         tls=self._tls,
                     ) as response:
+                        limit.deadline = deadline
                         missing = f"answered {response.status}, but did not finish the answer"
                         status = response.status
                         self._retry_after = parse_retry_after(response.headers, self._host.clock.now().wall)
@@ -160,7 +163,7 @@ class HttpRunner:
                 return f"answered {status}, but the answer broke off; the request may have been executed"
             if isinstance(error, ConnectionResetError):
                 return "closed the connection without an answer; the request may have been executed"
-            return f"cannot be reached: {_explain(error)}"
+            return f"cannot be reached: {explain_connection_error(error, '`tls.ca`')}"
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """Close the connection."""
@@ -178,20 +181,3 @@ def _check_status(status: int, expected: tuple[int, ...]) -> str | None:
     if 300 <= status < 400:
         return f"{answer}; redirects are not followed"
     return f"{answer}; expected {' or '.join(map(str, expected))}" if expected else answer
-
-
-def _explain(error: BaseException) -> str:
-    """Name the cause of a failed connection. The client's own message may contain the URL."""
-    match error:
-        case ssl.SSLCertVerificationError():
-            return f"its certificate is not trusted ({error.verify_message}); for a private CA, set `tls.ca`"
-        case ssl.SSLError():
-            return f"the TLS handshake failed ({error.reason})"
-        case socket.gaierror():
-            return "its name cannot be resolved"
-        case OSError(errno=int(number)):
-            return os.strerror(number)
-        case BaseExceptionGroup():
-            return _explain(error.exceptions[0])
-    cause = error.__cause__ or error.__context__
-    return type(error).__name__ if cause is None else _explain(cause)

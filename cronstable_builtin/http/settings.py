@@ -50,6 +50,7 @@ class HttpSettings(Struct, frozen=True):
     tls: TlsFiles
     keep_alive: bool
     quote_key: bool
+    use_proxy: bool
 
     def __str__(self) -> str:
         return f"HTTP {self.method} {self.public_server or '(secret URL)'}"
@@ -83,6 +84,7 @@ def parse(section: Mapping[str, Any]) -> HttpSettings:
         tls=TlsFiles.parse(section.get("tls"), problems),
         keep_alive=section["keepAlive"],
         quote_key=section.get("quoteIdempotencyKey", False),
+        use_proxy=section.get("proxyFromEnvironment", False),
     )
     problems += _check(settings)
     problems += _check_body(settings)

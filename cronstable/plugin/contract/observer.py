@@ -35,9 +35,10 @@ class Observer:
 
 
 class Deliveries(Protocol):
-    """A bounded queue of background deliveries. A delivery is tried once, and is dropped if the queue is full.
+    """A bounded queue of background deliveries. A delivery is dropped if the queue is full.
 
-    Only a delivery that fails at a limit of processes, threads, open files or memory is tried again, for an hour.
+    A delivery that fails at a limit of processes, threads, open files or memory is tried again for an hour. So is one
+    that raises ``NotDelivered`` with ``retry``, but it is given up within seconds if a newer one of its job waits.
     """
 
     def submit(self, key: str, delivery: Callable[[], Awaitable[None]]) -> None:

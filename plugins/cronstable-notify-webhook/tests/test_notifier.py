@@ -86,7 +86,7 @@ def test_a_2xx_is_a_delivery(send: Send, network: Network, status: int) -> None:
         (answer(401), False, "answers 401"),
         (answer(302, location="https://elsewhere.example.org/sesame"), False, "redirects are not followed"),
         (TimeoutError("https://hooks.example.org/sesame"), True, "no answer within 10 s"),
-        (ConnectionRefusedError("https://hooks.example.org/sesame"), True, "cannot be reached (ConnectionRefusedError"),
+        (ConnectionRefusedError("https://hooks.example.org/sesame"), True, "cannot be reached: ConnectionRefusedError"),
     ],
 )
 def test_only_temporary_failures_are_retried(

@@ -3,11 +3,12 @@
 import json
 import os
 import resource
+import ssl
 import sys
 
 import pytest
 
-from cronstable_builtin.system_cas import load_system_cas
+from cronstable.api import load_system_cas
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")]
 
@@ -48,6 +49,7 @@ def test_reports_and_check_ins_arrive_after_the_limit(daemon, endpoint, mail_ser
 
 def test_the_systems_authorities_are_not_skipped_in_silence(authority, monkeypatch):
     monkeypatch.setitem(os.environ, "SSL_CERT_FILE", authority[1])
+    load_system_cas()  # Its imports need files too.
     usual = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, usual[1]))
     try:
@@ -55,4 +57,4 @@ def test_the_systems_authorities_are_not_skipped_in_silence(authority, monkeypat
             load_system_cas()
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, usual)
-    assert load_system_cas().cert_store_stats()["x509"] == 1
+    assert ssl.PEM_cert_to_DER_cert(authority[0].cert_pem.bytes().decode()) in load_system_cas().get_ca_certs(True)

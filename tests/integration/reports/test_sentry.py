@@ -73,7 +73,7 @@ def test_the_default_fingerprint_is_host_and_job(daemon, endpoint):
     ("dsn", "words"),
     [
         ("sesame", "the DSN is not one that Sentry's SDK understands"),
-        ("http://sesame@127.0.0.1:1/1", "the event was not accepted (network)"),
+        ("http://sesame@127.0.0.1:1/1", "the event was not accepted (Connection refused)"),
     ],
 )
 def test_a_failed_delivery_is_logged_without_the_dsn(daemon, dsn, words):

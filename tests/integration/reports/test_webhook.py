@@ -111,7 +111,7 @@ def test_a_refusal_is_an_error_at_once(daemon, endpoint):
 def test_an_unreachable_endpoint_is_retried_and_its_url_not_logged(daemon, endpoint):
     hook = {"report": {"webhook": {"url": {"fromEnvVar": "HOOK"}}}}
     running = daemon(config(job("bad", "exit 1", onFailure=hook)), level="DEBUG", HOOK="http://127.0.0.1:1/sesame")
-    running.wait_for("127.0.0.1 cannot be reached (ConnectError); retrying in")
+    running.wait_for("127.0.0.1 cannot be reached: Connection refused; retrying in")
     assert "sesame" not in running.text
 
 

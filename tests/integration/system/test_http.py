@@ -154,11 +154,10 @@ async def test_certificate_authorities_are_loaded_only_for_tls(client: HttpxClie
     async with server(HEAD + b"Content-Length: 0\r\n\r\n") as url:
         await client.request("GET", url, timeout=10)
         (context,) = client._clients
-        assert context is not None
         assert context.get_ca_certs() == []
         with pytest.raises(OSError, match="ConnectError"):
             await client.request("GET", url.replace("http://", "https://"), timeout=10)
-        assert None in client._clients
+        assert [bool(each.get_ca_certs()) for each in client._clients] == [False, True]
 
 
 def test_the_client_blocks_no_import_of_a_program_that_embeds_it() -> None:

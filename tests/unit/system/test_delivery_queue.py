@@ -144,3 +144,49 @@ def test_only_a_limit_of_the_machine_leads_to_another_try(number: int, tries: in
 
     run_virtual(main)
     assert len(made) == tries
+
+
+@pytest.mark.parametrize(
+    ("outage", "after", "newer_at", "tries"),
+    [
+        pytest.param(10, None, None, "a0 a1 a3 a7 a15", id="it backs off"),
+        pytest.param(10, 30, None, "a0 a30", id="it follows Retry-After"),
+        pytest.param(10, 7200, None, "a0", id="it waits for at most an hour"),
+        pytest.param(2, None, 0, "a0 a1 a3 b3", id="a short failure loses nothing"),
+        pytest.param(5, None, 0, "a0 a1 a3 b3 b4 b6", id="a newer delivery does not wait long"),
+        pytest.param(9, None, 10, "a0 a1 a3 a7 a10 b10", id="a newer delivery ends the pause, and stays behind"),
+        pytest.param(11, None, 10, "a0 a1 a3 a7 a10 b10 b11", id="the older delivery is given up"),
+    ],
+)
+def test_retries_keep_the_order(outage, after, newer_at, tries):
+    made = []
+
+    async def script(bench):
+        began = anyio.current_time()
+
+        async def deliver(name):
+            made.append(f"{name}{(now := round(anyio.current_time() - began))}")
+            if now < outage:
+                raise NotDelivered("HTTP 503", retry=True, after=after)
+
+        bench.queue.submit("job", lambda: deliver("a"))
+        if newer_at is not None:
+            await anyio.sleep(newer_at) if newer_at else None
+            bench.queue.submit("job", lambda: deliver("b"))
+        await anyio.sleep(100)
+
+    play(script)
+    assert " ".join(made) == tries
+
+
+def test_an_outage_neither_fills_the_queue_nor_delays_the_shutdown():
+    async def script(bench):
+        for _ in range(100):
+            for _ in ("start", "success"):
+                bench.queue.submit("job", bench.delivery("x", error=NotDelivered("HTTP 503", retry=True)))
+            await anyio.sleep(1)
+        began = anyio.current_time()
+        await bench.queue.finish()
+        assert anyio.current_time() - began < 1
+
+    assert play(script, limit=10).queue.dropped == 0

@@ -17,8 +17,10 @@ from cronstable.api import (
     NotDelivered,
     Notifier,
     Seconds,
+    explain_connection_error,
     parse_retry_after,
     template_variables,
+    with_proxy,
 )
 from cronstable_notify_webhook.body import Body, BodyError, render_default
 from cronstable_notify_webhook.settings import BODYLESS_METHODS, WebhookSettings
@@ -53,16 +55,15 @@ class Webhook:
         url = await self._settings.url.reveal(self._host)
         server = _parse_hostname(url)
         headers = await self._build_headers(content)
+        http = with_proxy(self._host.http) if self._settings.use_proxy else self._host.http
         try:
-            response = await self._host.http.request(
+            response = await http.request(
                 self._settings.method, url, headers=headers, content=content, timeout=self._settings.timeout
             )
         except TimeoutError:
             raise NotDelivered(f"{server}: no answer within {self._settings.timeout:g} s", retry=True) from None
         except OSError as error:
-            # The error's message may contain the URL.
-            cause = type(error.__cause__ or error).__name__
-            raise NotDelivered(f"{server} cannot be reached ({cause})", retry=True) from None
+            raise NotDelivered(f"{server} cannot be reached: {explain_connection_error(error)}", retry=True) from None
         _check_status(server, response, self._host.clock.now().wall)
         return f"{server} answers {response.status}"
 

@@ -34,6 +34,7 @@ class WebhookSettings:
     body: str | None
     timeout: Seconds
     signature: Signature | None
+    use_proxy: bool
 
     @property
     def is_json(self) -> bool:
@@ -70,6 +71,7 @@ def parse(section: Section) -> WebhookSettings | None:
         body=body if isinstance(body, str) else None,
         timeout=float(timeout) if isinstance(timeout, int | float) else 10.0,
         signature=signature,
+        use_proxy=section.get("proxyFromEnvironment") is True,
     )
 
 
