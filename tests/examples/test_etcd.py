@@ -19,7 +19,8 @@ EXAMPLE = REPO / "example" / "etcd"
 
 def loaded(path: Path, environ: Mapping[str, str]) -> Any:
     result = load(str(path), plugins=load_plugins(os.environ), environ=environ, hostname="host", now=0)
-    assert format_findings(result.findings, "text") == ""
+    # The API of these examples has no token, and validation says so.
+    assert [each.path for each in result.findings] == [("web", "listen")], format_findings(result.findings)
     assert result.config is not None
     return result.config
 

@@ -35,7 +35,8 @@ def find_manifest(kind: str, name: str = "deployment") -> Any:
 
 def loaded(path: Path, environ: Mapping[str, str]) -> Any:
     result = load(str(path), plugins=load_plugins(os.environ), environ=environ, hostname="host", now=0)
-    assert format_findings(result.findings, "text") == ""
+    # The API of these examples has no token, and validation says so.
+    assert [each.path for each in result.findings] == [("web", "listen")], format_findings(result.findings)
     assert result.config is not None
     return result.config
 

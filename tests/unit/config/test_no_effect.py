@@ -136,7 +136,11 @@ def test_a_key_of_a_job_is_named(check, text, key, words):
         (CLUSTER + "notify: {minNodes: 3, events: [node_count_low], " + TELL[1:], "notify.minNodes", "cannot count"),
         (CLUSTER + STATE + "notify: {minNodes: 3, " + TELL[1:], "notify.minNodes", "add `node_count_low`"),
         (CLUSTER + "notify: {report: {mail: {to: a@example.org}}}", "notify.report.mail", "no destination"),
-        ("web: {listen: ['http://127.0.0.1:1'], socketMode: '0600'}", "web.socketMode", "Unix socket"),
+        (
+            "web: {listen: ['http://127.0.0.1:1'], socketMode: '0600', authToken: {value: x}}",
+            "web.socketMode",
+            "Unix socket",
+        ),
         ("defaults: {failsWhen: {producesStdout: true}}", "defaults.failsWhen.producesStdout", "not captured"),
         ("defaults: {sla: {maxRuntimeSeconds: 60}}", "defaults.sla", "nobody is told"),
         ("defaults: {" + env(("PATH", "/x:$PATH")) + "}", "defaults.environment[0].value", "`${PATH}`"),

@@ -304,3 +304,38 @@ def test_metrics_and_node_history_are_enabled_by_default(
 ) -> None:
     settings = parse({"listen": HTTP, **extra})
     assert (settings.metrics, settings.node_history) == (metrics, history)
+
+
+TEAM = {"value": "x", "scopes": ["start"], "jobs": ["web-*"], "label": "web"}
+
+
+def test_anonymous_viewers_would_undo_a_limit() -> None:
+    (problem,) = problems(authTokens=[TEAM], anonymousScopes=["view"])
+    assert (problem.path, "'web'" in problem.message) == (("anonymousScopes",), True)
+
+
+@pytest.mark.parametrize("header", ["X-User: ann", "Authorization", "cookie"])
+def test_a_user_header_is_a_name_and_holds_no_secret(header: str) -> None:
+    assert problems(authTokens=[{**TEAM, "userHeader": header}])[0].path == ("authTokens", 0, "userHeader")
+
+
+@pytest.mark.parametrize("url", ["https://Cron.example.org", "https://cron.example.org:443/below/a/prefix/"])
+def test_the_public_url_is_a_trusted_origin(url: str) -> None:
+    assert parse({"listen": HTTP, "publicUrl": url}).origins == {"https://cron.example.org:443"}
+
+
+@pytest.mark.parametrize(
+    ("section", "key"),
+    [
+        ({"listen": HTTP}, "listen"),
+        ({"listen": HTTPS, "tls": TLS, "authTokens": []}, "listen"),
+        ({"listen": HTTPS + HTTP, "tls": {**TLS, "clientCa": "/ca.pem"}}, "listen"),
+        ({"listen": HTTPS, "tls": {**TLS, "clientCa": "/ca.pem"}}, None),
+        ({"listen": ["unix:///run/c.sock"]}, None),
+        ({"listen": HTTP, "authToken": {"value": "x"}, "metrics": {"public": True}}, None),
+        ({"listen": HTTP, "authTokens": [TEAM], "metrics": {"public": True}}, "metrics"),
+    ],
+)
+def test_validation_warns_of_access_that_needs_no_token(section: Any, key: str | None) -> None:
+    found = [(each.path[1], each.severity) for each in web.cronstable_check_config({"web": section})]
+    assert found == [(key, Severity.ADVISORY)] * bool(key)
