@@ -6,7 +6,10 @@ import os
 import socket
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
+
+from msgspec import structs
 
 from cronstable.config import LoadResult, format_findings, load
 from cronstable.config.shares import load_in_time
@@ -40,13 +43,18 @@ def load_once(path: str, *, offline: bool = False) -> LoadResult:
 
 
 def load_section(path: str, name: str) -> LoadResult:
-    """Load only one section. That needs none of the jobs' users, variables and secret files."""
+    """Load only the keys of a service's section. That needs no user, variable or secret file, not even its own."""
     from cronstable.config.one_section import SectionReader
 
     plugins, reader = load_plugins(os.environ), partial(SectionReader, name=name, environ=os.environ)
+    unparsed = {
+        key: structs.replace(each, descriptor=replace(each.descriptor, parse=None))
+        for key, each in plugins.services.items()
+    }
+    plugins = structs.replace(plugins, services=unparsed)
     hostname, now = socket.gethostname(), SystemClock().now().wall
     read = partial(load, path, plugins=plugins, environ=os.environ, hostname=hostname, now=now, make_reader=reader)
-    return load_in_time(read, ShareReads())
+    return load_in_time(partial(read, offline=True), ShareReads())
 
 
 def warn(message: str) -> None:

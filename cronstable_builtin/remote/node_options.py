@@ -102,7 +102,7 @@ def _read_web_section(path: str) -> tuple[str, Mapping[str, Json], str | None]:
     from cronstable.cli.loading import load_section
 
     config = load_section(path, "web").config
-    if config is None or "web" not in config.sections:
+    if config is None or "web" not in config.sections or "${" in str(config.sections["web"].get("listen")):
         config = require_config(path)  # Its findings may say why.
     web = config.sections.get("web", {})
     listen = web.get("listen")

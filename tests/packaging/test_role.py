@@ -239,6 +239,7 @@ def test_only_a_harmful_edit_needs_a_confirmation(old, new, words, tmp_path):
         ("jobs: []", "no file sets web.listen"),
         ("web: {listen: ['https://*:8080'], tls: {cert: a.pem, key: a.key}}", "give the full paths"),
         ("web: {listen: ['https://*:8080'], tls: {cert: a.pem, key: a.key, clientCa: ca.pem}}", "unix://"),
+        ("web: {listen: ['http://*:1'], authTokens: [{label: a, scopes: [control], jobs: [a], value: x}]}", "`local`"),
     ],
 )
 def test_files_that_would_lock_the_role_out_are_refused(text, problem, tmp_path):

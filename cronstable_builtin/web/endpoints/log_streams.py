@@ -38,6 +38,8 @@ MAX_PENDING_BYTES: Final = 64 * 1024
 LINE_CACHE_BYTES: Final = 4 << 20
 DRAW_INTERVAL: Final = 1.0
 """Seconds between two states of a line that is being redrawn."""
+JOIN_TIME: Final = 15.0
+"""Seconds after its start in which a node may not have reached the others yet."""
 RECORD_ID_PREFIX: Final = "kept-"
 """Marks the id of a line from a run record. A record may hold only the last lines, so its line numbers differ."""
 
@@ -228,12 +230,24 @@ class OutputTail:
         return chunk
 
     async def follow(self) -> None:
-        """Buffer the run's lines as they arrive, followed by an ``end`` event."""
+        """Buffer the run's lines as they arrive, followed by an ``end`` event.
+
+        Without that event, a client reconnects, and a load balancer may take it to another node.
+        """
         if self._after == 0:
             await self._put(encode_event("run", self._describe_run()))
-        await self._put(encode_event("end", await self._copy_lines()))
+        end = await self._copy_lines()
+        if not (self._draws and end.get("detail") and self._is_joining_or_leaving()):
+            await self._put(encode_event("end", end))
         self._finished = True
         self._has_data.set()
+
+    def _is_joining_or_leaving(self) -> bool:
+        """Return True if this node may lack another node's output only because it has just started, or is stopping."""
+        snapshot, origin = self._host.snapshot(), self._origin
+        if origin is None or origin.coverage.source == "local" or origin.ran_on == origin.own_node or not self._run:
+            return False
+        return snapshot.stopping or snapshot.at < snapshot.started_at + JOIN_TIME
 
     def _describe_run(self) -> LogStartJson:
         origin, run = self._origin, self._run or None
