@@ -31,20 +31,21 @@ def with_proxy(http: Http) -> Http:
     return http.with_proxy() if isinstance(http, _HasProxy) else http
 
 
-def load_system_cas() -> ssl.SSLContext:
-    """Return a context that trusts the CAs of the system, of ``SSL_CERT_FILE`` and ``SSL_CERT_DIR``, and of certifi.
+def load_system_cas(*, with_certifi: bool = False) -> ssl.SSLContext:
+    """Return a context that trusts the system's CAs, or those of ``SSL_CERT_FILE`` and ``SSL_CERT_DIR``.
 
     It verifies the chain and the host name. This blocks. Raise ``OSError`` at the limit of open files.
     """
-    import certifi
-
     context = ssl.create_default_context()
     # OpenSSL ignores a file that it cannot open, and the context would never trust a server. This call raises instead.
     if not context.cert_store_stats()["x509"] and (path := ssl.get_default_verify_paths().cafile) is not None:
         # The other sources can stand in for a file that is empty or forbidden.
         with suppress(ssl.SSLError, PermissionError):
             context.load_verify_locations(path)
-    context.load_verify_locations(certifi.where())
+    if with_certifi:
+        import certifi
+
+        context.load_verify_locations(certifi.where())
     # Python 3.13 would refuse a private CA that has no key identifier.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

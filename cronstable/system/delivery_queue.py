@@ -58,7 +58,7 @@ class DeliveryQueue:
         self._deadline = deadline
         self._limit = limit
         self._tasks = tasks
-        self._queues: dict[str, deque[tuple[Delivery, int]]] = {}
+        self._queues: dict[str, deque[tuple[Delivery, int, bool]]] = {}
         self._bytes = 0
         self._waiting = 0
         self._failing: set[str] = set()
@@ -68,7 +68,7 @@ class DeliveryQueue:
         self._concurrency = anyio.Semaphore(MAX_CONCURRENT)
         self.dropped = 0
 
-    def submit(self, key: str, delivery: Delivery, size: int = 0) -> None:
+    def submit(self, key: str, delivery: Delivery, size: int = 0, *, retries: bool = False) -> None:
         """Queue a delivery for ``key`` without waiting. ``size`` is its bytes; a small one may leave it out."""
         if self._waiting >= self._limit or self._bytes + size > MAX_QUEUED_BYTES:
             self.dropped += 1
@@ -81,11 +81,11 @@ class DeliveryQueue:
         self._bytes += size
         queue = self._queues.get(key)
         if queue is not None:
-            queue.append((delivery, size))
+            queue.append((delivery, size, retries))
             if key in self._pauses:
                 self._pauses[key].cancel()
             return
-        self._queues[key] = deque([(delivery, size)])
+        self._queues[key] = deque([(delivery, size, retries)])
         self._tasks.start_soon(self._work, key)
 
     async def finish(self, within: Seconds = FINISH_TIMEOUT) -> None:
@@ -103,15 +103,15 @@ class DeliveryQueue:
     async def _work(self, key: str) -> None:
         queue = self._queues[key]
         while queue:
-            delivery, size = queue.popleft()
-            await self._deliver(key, delivery)
+            delivery, size, retries = queue.popleft()
+            await self._deliver(key, delivery, retries=retries)
             self._waiting -= 1
             self._bytes -= size
         del self._queues[key]
         if self._waiting == 0:
             self._idle.set()
 
-    async def _deliver(self, key: str, delivery: Delivery) -> None:
+    async def _deliver(self, key: str, delivery: Delivery, *, retries: bool) -> None:
         began = self._clock.now().boot
         # During an outage, retries for each delivery of a frequent job would fill the queue.
         quick_period = 0.0 if key in self._failing else QUICK_RETRY_PERIOD
@@ -121,7 +121,7 @@ class DeliveryQueue:
             if is_resource_limit(error):
                 await self._clock.sleep(LIMIT_DELAY)
                 continue
-            if not isinstance(error, NotDelivered) or not error.retry:
+            if not (retries and isinstance(error, NotDelivered) and error.retry):
                 return
             delay = max(min(2**tries, MAX_RETRY_DELAY), error.after or 0.0)
             if tries == 0:

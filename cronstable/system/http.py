@@ -55,7 +55,7 @@ class HttpxClient:
             return tls
         if url.startswith("http://"):
             return self._empty_context
-        self._system_context = self._system_context or load_system_cas()
+        self._system_context = self._system_context or load_system_cas(with_certifi=True)
         return self._system_context
 
     async def _client(self, url: str, tls: ssl.SSLContext | None) -> httpx.AsyncClient:

@@ -140,7 +140,7 @@ class CheckIns(Observer):
                     until = (snapshot.election_configured and snapshot.next_fires.get(job)) or math.inf
                 raise
 
-        self._queue.submit(job, deliver)
+        self._queue.submit(job, deliver, retries=True)
 
     async def _send_by_list(self, monitor: Monitor, job: Job, success: RunRecord) -> None:
         run = describe_run(success.key, success)

@@ -35,16 +35,16 @@ class Observer:
 
 
 class Deliveries(Protocol):
-    """A bounded queue of background deliveries. A delivery is dropped if the queue is full.
+    """A bounded queue of background deliveries. A delivery is tried once, and is dropped if the queue is full.
 
-    A delivery that fails at a limit of processes, threads, open files or memory is tried again for an hour. So is one
-    that raises ``NotDelivered`` with ``retry``, but it is given up within seconds if a newer one of its job waits.
+    A delivery that fails at a limit of processes, threads, open files or memory is tried again, for an hour.
     """
 
-    def submit(self, key: str, delivery: Callable[[], Awaitable[None]]) -> None:
+    def submit(self, key: str, delivery: Callable[[], Awaitable[None]], *, retries: bool = False) -> None:
         """Queue a delivery for the job named ``key``, without waiting. One job's deliveries run in order.
 
-        The log shows the message of ``NotDelivered``, and only the type of any other exception.
+        The log shows the message of ``NotDelivered``, and only the type of any other exception. With ``retries``, a
+        ``NotDelivered`` with ``retry`` is tried again for an hour, or for a few seconds if a newer delivery waits.
         """
 
     async def finish(self, within: Seconds) -> None:

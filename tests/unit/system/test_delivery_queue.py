@@ -169,10 +169,10 @@ def test_retries_keep_the_order(outage, after, newer_at, tries):
             if now < outage:
                 raise NotDelivered("HTTP 503", retry=True, after=after)
 
-        bench.queue.submit("job", lambda: deliver("a"))
+        bench.queue.submit("job", lambda: deliver("a"), retries=True)
         if newer_at is not None:
             await anyio.sleep(newer_at) if newer_at else None
-            bench.queue.submit("job", lambda: deliver("b"))
+            bench.queue.submit("job", lambda: deliver("b"), retries=True)
         await anyio.sleep(100)
 
     play(script)
@@ -183,7 +183,7 @@ def test_an_outage_neither_fills_the_queue_nor_delays_the_shutdown():
     async def script(bench):
         for _ in range(100):
             for _ in ("start", "success"):
-                bench.queue.submit("job", bench.delivery("x", error=NotDelivered("HTTP 503", retry=True)))
+                bench.queue.submit("job", bench.delivery("x", error=NotDelivered("HTTP 503", retry=True)), retries=True)
             await anyio.sleep(1)
         began = anyio.current_time()
         await bench.queue.finish()

@@ -1,1 +1,0 @@
-"""Empty. ``cronstable.api.load_system_cas`` loads the certificate authorities."""
