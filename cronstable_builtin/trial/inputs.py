@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import math
 import os
+import re
 import socket
 from collections.abc import Mapping
 from functools import partial
@@ -73,7 +74,10 @@ def _is_needed(gap: Gap, jobs: Mapping[str, Job]) -> bool:
 def _explain_variable(gap: Gap) -> Gap:
     if not gap.is_unset and gap.path[-1:] != ("fromEnvVar",):
         return gap
-    return replace(gap, finding=replace(gap.finding, hint="pass it on with -e NAME, or set it with -e NAME=VALUE"))
+    hint = "pass it on with -e NAME, or set it with -e NAME=VALUE"
+    if re.search("CRONSTABLE_(SCHEDULED_|TIMEZONE)", gap.finding.message):
+        hint = "only a run has it, so use it in `command`"
+    return replace(gap, finding=replace(gap.finding, hint=hint))
 
 
 def choose_time(job: Job, text: str | None, now: float) -> int | None:

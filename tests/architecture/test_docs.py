@@ -7,12 +7,14 @@ import os
 import re
 import runpy
 from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC
 from pathlib import Path
 
 import pytest
 
 from cronstable.config import LoadResult, compose_schema, format_findings, load
-from cronstable.engine.occurrences.ids import build_occurrence_env
+from cronstable.cron.expression import Schedule
+from cronstable.engine.occurrences.ids import build_date_env, build_occurrence_env
 from cronstable.model.decision import REASON_KINDS, Reason
 from cronstable.model.runs import RunKey
 from cronstable.plugin import hookspecs
@@ -149,6 +151,7 @@ def test_every_endpoint_is_documented_and_no_other() -> None:
 def test_every_run_variable_is_documented() -> None:
     text = read_page("reference/jobs.md")
     variables = build_occurrence_env(RunKey("id", "job", 0), "node", "default", False, fence=1)
+    variables |= build_date_env(Schedule.parse("@daily", job_name="job", zone=UTC), 0)
     documented = {row[0].strip("`") for row in parse_table_rows(text) if row[0].startswith("`CRONSTABLE_")}
     assert documented == set(variables)
 

@@ -11,10 +11,13 @@ import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
+import click
 import pytest
 
 from cronstable.model.runs import explain_failure
 from cronstable_builtin.trial.environment import build_environment
+from cronstable_builtin.trial.inputs import check_user
+from tests.daemons import make_job
 from tests.integration.daemon import DEADLINE, Daemon, wait_until
 from tests.live.backends import create_postgres
 from tests.packaging.pages import REPO
@@ -176,6 +179,7 @@ def test_a_dry_run_shows_the_masked_work_and_starts_nothing(tmp_path):
     [
         ({"environment": [{"key": "A", "value": "${MINE}"}]}, [], "MINE is not set; pass it on with -e NAME"),
         ({"environment": [{"key": "A", "fromFile": "key"}]}, [], "of the variable A cannot be read"),
+        ({"workingDirectory": "/${CRONSTABLE_SCHEDULED_DATE}"}, [], "use it in `command`"),
         ({"user": "no-such-user"}, [], "add --as-me"),
         ({"enabled": False, "usr": "nobody"}, [], "unknown key `usr`"),
         ({}, ["-p", "A=1"], "the job has no parameters"),
@@ -186,6 +190,13 @@ def test_it_refuses_and_says_why(tmp_path, keys, arguments, message):
     write_jobs(tmp_path, {"command": "touch ran"} | keys)
     code, output = run_try(tmp_path, "job", *arguments)
     assert (code, message in output, (tmp_path / "ran").exists()) == (1, True, False), output
+
+
+def test_only_root_may_try_the_job_of_another_user(monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 4711)
+    with pytest.raises(click.ClickException, match="with sudo, or add --as-me"):
+        check_user(make_job(user="root"), must_switch=True)
+    assert check_user(make_job(user="root"), must_switch=False)["USER"] == "root"
 
 
 @NEEDS_ROOT
