@@ -86,10 +86,8 @@ def run_command(
         raise click.UsageError("--repair needs the time of the occurrence in --scheduled-at")
     moment = None if when is None else parse_moment(when)
     ask = not yes and can_ask()
-    needs_view = "--repair" if repair else "--wait" if wait else ""
-    if moment is not None and moment.instant is None:
-        needs_view = needs_view or "--scheduled-at without an offset"
-    seen = _fetch_entry(node, job, needs_view) if needs_view or params or sources or moment or ask else None
+    needs_view = _name_reading_option(moment, wait=wait, repair=repair)
+    seen = _fetch_entry(node, job, needs_view) if any((needs_view, params, sources, moment, ask)) else None
     # Without the scope `view`, only the node can check the parameters.
     entry = seen or cast("JobJson", {"params": [{"name": name} for name in (*params, *sources)]})
     params = read_params(node, entry, params, sources)
@@ -128,6 +126,13 @@ def run_command(
     if repair and not code:
         _rerun_children(node, job, body["scheduledAt"], reason)
     return code
+
+
+def _name_reading_option(moment: TimeArgument | None, *, wait: bool, repair: bool) -> str:
+    """Return an option that needs the scope ``view``, or "" if none is given."""
+    if repair or wait:
+        return "--repair" if repair else "--wait"
+    return "--scheduled-at without an offset" if moment is not None and moment.instant is None else ""
 
 
 def _fetch_entry(node: NodeClient, job: str, needed_by: str) -> JobJson | None:
