@@ -1,4 +1,4 @@
-"""Finds out whether starting a program would touch a share. It reads only local files."""
+"""Finds out what starting a program would open, and whether that touches a share. It reads only local files."""
 
 from __future__ import annotations
 
@@ -7,12 +7,16 @@ import re
 import stat
 import struct
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 from cronstable.plugin.mounts import Mounts
 
 _HEAD_BYTES: Final = 4096
 _MAX_INTERPRETERS: Final = 6
+_MAX_PLAIN_DEPTH: Final = 3
+"""A script, its interpreter and the loader."""
+_SYSTEM_FOLDERS: Final = ("/bin/", "/lib", "/usr/")
 _PT_INTERP: Final = 3
 _ELF_LAYOUTS: Final = {b"\x7fELF\1": ("=28xI10xHH", "=II8xI"), b"\x7fELF\2": ("=32xQ14xHH", "=I4xQ16xQ")}
 """For 32 and 64 bits: the offset, size and count of the segments' headers; a segment's type, offset and size."""
@@ -52,6 +56,23 @@ class ExecPaths:
                 return path
             program = os.fsdecode(interpreter)
         return program
+
+
+def is_program(path: str) -> bool:
+    """Return True if a local file leads through its interpreters to a loader, and any user may execute those."""
+    with suppress(OSError, ValueError, OverflowError, struct.error):
+        for depth in range(_MAX_PLAIN_DEPTH):
+            if depth and not (path.startswith(_SYSTEM_FOLDERS) and os.stat(path).st_mode & stat.S_IXOTH):
+                break
+            if (interpreter := _read_interpreter(path)) is None:
+                return depth > 0 and _is_binary(path)
+            path = os.fsdecode(interpreter)
+    return False
+
+
+def _is_binary(path: str) -> bool:
+    with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+        return file.read(5) in _ELF_LAYOUTS
 
 
 def _read_interpreter(path: str) -> bytes | None:

@@ -13,6 +13,7 @@ from cronstable.process.exec_paths import ExecPaths
 from cronstable.process.os_text import from_os_text, to_os_text
 from cronstable.process.user import ProcessUser
 
+HELPER: Final = "the helper that starts the command"
 _MAX_NOTE_BYTES: Final = 4096
 
 
@@ -39,7 +40,7 @@ class PlanFile:
         """Name what the helper waits for, and the path on a share that a link or an interpreter leads to."""
         path = os.pread(self.fd, _MAX_NOTE_BYTES, self._size).partition(b"\0")[0].decode("utf-8", "replace")
         if not path:
-            return "the helper that starts the command"
+            return HELPER
         what, cwd = ("working directory", None) if path == self._cwd else ("program", self._cwd)
         with suppress(OSError):
             if (unsafe := ExecPaths().find_unsafe(to_os_text(path), cwd)) not in (None, to_os_text(path)):

@@ -25,18 +25,22 @@ def start_process(
     *,
     env: Mapping[str, str],
     cwd: str | None = None,
+    stdin: int | None = None,
     stdout: int | None = None,
     stderr: int | None = None,
     keep: Sequence[int] = (),
 ) -> int:
     """Start ``argv`` in a new session and return its pid. The caller must reap it.
 
-    The child has an empty stdin, default signal dispositions and no blocked signals. It inherits the descriptors in
-    ``keep``, and the daemon's stdout and stderr unless others are given. Raise OSError, ValueError or SubprocessError.
+    The child has default signal dispositions and no blocked signals. It inherits the descriptors in ``keep``. Unless
+    others are given, it has an empty stdin, and the daemon's stdout and stderr.
+    Raise OSError, ValueError or SubprocessError.
     """
     if _CAN_SPAWN and cwd is None and not keep and "/" in argv[0]:
         actions: list[tuple[object, ...]] = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
-        actions += [(os.POSIX_SPAWN_DUP2, fd, target) for fd, target in ((stdout, 1), (stderr, 2)) if fd is not None]
+        actions += [
+            (os.POSIX_SPAWN_DUP2, fd, target) for target, fd in enumerate((stdin, stdout, stderr)) if fd is not None
+        ]
         try:
             # A Python that was built against glibc before 2.26, as conda-forge's is, does not implement setsid.
             with suppress(NotImplementedError):
@@ -49,7 +53,7 @@ def start_process(
     with _reset_signals_on_exec():
         popen = subprocess.Popen(
             argv,
-            stdin=subprocess.DEVNULL,
+            stdin=subprocess.DEVNULL if stdin is None else stdin,
             stdout=stdout,
             stderr=stderr,
             env=env,

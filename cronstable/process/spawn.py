@@ -11,19 +11,22 @@ import contextlib
 import errno
 import os
 import signal
+import socket
 import sys
 import threading
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Literal, Protocol, TypeAlias
 
 import anyio
 from msgspec import Struct
 
+from cronstable.process import setpriv
 from cronstable.process.drain import PipeDrain, has_writer
 from cronstable.process.exec_paths import ExecPaths
 from cronstable.process.os_text import to_os_text
-from cronstable.process.plan_file import PlanFile
+from cronstable.process.plan_file import HELPER, PlanFile
 from cronstable.process.posix_spawn import start_process
 from cronstable.process.process_scan import ProcessScanner, make_pipe_mark, make_run_mark
 from cronstable.process.process_tree import ProcessTree, SessionTree
@@ -134,6 +137,7 @@ class PosixSpawner:
         self._drain = PipeDrain(self._start_drain_helper)
         self._paths: ExecPaths | None = None
         self._paths_read_at = 0.0
+        self._trials: dict[tuple[str, ...], PosixProcess] = {}
 
     def get_owned_pids(self) -> frozenset[int]:
         """Return the pids that this spawner will reap itself."""
@@ -141,42 +145,49 @@ class PosixSpawner:
 
     def spawn(self, spec: SpawnSpec) -> PosixProcess:
         pipes: dict[Stream, tuple[int, int]] = {}
-        status: tuple[int, int] | None = None
-        plan: PlanFile | None = None
         try:
             if spec.capture_stdout:
                 pipes["stdout"] = os.pipe()
             if spec.capture_stderr:
                 pipes["stderr"] = os.pipe()
-            argv, env, cwd = tuple(map(to_os_text, spec.argv)), spec.env, spec.cwd
-            extra: tuple[int, ...] = ()
             if spec.identity is not None:
                 _give_pipes(pipes.values(), spec.identity)
-            if spec.identity is not None or self.may_hang(spec):
-                plan = PlanFile(spec.argv, env, cwd, spec.identity)
-                status = os.pipe()
-                cwd, extra = None, (plan.fd, status[1])
-                argv, own = _make_helper_command("exec_helper.py", *extra)
-                env = own | {name: env[name] for name in _RUN_VARIABLES if name in env}
-            pid = start_process(
-                argv,
-                stdout=pipes["stdout"][1] if "stdout" in pipes else None,
-                stderr=pipes["stderr"][1] if "stderr" in pipes else None,
-                env=env,
-                cwd=cwd,
-                keep=extra,
+            outputs = {stream: writing for stream, (_, writing) in pipes.items()}
+            pid, start = self._start(
+                spec, partial(start_process, stdout=outputs.get("stdout"), stderr=outputs.get("stderr"))
             )
         except Exception as error:
-            for reading, _ in [*pipes.values(), *([status] if status else [])]:
+            for reading, _ in pipes.values():
                 os.close(reading)
-            if plan is not None:
-                plan.close()
             raise SpawnFailed(_explain_failure(error, spec)) from error
         finally:
-            for _, writing in [*pipes.values(), *([status] if status else [])]:
+            for _, writing in pipes.values():
                 os.close(writing)
-        ends = {stream: reading for stream, (reading, _) in pipes.items()}
-        return self._watch(pid, ends, _HelperStart(status[0], plan) if status and plan else None)
+        return self._watch(pid, {stream: reading for stream, (reading, _) in pipes.items()}, start)
+
+    def _start(self, spec: SpawnSpec, start: Callable[..., int]) -> tuple[int, _HelperStart | None]:
+        """Choose the cheapest way that is safe. The exec helper can do any start, and explains a user's failure."""
+        if self.may_hang(spec):
+            return _start_helper(spec, start)
+        argv, user = tuple(map(to_os_text, spec.argv)), spec.identity
+        if user is None:
+            return start(argv, env=spec.env, cwd=spec.cwd), None
+        with contextlib.suppress(OSError, ValueError):
+            if user.is_current():
+                return start(argv, env=spec.env, cwd=spec.cwd), None
+            command = setpriv.make_command(user)
+            if self._has_worked(command) and (script := setpriv.make_script(spec.argv, spec.env, spec.cwd)):
+                return _start_script(command, script, _select_run_variables(spec.env), start)
+        return _start_helper(spec, start)
+
+    def _has_worked(self, command: tuple[str, ...]) -> bool:
+        """Return True if a ``setpriv`` command has succeeded without a job. The first call starts that trial."""
+        if command not in self._trials:
+            with open(os.devnull, "wb") as null:
+                pid = start_process(command, env={}, stdout=null.fileno(), stderr=null.fileno())
+            self._trials[command] = self._watch(pid, {}, None)
+            self._trials[command].release()
+        return self._trials[command].has_succeeded
 
     def may_hang(self, spec: SpawnSpec) -> bool:
         now = asyncio.get_running_loop().time()
@@ -199,6 +210,34 @@ class PosixSpawner:
         with open(os.devnull, "wb") as null:
             pid = start_process(argv, env=env, stdout=null.fileno(), stderr=null.fileno(), keep=(channel,))
         self._watch(pid, {}, None).release()
+
+
+def _start_helper(spec: SpawnSpec, start: Callable[..., int]) -> tuple[int, _HelperStart]:
+    with contextlib.ExitStack() as on_failure:
+        plan = on_failure.enter_context(contextlib.closing(PlanFile(spec.argv, spec.env, spec.cwd, spec.identity)))
+        status, theirs = os.pipe()
+        on_failure.callback(os.close, status)
+        try:
+            argv, env = _make_helper_command("exec_helper.py", plan.fd, theirs)
+            pid = start(argv, env=env | _select_run_variables(spec.env), keep=(plan.fd, theirs))
+        finally:
+            os.close(theirs)
+        on_failure.pop_all()
+    return pid, _HelperStart(status, plan)
+
+
+def _start_script(
+    argv: tuple[str, ...], script: bytes, env: Mapping[str, str], start: Callable[..., int]
+) -> tuple[int, _HelperStart]:
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.setblocking(False)
+        ours.sendall(script)
+        return start(argv, env=env, stdin=theirs.fileno()), _HelperStart(ours.detach(), None)
+
+
+def _select_run_variables(env: Mapping[str, str]) -> dict[str, str]:
+    return {name: env[name] for name in _RUN_VARIABLES if name in env}
 
 
 def _give_pipes(pipes: Iterable[tuple[int, int]], user: ProcessUser) -> None:
@@ -336,6 +375,11 @@ class PosixProcess:
     def direct(self) -> bool:
         return self._start is None
 
+    @property
+    def has_succeeded(self) -> bool:
+        """True once the process has exited with the code 0."""
+        return self._code == 0
+
     async def wait_started(self) -> None:
         if self._start is not None:
             await self._start.wait()
@@ -375,11 +419,11 @@ def _peek_exit_code(pid: int, flags: int) -> tuple[int | None, bool]:
 
 
 class _HelperStart:
-    """Follows the exec helper until its status pipe ends, which it does at the exec or at the helper's exit."""
+    """Follows the exec helper or the shell of ``setpriv`` until ``status`` ends, at its exec or at its exit."""
 
-    def __init__(self, status: int, plan: PlanFile) -> None:
+    def __init__(self, status: int, plan: PlanFile | None) -> None:
         self._status = _Pipe(asyncio.get_running_loop(), status)
-        self._plan: PlanFile | None = plan
+        self._plan = plan
         self._answer = b""
 
     async def wait(self) -> None:
@@ -389,12 +433,12 @@ class _HelperStart:
         self.close()
         if self._answer != b"ok":
             error = self._answer.removeprefix(b"ok").decode("utf-8", "replace")
-            raise SpawnFailed(error or "the helper that starts the command ended without an answer")
+            raise SpawnFailed(error or f"{HELPER} ended without an answer")
 
     def describe_wait(self) -> str | None:
-        if self._plan is None or self._status.fd is None or not has_writer(self._status.fd):
+        if self._status.fd is None or not has_writer(self._status.fd):
             return None
-        return self._plan.describe_wait()
+        return HELPER if self._plan is None else self._plan.describe_wait()
 
     def close(self) -> None:
         self._status.close()

@@ -26,6 +26,12 @@ class ProcessUser(Struct, frozen=True):
     variables: tuple[tuple[str, str], ...] = ()
     needs_switch: bool = True
 
+    def is_current(self) -> bool:
+        """Return True if this process already has exactly these ids and groups."""
+        uids, gids = {os.getuid(), os.geteuid()}, {os.getgid(), os.getegid()}
+        has_groups = {self.gid, *os.getgroups()} == {self.gid, *self.groups}
+        return (self.uid is None or uids == {self.uid}) and gids == {self.gid} and has_groups
+
 
 def resolve_process_user(
     user: str | int | None, group: str | int | None, *, effective_uid: int, effective_gid: int
