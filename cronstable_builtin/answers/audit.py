@@ -108,6 +108,7 @@ class AuditJobJson(AuditCountsJson, JobBeginningJson):
     parents: list[str]
     removed: NotRequired[OnlyTrue]
     cells: NotRequired[list[AuditCellJson]]
+    revised_at: NotRequired[Time]
     occurrences: NotRequired[list[AuditOccurrenceJson]]
     added_at: NotRequired[Time | None]
     joined_at: NotRequired[Time | None]

@@ -17,6 +17,7 @@ from cronstable_builtin.audit.pause_watch import PauseWatch
 from cronstable_builtin.audit.peer_repairs import PeerRepairs
 from cronstable_builtin.audit.rollbacks import Rollbacks
 from cronstable_builtin.audit.rules.messages import AskHistory
+from cronstable_builtin.audit.stored_order import StoredOrder
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.undone_watch import UndoneWatch
 from cronstable_builtin.audit.unrecorded import UnrecordedWatch
@@ -53,7 +54,7 @@ class AuditFeature:
         self._pause_watch = PauseWatch(
             pauses=core.pauses, statuses=view.status_exchange, undone=self.undone_list, clock=core.clock
         )
-        view.replica.observers += [self._pause_watch, self.undone_list]
+        view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order]
         self._versions.watchers += (self.undone_list.load, self._undone_watch.load)
         self._drops = DroppedOccurrences(
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
@@ -106,10 +107,12 @@ class AuditFeature:
         )
 
     def _build_histories(self, core: Components, view: ClusterViewFeature) -> None:
+        self._stored_order = StoredOrder(state=core.state_client, clock=core.clock)
         own_history = OwnHistory(
             current=core.current,
             state=core.state_client,
             history=core.run_history,
+            order=self._stored_order,
             versions=self._versions,
             due=core.due_queue,
             snapshots=core.job_set_snapshots,
@@ -137,7 +140,7 @@ class AuditFeature:
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self.undone_list, self._drops, self._rollbacks]
+        return [self.undone_list, self._drops, self._rollbacks, self._stored_order]
 
     @feature_hook
     def list_phases(self) -> Phases:

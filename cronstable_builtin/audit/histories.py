@@ -70,7 +70,7 @@ class _Link(Struct, frozen=True):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ClusterHistories:
-    """Implements ``cronstable.api.Histories``, which documents the method."""
+    """Implements ``cronstable.api.Histories``, which documents the methods."""
 
     _current: Current
     _state: StateClient
@@ -96,15 +96,30 @@ class ClusterHistories:
         since: EpochSeconds,
         limit: int = MAX_HISTORY_ROWS,
         *,
+        only_unsettled: bool = False,
         peer_timeout: Seconds | None = None,
     ) -> list[JobHistory]:
         """A peer that takes longer than ``peer_timeout`` counts as one that cannot be asked."""
         await self._versions.wait_current()
+        jobs = self._select_unsettled(jobs) if only_unsettled else jobs
         links: list[_Link] = []
         wanted = await self._read_jobs(jobs, AskHistory((), since, limit), peer_timeout, links)
         if limit >= MAX_HISTORY_ROWS:
             await self._add_ancestors(links, since, peer_timeout)
         return wanted
+
+    def _select_unsettled(self, names: Sequence[str]) -> list[str]:
+        may_forget = not self._state.is_lasting or self._runs.get_coverage().source == "peers"
+        members, index = self._runs.list_members() if may_forget else (), self._versions.index
+
+        def is_unsettled(job: Job) -> bool:
+            name = job.name
+            if name in self._versions.counted or any(each.needs_each for each in index.list_former(name)):
+                return True
+            rows = self._replica.table.list_newest(name)
+            return may_forget and (self._is_per_node(job, members) or not index.select_rows(name, name, rows))
+
+        return [job.name for job in filter(None, map(self._versions.find_job, names)) if is_unsettled(job)]
 
     async def _add_ancestors(self, links: list[_Link], since: EpochSeconds, peer_timeout: Seconds | None) -> None:
         """Fill the lists of parents that a skip or an edit calls for, one generation at a time."""
@@ -146,7 +161,7 @@ class ClusterHistories:
             await self._ask_peers(jobs, replace(request, jobs=tuple(reading.found)), peer_timeout, reading)
         elif coverage.source == "none":
             reading.problems.append(coverage.note or "")
-        elif per_node := [job for job in jobs if self._is_per_node(job, reading)]:
+        elif per_node := [job for job in jobs if self._is_per_node(job, members.values())]:
             await self._read_starts(per_node, reading)
         histories = []
         for job in jobs:
@@ -223,11 +238,11 @@ class ClusterHistories:
 
     # -- combining ----------------------------------------------------------------------------------------------------
 
-    def _is_per_node(self, job: Job, reading: _Reading) -> bool:
+    def _is_per_node(self, job: Job, members: Iterable[Member]) -> bool:
         """Return True if several nodes run the job, each for itself."""
         if self._scopes.is_elected(job) or (self._state.shared and not is_every_node(job)):
             return False
-        return self._current.config.cluster is not None or sum(m.status == "up" for m in reading.members.values()) > 1
+        return self._current.config.cluster is not None or sum(m.status == "up" for m in members) > 1
 
     def _divide(self, job: Job, reading: _Reading) -> Iterable[tuple[str | None, NodeShare]]:
         """Return the job's rows by node, or under None if they are one history."""
@@ -237,7 +252,7 @@ class ClusterHistories:
         changed = [place for name, place in self._replica.table.list_changed(reading.version) if name == job.name]
         late = [row for place in changed for row in self._replica.table.get_rows(job.name, place)[-ROWS_KEPT:]]
         rows += self._versions.index.select_rows(job.name, job.name, late)
-        if not self._is_per_node(job, reading):
+        if not self._is_per_node(job, reading.members.values()):
             return [(None, NodeShare(rows, -math.inf, math.inf))]
         nodes = sorted({row.node for row in rows if row.node} | set(filter(job.options.runs_on, reading.members)))
         starts = {node: (found[node].due_after if node in found else None) or math.inf for node in nodes}

@@ -27,6 +27,7 @@ from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
 from cronstable_builtin.audit.rules.messages import FORMER_NAME, AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.rules.rollouts import ROLLOUT_TIME
+from cronstable_builtin.audit.stored_order import StoredOrder
 from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
@@ -63,6 +64,7 @@ class OwnHistory:
     _current: Current
     _state: StateClient
     _history: RunHistory
+    _order: StoredOrder
     _versions: JobVersions
     _due: DueQueue
     _snapshots: JobSetSnapshots
@@ -145,10 +147,34 @@ class OwnHistory:
         first_due = job.schedule.next_after(max(since - 1, self._versions.index.get_start(name) or 0))
         while (rows := await read(name, count)) is not None:
             # A damaged row is left out, so a read that is a little short may not have reached the first.
-            if len(rows) < count - LATE_ROWS or count >= limit or _reaches_back(rows, since, first_due):
+            is_whole = len(rows) < count - LATE_ROWS
+            self._order.note_read(name, rows, is_whole=is_whole)
+            if is_whole or count >= limit:
                 return rows
-            count = min(limit, 4 * count)
+            if await self._order.is_in_doubt(name, since):
+                count = limit
+            elif _reaches_back(rows, since, first_due) and not self._lacks_times(job, name, rows, first_due):
+                return rows
+            else:
+                count = min(limit, 4 * count)
         return None
+
+    def _lacks_times(self, job: Job, name: str, stored: Sequence[RunRecord], first_due: EpochSeconds | None) -> bool:
+        """Return True if a time from ``first_due`` to the newest known one has neither a row nor an active run.
+
+        Its row may lie behind the rows that a former leader has stored late.
+        """
+        if first_due is None or name != job.name or not self._state.shared:
+            return False
+        self._replica.copy_own_running()
+        table = self._replica.table
+        running = (run.key.scheduled_at or 0 for _, run in table.list_running(name))
+        counts = {at: 1 for at in running if at >= first_due}
+        newest = 0
+        for row in (*stored, *table.list_newest(name)):
+            if (at := row.key.scheduled_at) and (last := row.skipped_until or at) >= first_due:
+                counts[at], newest = max(counts.get(at, 0), row.occurrences), max(newest, last)
+        return newest > 0 and sum(counts.values()) < count_occurrences(job.schedule, first_due - 1, newest)
 
     async def _read_newest(self, name: str, count: int) -> Sequence[RunRecord] | None:
         if (found := await self._state.read(make_stream_name("runs", name), limit=count)) is None:

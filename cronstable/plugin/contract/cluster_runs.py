@@ -136,13 +136,16 @@ class Histories(Protocol):
     """Reads the past of jobs from the state store and the other nodes. Use it on the event loop."""
 
     async def read(
-        self, jobs: Sequence[str], since: EpochSeconds, limit: int = MAX_HISTORY_ROWS
+        self, jobs: Sequence[str], since: EpochSeconds, limit: int = MAX_HISTORY_ROWS, *, only_unsettled: bool = False
     ) -> Sequence[JobHistory]:
         """Return the histories back to the Unix time ``since``: one per job, or per job and node. Name a few jobs.
 
         Of each store, at most ``limit`` rows per job are read. With a lower limit than the default, a history lacks its
         ``parents``. What cannot be read is in ``JobHistory.problems``. A daemon that is too busy raises
         ``TimeoutError``.
+
+        ``only_unsettled`` leaves out each job whose history cannot show more to repair than its health does. The others
+        need each occurrence or once did, or a restart may have lost their last result.
         """
 
     async def list_removed(self) -> Sequence[str]:

@@ -20,7 +20,7 @@ from cronstable_builtin.answers.runs import RunListJson
 from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
 from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
 from cronstable_builtin.web.documents.removed_jobs import add_removed
-from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument
+from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument, list_reaches
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
 from cronstable_builtin.web.server.responses import fail, parse_limit, parse_number, parse_time
 from cronstable_builtin.web.server.routes import Query, get
@@ -118,7 +118,9 @@ class PeriodEndpoints:
         names, unmatched = await self._select_with_removed(request, add_removed(snapshot))
         document = ToRepairDocument(snapshot, names, first, each)
         document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
-        await self._read(names, last, 1, document.add_newest)
+        await self._read(names, last, 1, document.add_newest, only_unsettled=True)
+        # One of the other jobs shows whether the store and the other nodes answer.
+        await self._read([*document.unseen][:1], last, 1, document.add_newest)
         await self._read([*document.to_read], 0, MAX_RUNS, document.add)
         return document, unmatched
 
@@ -148,25 +150,30 @@ class PeriodEndpoints:
         )
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
         snapshot = await self._context.refresh_runs()
-        names, document = _select_jobs(request, snapshot.jobs), RunListDocument(snapshot, wanted, limit)
-        # Twice the limit leaves room for rows that are stored twice or late.
-        rows = MAX_RUNS if wanted.may_skip_newest else min(MAX_RUNS, 2 * limit + 2)
-        await self._read(names, first, rows, document.add)
+        names = _select_jobs(request, snapshot.jobs)
+        with anyio.fail_after(READ_TIMEOUT):
+            for since in list_reaches(snapshot, names, wanted, limit):
+                document = RunListDocument(snapshot, wanted, limit, since)
+                await self._read(names, since, MAX_RUNS, document.add)
+                earlier = document.take_deferred()
+                await self._read([*earlier], min(earlier.values(), default=0), MAX_RUNS, document.add)
+                if document.is_full:
+                    break
         document.add_running(self._context.host.snapshot(), names)
         return await self._context.respond_from_thread(document.describe)
 
     async def _read(
-        self, names: Sequence[str], since: int, limit: int, add: Callable[[Sequence[JobHistory]], None]
+        self, names: Sequence[str], since: int, limit: int, add: Callable[[Sequence[JobHistory]], None], **keys: bool
     ) -> None:
-        """Pass the histories to ``add``, which runs in a thread."""
+        """Pass the histories to ``add``, which runs in a thread. ``keys`` are for ``Histories.read``."""
         host = self._context.host
         if (histories := host.snapshot().histories) is None:
             fail(404, "this host keeps no histories")
         with anyio.fail_after(READ_TIMEOUT):
             for start in range(0, len(names), JOBS_PER_READ):
                 async with self._reads:
-                    found = await histories.read(names[start : start + JOBS_PER_READ], since, limit)
-                    await host.threads.run(partial(add, found), timeout=RENDER_TIMEOUT, lane="web")
+                    if found := await histories.read(names[start : start + JOBS_PER_READ], since, limit, **keys):
+                        await host.threads.run(partial(add, found), timeout=RENDER_TIMEOUT, lane="web")
 
 
 async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str, str]:

@@ -105,6 +105,8 @@ class AuditDocument:
             entry["removed"] = True
         if request.cuts is not None:
             entry["cells"] = _describe_cells(history.judge(request.first, request.last, request.cuts), request.cuts)
+            if (revised := _find_revision(history, request.first)) is not None:
+                entry["revised_at"] = format_time(revised)
         if request.each is not None:
             entry["occurrences"] = describe_occurrences(history, request.first, request.last, request.each)
             entry["added_at"] = format_time(history.added_at or None)
@@ -181,6 +183,12 @@ def _describe_left_out(history: JobHistory, found: Sequence[Series]) -> list[Omi
         {**describe_span(history.job, history.node, group), "cause": str(group[-1].cause), "text": text, "with": root}
         for (text, root), group in [*groups.items()][-SERIES_PER_JOB:]
     ]
+
+
+def _find_revision(history: JobHistory, first: int) -> float | None:
+    """Return the end of the newest row from ``first`` on that is about an earlier time, such as that of a rerun."""
+    rows = (row for row in history.rows if (row.key.nominal_time or first) < first <= row.finished_at)
+    return max((row.finished_at for row in rows), default=None)
 
 
 def _name_edit(history: JobHistory) -> str | None:

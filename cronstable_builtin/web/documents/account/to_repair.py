@@ -34,11 +34,14 @@ class ToRepairDocument:
         self.undone = UndoneSeries(snapshot)
         self.to_read = dict.fromkeys(self._list.list_jobs())
         """The jobs whose whole history ``add`` needs."""
+        self.unseen = {name: None for name in names if name in snapshot.jobs}
+        """The configured jobs that ``add_newest`` has not got."""
 
     def add_newest(self, histories: Sequence[JobHistory]) -> None:
         """Find the jobs that can owe work, and those whose last result a restart has lost."""
         for history in histories:
             self.problems |= dict.fromkeys(history.problems)
+            self.unseen.pop(history.job.name, None)
             if history.has_needed_each or (history.origin == "restart" and not history.rows):
                 self.to_read[history.job.name] = None
 

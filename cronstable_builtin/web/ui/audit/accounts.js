@@ -1,5 +1,7 @@
 // The accounts of one period, fetched a few jobs at a time. The node judges each occurrence, and this file only adds up.
+// After the first request, it fetches only the end of the period. The node says if an earlier time has got a new row.
 
+import { now } from "../format.js";
 import { auditPath } from "./periods.js";
 
 /** The standings of GET /audit, from the best to the worst. */
@@ -10,7 +12,9 @@ const MAX_JOBS_PER_REQUEST = 50;
 const MAX_QUERY_LENGTH = 5_000; // the node takes a request line of 8 KiB
 const TIMEOUT_MS = 60_000;
 const RETRY_MS = 5_000;
-const MAX_AGE_MS = { changed: 2_000, visible: 30_000, hidden: 300_000 };
+const MAX_AGE_MS = { changed: 2_000, visible: 30_000, hidden: 300_000, whole: 7_200_000 };
+const SETTLING_MS = 120_000; // a later time may still get its first row
+const STEP_MS = 300_000; // the jobs that are fetched within one step can share their next request
 
 export class Accounts {
   error = null; // why the last request failed
@@ -48,7 +52,7 @@ export class Accounts {
     if (!jobs.length) return false;
     this.#busy = true;
     try {
-      await this.#fetch(jobs);
+      for (const [start, group] of groupBy(jobs, (job) => this.#findStart(job))) await this.#fetch(group, start);
       this.error = null;
     } catch (error) {
       this.error = error.message;
@@ -61,27 +65,74 @@ export class Accounts {
   #isOutdated(job, isVisible) {
     const account = this.#accounts.get(job.name);
     if (!account) return true;
-    const isChanged = account.version !== describeVersion(job);
+    const age = performance.now() - account.at;
     const [ifChanged, otherwise] = isVisible ? ["changed", "visible"] : ["visible", "hidden"];
-    return performance.now() - account.at > MAX_AGE_MS[isChanged ? ifChanged : otherwise];
+    if (account.version !== describeVersion(job) || this.#findStart(job) === null) return age > MAX_AGE_MS[ifChanged];
+    return now() >= account.changesAt && age > MAX_AGE_MS[otherwise];
   }
 
-  async #fetch(jobs) {
-    const edges = this.#edges;
+  /** Return the time from which a job's account can have changed, or null if all of it must be fetched. */
+  #findStart(job) {
+    const account = this.#accounts.get(job.name);
+    if (!account || account.isRevised || account.basis !== describeBasis(job) || account.start > now()) return null;
+    return performance.now() - account.wholeAt > MAX_AGE_MS.whole ? null : account.start;
+  }
+
+  /** Fetch the times from `start` on. One more cut divides those that are settled from those to fetch again. */
+  async #fetch(jobs, start) {
+    const [edges, end] = [this.#edges, this.#edges.at(-1)];
+    const first = start ?? edges[0];
+    const cut = Math.max(first, Math.floor((now() - SETTLING_MS) / STEP_MS) * STEP_MS);
+    const cuts = [...new Set([...edges, cut])].filter((at) => first < at && at < end).sort((a, b) => a - b);
     const names = jobs.map((job) => job.name);
-    const path = auditPath(names, edges[0], edges.at(-1) - 1, edges.slice(1, -1));
+    const path = auditPath(names, first, first < end ? end - 1 : null, cuts);
     const { jobs: entries, problems } = await this.#api.get(path, AbortSignal.timeout(TIMEOUT_MS));
     for (const job of jobs) {
-      const account = mergeNodes(entries.filter((entry) => entry.name === job.name));
-      this.#accounts.set(job.name, { ...account, problems, version: describeVersion(job), at: performance.now() });
+      const [old, own] = [this.#accounts.get(job.name), entries.filter((entry) => entry.name === job.name)];
+      const pieces = first < end ? listPieces(own, [first, ...cuts], edges) : [];
+      const open = pieces.filter((piece) => piece.open).map((piece) => piece.start);
+      const next = problems.length ? first : Math.min(cut, ...open);
+      const isWhole = first === edges[0];
+      const kept = isWhole ? [] : old.settled;
+      const cells = mergeCells([...kept, ...pieces]);
+      const revisedAt = Math.max(0, ...own.map((entry) => Date.parse(entry.revised_at) || 0));
+      this.#accounts.set(job.name, {
+        ...addCounts([...cells.values()]),
+        cells,
+        history: isWhole ? own.find((entry) => entry.history?.begins)?.history : old.history,
+        problems,
+        settled: [...mergeCells([...kept, ...pieces.filter((piece) => piece.start < next)]).values()],
+        start: next,
+        isRevised: !isWhole && revisedAt > old.seenUntil,
+        seenUntil: Math.max(revisedAt, old?.seenUntil ?? 0, Date.parse(job.last_run?.finished_at) || 0),
+        changesAt: open.length || problems.length ? 0 : (job.due ?? Infinity),
+        version: describeVersion(job),
+        basis: describeBasis(job),
+        at: performance.now(),
+        wholeAt: isWhole ? performance.now() : old.wholeAt,
+      });
     }
   }
 }
 
 /** Return a text that changes when a job's entry shows that its account may have changed. */
 export function describeVersion(job) {
-  const { health, last_run: last, running_on: running, waiting, undone } = job ?? {};
-  return [health, last?.finished_at, running?.length, waiting?.length, undone?.count].join();
+  const { health, last_run: last, running_on: running, waiting, undone, history } = job ?? {};
+  return [health, last?.finished_at, running?.length, waiting?.length, undone?.count, JSON.stringify(history)].join();
+}
+
+/** Return a text that changes when earlier times may be judged anew without a row, as after a parent's dismissal. */
+function describeBasis({ schedule, enabled, parents, undone, to_repair: toRepair }) {
+  return [schedule, enabled, parents, undone?.count, parents && toRepair].join();
+}
+
+function groupBy(items, getKey) {
+  const groups = new Map();
+  for (const item of items) {
+    const key = getKey(item);
+    groups.set(key, [...(groups.get(key) ?? []), item]);
+  }
+  return groups;
 }
 
 function takeBatch(jobs) {
@@ -99,16 +150,25 @@ function addCounts(parts) {
   return Object.fromEntries(COUNTS.map((name) => [name, parts.reduce((sum, part) => sum + (part[name] ?? 0), 0)]));
 }
 
-/** Combine a job's entries. A job that runs on every node has one for each, and the worst cell stands for all. */
-function mergeNodes(entries) {
+/** Return the node's cells for a job. Each gets its `start`, and the `index` of the timeline's cell that holds it. */
+function listPieces(entries, starts, edges) {
+  return entries.flatMap(({ node, cells }) =>
+    cells.map((cell) => {
+      const start = starts[cell.index];
+      return { ...cell, node, start, index: edges.findLastIndex((edge) => edge <= start) };
+    }),
+  );
+}
+
+/** Combine the pieces of each cell, which are of different times or nodes. The worst and latest stands for all. */
+function mergeCells(pieces) {
+  const rank = (piece) => 2 * STANDINGS.indexOf(piece.standing) + (piece.standing === "done" && piece.repaired > 0);
+  const compare = (a, b) => rank(a) - rank(b) || Date.parse(a.scheduled_at) - Date.parse(b.scheduled_at);
   const cells = new Map();
-  for (const { node, cells: own } of entries) {
-    for (const cell of own) {
-      const other = cells.get(cell.index);
-      const isWorse = !other || STANDINGS.indexOf(cell.standing) > STANDINGS.indexOf(other.standing);
-      cells.set(cell.index, { ...(isWorse ? { ...cell, node } : other), ...addCounts([cell, other ?? {}]) });
-    }
+  for (const piece of pieces) {
+    const other = cells.get(piece.index);
+    const worst = !other || compare(piece, other) > 0 ? piece : other;
+    cells.set(piece.index, { ...worst, ...addCounts([piece, other ?? {}]) });
   }
-  const [history] = entries.flatMap((entry) => (entry.history?.begins ? entry.history : []));
-  return { ...addCounts(entries), cells, history };
+  return cells;
 }

@@ -94,7 +94,7 @@ export class TimelineView {
 
   tick() {
     this.#applyAddress();
-    if (!document.hidden) this.#load();
+    this.#load();
   }
 
   /** Handle a keyboard shortcut, and return true if it belongs to this view. */
@@ -162,11 +162,11 @@ export class TimelineView {
     return this.#countsAll || this.#options.onlyUndone || this.#matching.length <= MAX_COUNTED_JOBS;
   }
 
-  /** Fetch accounts until none is missing or outdated. */
+  /** Fetch accounts until none is missing or outdated. A hidden tab fetches nothing. */
   async #load() {
     const accounts = this.#accounts;
     const getJobs = (names) => names.flatMap((name) => this.#model.jobs.get(name) ?? []);
-    while (this.body.isConnected && this.#options && accounts === this.#accounts) {
+    while (!document.hidden && this.body.isConnected && this.#options && accounts === this.#accounts) {
       const visible = getJobs(this.#rows.shown.map((item) => item.key));
       const others = this.#readsAll ? getJobs(this.#matching.map((job) => job.name)) : [];
       if (!(await accounts.load(visible, others))) return;

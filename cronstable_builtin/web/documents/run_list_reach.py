@@ -1,0 +1,39 @@
+"""Estimates how far back a page of GET /runs reaches, from the newest rows that the node has in memory."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Final
+
+from cronstable.api import RunRecord
+
+ROWS_IN_MEMORY: Final = 20
+"""A job that has fewer in memory has no others."""
+
+
+def estimate_reach(
+    recent: Iterable[Sequence[RunRecord]], is_wanted: Callable[[RunRecord], bool], until: float, count: int, kept: float
+) -> float:
+    """Return the time from which ``count`` wanted rows have ended before ``until``, or -inf if there are too few.
+
+    ``recent`` has the newest rows of each job, and ``kept`` is the length of a full history.
+    """
+    newest = heapq.merge(*(_iter_times(rows, is_wanted, until, kept) for rows in recent), reverse=True)
+    return next(islice(newest, count - 1, None), -math.inf)
+
+
+def _iter_times(
+    rows: Sequence[RunRecord], is_wanted: Callable[[RunRecord], bool], until: float, kept: float
+) -> Iterator[float]:
+    """Yield the end times of a job's wanted rows, newest first. Assume that the older ones are as frequent."""
+    times = sorted((row.finished_at for row in rows if is_wanted(row)), reverse=True)
+    yield from (at for at in times if at < until)
+    if times and len(rows) >= ROWS_IN_MEMORY and (length := rows[-1].order - rows[0].order) > 0:
+        interval = length / (len(rows) - 1)
+        step, oldest = interval * len(rows) / len(times), rows[-1].order - interval * kept
+        at = min(rows[0].order, until)
+        while (at := min(at - step, math.nextafter(at, -math.inf))) > oldest:
+            yield at
