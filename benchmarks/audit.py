@@ -1,12 +1,15 @@
-"""Measures an audit of one week on a follower of three nodes on PostgreSQL."""
+"""Measures an audit of one week, and the list to repair, on a follower of three nodes on PostgreSQL."""
 
 from __future__ import annotations
 
 import json
 import logging
+import re
+import statistics
 import subprocess
 import time
-from contextlib import ExitStack, closing
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
 import anyio
@@ -18,6 +21,7 @@ from cronstable.api import ConfiguredStore, Outcome, RunKey, RunRecord
 from cronstable.engine.state.rules.records import encode, encode_run
 
 COLUMNS = ("Occurrences", "Command (s)", "CPU of the node (s)", "CPU of PostgreSQL (s)", "CPU of the command (s)")
+REPAIR_COLUMNS = ("To repair", "Node's CPU for status (ms)", "For the list (ms)", "Ratio")
 HOUR, DAY = 3600, 86_400
 DAYS_KEPT = 14
 """Twice the period, so that the audit has older rows to leave unread."""
@@ -58,8 +62,9 @@ def wait_until_loaded(node: Daemon, timeout: float) -> None:
     wait_for(lambda: node.check_alive() or "loaded the history" in node.log.read_text(), "history", timeout)
 
 
-def measure(case: Case) -> tuple[float, ...]:
-    """Return the occurrences of the week, and the time of the first ``cronstable audit``."""
+@contextmanager
+def run_follower(case: Case) -> Iterator[tuple[Daemon, psutil.Process]]:
+    """Start three nodes with a history. Yield a follower, and the main process of PostgreSQL."""
     minute = (time.gmtime().tm_min + 40) % 60  # so that nothing falls due meanwhile
     lines = (f"{minute} {'*' if get_period(number) == HOUR else 0} * * *" for number in range(case.jobs))
     jobs = [format_job(f"job-{number}", ["true"], line) for number, line in enumerate(lines)]
@@ -76,9 +81,29 @@ def measure(case: Case) -> tuple[float, ...]:
             nodes.append(stack.enter_context(run_daemon(case, jobs, web, cluster=cluster, state=store)))
             wait_until_loaded(nodes[-1], case.timeout)
         follower = next(node for node in nodes if not node.read_cluster().get("is_leader"))
-        return time_command(
-            case, follower, psutil.Process(int((server.directory / "data/postmaster.pid").read_text().split()[0]))
-        )
+        yield follower, psutil.Process(int((server.directory / "data/postmaster.pid").read_text().split()[0]))
+
+
+def measure(case: Case) -> tuple[float, ...]:
+    """Return the occurrences of the week, and the time of the first ``cronstable audit``."""
+    with run_follower(case) as (node, postgres):
+        return time_command(case, node, postgres)
+
+
+def measure_to_repair(case: Case) -> tuple[float, ...]:
+    """Return the figures of ``REPAIR_COLUMNS``. The two commands take turns."""
+
+    def run(*words: str) -> tuple[float, str]:
+        before, command = node.read_cpu_seconds(), [case.program, *words, "--url", f"http://127.0.0.1:{node.port}"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=case.timeout, check=False)
+        return 1000 * (node.read_cpu_seconds() - before), done.stdout
+
+    with run_follower(case) as (node, _):
+        rounds = [(run("status"), run("audit", "--to-repair")) for _ in range(5)]
+    if (listed := re.search(r"^(\d+) to repair", rounds[-1][1][1], re.MULTILINE)) is None:
+        raise MeasurementFailed(f"no list: {rounds[-1][1][1][-200:]}")
+    status, listing = (statistics.median(cpu for cpu, _ in calls) for calls in zip(*rounds, strict=True))
+    return int(listed[1]), status, listing, listing / status
 
 
 def time_command(case: Case, node: Daemon, postgres: psutil.Process) -> tuple[float, ...]:

@@ -21,17 +21,24 @@ import burst
 import failover
 import flow
 import idle
+import memory
 import once
 import psutil
 import reading
 import runners
 import setups
 import sustained
+import timeline
+import users
+import usual_site
 import validation
 import whole_logs
 from harness import Case, MeasurementFailed
 
 SCENARIOS = (
+    "site",
+    "timeline",
+    "user",
     *burst.STORES,
     *burst.OUTPUTS,
     "logs",
@@ -45,14 +52,25 @@ SCENARIOS = (
     "calendars",
     "idle",
     "audit",
+    "to-repair",
     *once.STORES,
     *failover.BACKENDS,
     *runners.ENGINES,
 )
+LONG = ("memory",)
+"""The scenarios that run only if they are named."""
+USUAL = {
+    "site": (usual_site.COLUMNS, usual_site.measure, (100,)),
+    "timeline": (timeline.COLUMNS, timeline.measure, (100,)),
+    "user": (users.COLUMNS, users.measure, (50,)),
+    "to-repair": (audit.REPAIR_COLUMNS, audit.measure_to_repair, (1000,)),
+    "memory": (memory.COLUMNS, memory.measure, (100,)),
+}
+"""The scenarios with usual jobs on PostgreSQL, and the arguments of their ``Scenario``."""
 SIZES = (1_000, 10_000, 100_000)
 TOOLS = {
     **dict.fromkeys(
-        ("burst-postgres", "sustained", "after", "pool", "audit", "once-postgres"),
+        ("burst-postgres", "sustained", "after", "pool", "audit", "once-postgres", *USUAL),
         ("initdb", "apt-get install postgresql"),
     ),
     **dict.fromkeys(("etcd", "once-etcd"), ("etcd", "apt-get install etcd-server")),
@@ -81,6 +99,8 @@ class Scenario:
 
 def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
     """Return the scenario ``name`` with its options applied."""
+    if name in USUAL:
+        return Scenario(*USUAL[name])
     if name == "validate":
         return Scenario(validation.COLUMNS, validation.measure, (1, *SIZES), lambda jobs: 15 if jobs < 1000 else 3)
     if name == "calendars":
@@ -175,8 +195,8 @@ def describe_machine() -> str:
     """Return the hardware and the Python version."""
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     cpu = next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), platform.machine())
-    memory = psutil.virtual_memory().total / 2**30
-    return f"{cpu}, {len(os.sched_getaffinity(0))} cores, {memory:.0f} GiB, Python {platform.python_version()}"
+    size = psutil.virtual_memory().total / 2**30
+    return f"{cpu}, {len(os.sched_getaffinity(0))} cores, {size:.0f} GiB, Python {platform.python_version()}"
 
 
 def _parse_count(text: str) -> int:
@@ -195,7 +215,7 @@ def parse_options() -> argparse.Namespace:
     """Parse the command line."""
     parser = argparse.ArgumentParser(description=__doc__)
     add, own = parser.add_argument, str(Path(sys.executable).with_name("cronstable"))
-    add("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)} (default: all)")
+    add("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)} (default: all these), or memory")
     add("--program", type=_find_program, default=own, help="the executable to measure (default: this environment's)")
     add("--beside", type=_find_program, action="append", default=[], metavar="PROGRAM", help="measure this one too")
     add("--jobs", type=_parse_count, nargs="+", help="the numbers of jobs (default: 1000 10000 100000)")
@@ -206,8 +226,8 @@ def parse_options() -> argparse.Namespace:
     add("--bursts", type=_parse_count, default=5, help="the number of bursts for a runner (default: 5)")
     add("--signal", choices=("KILL", "TERM", "STOP"), default="KILL", help="what the leader is sent (default: KILL)")
     options = parser.parse_args()
-    if unknown := set(options.scenarios).difference(SCENARIOS):
-        parser.error(f"unknown scenario {min(unknown)!r}; choose from {', '.join(SCENARIOS)}")
+    if unknown := set(options.scenarios).difference(SCENARIOS, LONG):
+        parser.error(f"unknown scenario {min(unknown)!r}; choose from {', '.join((*SCENARIOS, *LONG))}")
     return options
 
 

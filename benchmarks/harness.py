@@ -97,11 +97,11 @@ class Daemon:
         if (code := self.process.poll()) is not None:
             raise MeasurementFailed(describe_exit(code, self.log))
 
-    def get(self, path: str) -> bytes | None:
+    def get(self, path: str, timeout: float = 5) -> bytes | None:
         """Return the body of a successful GET request, or None."""
         self.check_alive()
         try:
-            with closing(HTTPConnection("127.0.0.1", self.port, timeout=5)) as connection:
+            with closing(HTTPConnection("127.0.0.1", self.port, timeout=timeout)) as connection:
                 connection.request("GET", path)
                 response = connection.getresponse()
                 return response.read() if response.status == 200 else None
