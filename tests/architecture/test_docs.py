@@ -188,12 +188,11 @@ def find_yaml_blocks() -> list[tuple[str, str]]:
 def test_the_yaml_of_the_pages_is_valid(
     block: str, plugins: Plugins, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("OPS_TOKEN", "open")
     monkeypatch.setenv("POD_NAME", "cronstable-0")
-    secret = tmp_path / "viewer"
-    secret.write_text("sesame\n", encoding="utf-8")
+    for name in re.findall(r"/run/secrets/([a-z-]+)", block):
+        (tmp_path / name).write_text(f"sesame-{name}\n", encoding="utf-8")
     config = tmp_path / "cronstable.yaml"
-    config.write_text(re.sub(r"/run/secrets/[a-z-]+", str(secret), block), encoding="utf-8")
+    config.write_text(block.replace("/run/secrets/", f"{tmp_path}/"), encoding="utf-8")
     result = load_config(config, plugins, os.environ)
     assert result.config is not None, format_findings(result.findings, "text")
 

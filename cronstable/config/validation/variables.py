@@ -100,7 +100,7 @@ class VariableChecks(Struct):
             return _advise(path, f"{reads}, and not the parameter {name}", hint)
         if name in self.environ:
             return None
-        if _RUN_VARIABLE.fullmatch(name):
+        if _RUN_VARIABLE.fullmatch(name) or name in ("CRONSTABLE_SCHEDULED_DATE", "CRONSTABLE_TIMEZONE"):
             return _advise(path, f"{reads}, and not the variable of a run", hint)
         if (found := find_variable(layers, name)) is not None:
             layer, i = found

@@ -5,9 +5,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 
 from attrs import define
 from msgspec import to_builtins
@@ -16,6 +14,7 @@ from cronstable.config import Config
 from cronstable.config.current import Current
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind
+from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock
 from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.commands import Action, Actor, Command, CommandOutcome, PauseJobs, RerunJobs, ResumeJobs
@@ -35,7 +34,7 @@ class ActionLog:
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._unstored: dict[str, deque[Action]] = {}  # by stream
+        self._unstored: dict[str, deque[tuple[Action, Write | None]]] = {}  # by stream
         self._jobs, self._tokens = self._current.jobs, _find_tokens(self._current.config)
 
     async def record(
@@ -72,16 +71,16 @@ class ActionLog:
     def _store(self, action: Action) -> None:
         stream = records.choose_stream(action)
         unstored = self._unstored.setdefault(stream, deque(maxlen=records.KEPT))
+        while unstored and (write := unstored[0][1]) is not None and write.is_stored:
+            unstored.popleft()
         for part in records.fit(action):
-            unstored.append(part)
-            if write := self._state.write(WriteKind.ACTION, stream, to_builtins(part), keep=records.KEPT):
-                write.on_over = partial(_forget, unstored, part)
+            unstored.append((part, self._state.write(WriteKind.ACTION, stream, to_builtins(part), keep=records.KEPT)))
 
     async def read(
         self, is_wanted: Callable[[Action], bool], limit: int, depth: int
     ) -> tuple[list[Action], str | None]:
         """Return the newest wanted actions among the last ``depth`` of each stream, and why some may be missing."""
-        found = [action for actions in self._unstored.values() for action in actions if is_wanted(action)]
+        found = [action for pairs in self._unstored.values() for action, _ in pairs if is_wanted(action)]
         streams = await self._state.streams(f"{records.PREFIX}/")
         is_whole = streams is not None
         for stream in streams or ():
@@ -95,12 +94,6 @@ class ActionLog:
         elif not self._state.is_lasting:
             problem = f"{self._current.node} has no state store on disk, so it has only the actions since its start"
         return records.take_newest(found, limit), problem
-
-
-def _forget(unstored: deque[Action], action: Action, is_stored: bool) -> None:
-    if is_stored:
-        with suppress(ValueError):
-            unstored.remove(action)
 
 
 def _find_tokens(config: Config) -> Mapping[str, Token]:
