@@ -73,6 +73,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
     return Phases(
         service_loops=[*_list_service_loops(parts), *added.service_loops],
         on_load=[
+            lambda: parts.secrets.load(parts.current.config.jobs),
             parts.line_records.load,
             parts.recent_runs.follow_lines,
             parts.run_history.follow_reload,

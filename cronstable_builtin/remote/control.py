@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import threading
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
@@ -14,7 +13,6 @@ import click
 from cronstable.cli.schedule_tools import read_clock, read_iso
 from cronstable.cli.terminal import format_time, sanitize, show_json
 from cronstable.cron.lengths import parse_length
-from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import DrainedJson, PausedJson
@@ -22,10 +20,10 @@ from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
 from cronstable_builtin.remote.pause_effects import list_effects
+from cronstable_builtin.remote.polling import poll
 from cronstable_builtin.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
 
-POLL_INTERVAL: Final[Seconds] = 0.5
-MAX_OTHER_ANSWERS: Final = 60
+MAX_OTHER_ANSWERS: Final = 150
 """How often in a row another node may answer while ``--wait`` looks for the drained one behind a load balancer."""
 _SINGLE_UNIT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(min|[smhdw]?)", re.IGNORECASE)
 """The spellings that only ``--for`` accepts: no unit, ``min``, a space before the unit, and upper case."""
@@ -160,8 +158,7 @@ def drain_command(node: NodeClient, wait: bool, force: bool, as_json: bool) -> N
 def _wait_until_idle(node: NodeClient, name: str | None) -> DrainedJson:
     others = 0
     while others < MAX_OTHER_ANSWERS:
-        threading.Event().wait(POLL_INTERVAL)
-        answer = node.get(DrainedJson, "/drain/status")
+        answer = poll(lambda: node.get(DrainedJson, "/drain/status"))
         others = 0 if answer.get("node") == name else others + 1
         if not others and not answer.get("drained"):
             raise NodeError(f"{sanitize(name)} was undrained or restarted before it was idle")

@@ -37,6 +37,19 @@ async def test_each_run_reads_the_file_and_its_output_is_masked(tmp_path):
         assert "sesame" not in repr(seen)
 
 
+@virtual
+async def test_a_file_that_is_deleted_before_the_first_run_is_still_masked(tmp_path):
+    (secret := tmp_path / "url").write_text("https://example.org/sesame\n")
+    report = {"report": {"webhook": {"url": {"fromFile": str(secret)}}}}
+    fleet = Fleet({"name": "job", "command": "true", "schedule": "* * * * *", "onPermanentFailure": report})
+    fleet.script = lambda process: setattr(process, "stderr", b"using https://example.org/sesame\n")
+    async with fleet.running():
+        node = await fleet.start()
+        secret.unlink()
+        await fleet.wait_until(5)
+        assert [row.stderr for row in node.get_rows()] == ["using [redacted]\n"]
+
+
 @pytest.fixture
 def read(tmp_path):
     def read(text, secret="sesame"):

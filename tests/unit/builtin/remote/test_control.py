@@ -47,7 +47,7 @@ def test_a_pause_names_the_children_that_it_stops(capsys):
 
 
 def test_drain_waits_for_the_drained_node_and_not_for_another(capsys, monkeypatch):
-    monkeypatch.setattr(control, "POLL_INTERVAL", 0)
+    monkeypatch.setattr("cronstable_builtin.remote.polling.MIN_POLL", 0)
     busy = {"node": "a", "drained": True, "running": 1, "idle": False}
     idle = busy | {"running": 0, "idle": True}
     node = ScriptedNode(busy | {"message": "b leads"}, idle | {"node": "b"}, busy, idle)
