@@ -8,12 +8,13 @@ from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import CancelledJson, CancelledOnNodeJson
 from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
-from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options, reason_option
 
 
 @click.command("cancel", epilog=EPILOG)
 @click.argument("job", type=JOB)
 @node_options
+@reason_option
 @click.option("--all-nodes", is_flag=True, help="Cancel an EveryNode job on all nodes, not only on the given one.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
 def cancel_command(job: str, node: NodeClient, all_nodes: bool, as_json: bool) -> None:

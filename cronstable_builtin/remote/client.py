@@ -164,6 +164,8 @@ class NodeClient:
     """The file or variable that ``token`` came from."""
     token_hint: str = "--token-file names a file with a token"
     """What to say if the node needs a token, and there is none."""
+    reason: str | None = None
+    """Why the caller acts. Each action carries it."""
 
     def get(self, kind: type[_Answer], path: str, timeout: Seconds = NODE_TIMEOUT) -> _Answer:
         """Fetch the JSON object at ``path``, or raise ``NodeError``."""
@@ -196,6 +198,7 @@ class NodeClient:
 
         Return the JSON response, or raise ``ErrorResponse`` if it fails.
         """
+        body = body if self.reason is None else {**(body or {}), "reason": self.reason}
         content = b"" if body is None else json.dumps(body).encode("ascii")
         return self._parse_object(kind, *self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
 

@@ -18,7 +18,7 @@ from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import DrainedJson, PausedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object
-from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option
 from cronstable_builtin.remote.pause_effects import list_effects
 from cronstable_builtin.remote.polling import poll
 from cronstable_builtin.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
@@ -40,7 +40,7 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print the r
 @_all_option
 @click.option("--for", "length", metavar="LENGTH", help="The length of the pause, such as 90s, 1h30m or 2d.")
 @click.option("--until", metavar="T", help="The end of the pause: a time of day, or a date and time.")
-@click.option("--note", metavar="TEXT", help="A reason to show with the pause.")
+@click.option("--note", "--reason", "note", metavar="TEXT", help="A reason to show with the pause.")
 @_strict_option
 @_json_option
 def pause_command(
@@ -94,6 +94,7 @@ def pause_command(
 @click.command("resume", epilog=EPILOG)
 @_jobs_argument
 @node_options
+@reason_option
 @_all_option
 @_strict_option
 @_json_option
@@ -131,6 +132,7 @@ def _name_jobs(jobs: Sequence[str], response: PausedJson) -> str:
 
 @click.command("drain", epilog=EPILOG)
 @node_options
+@reason_option
 @click.option("--wait", is_flag=True, help="Return only when the node has no active run.")
 @click.option("--force", is_flag=True, help="Drain the node even if no other node can lead.")
 @_json_option
@@ -173,6 +175,7 @@ def _count_runs(response: DrainedJson) -> str:
 
 @click.command("undrain", epilog=EPILOG)
 @node_options
+@reason_option
 @_json_option
 def undrain_command(node: NodeClient, as_json: bool) -> None:
     """Let the given node compete for leadership again.

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 from urllib.parse import urlencode
 
 import click
@@ -64,6 +64,17 @@ def node_options(command: _Command) -> _Command:
         wrapped = option(wrapped)
     decorated: _Command = wrapped
     return decorated
+
+
+def reason_option(command: _Command) -> _Command:
+    """Add ``--reason`` to a click command, below ``node_options``. The client sends it with each action."""
+
+    @functools.wraps(command)
+    def with_reason(*args: Any, node: NodeClient, reason: str | None, **options: Any) -> object:
+        return command(*args, node=node if reason is None else replace(node, reason=reason), **options)
+
+    decorated = click.option("--reason", metavar="TEXT", help="Say why, for `cronstable actions`.")(with_reason)
+    return cast("_Command", decorated)
 
 
 def build_query(**values: str | int | None) -> str:

@@ -18,7 +18,7 @@ from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
-from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, reason_option
 from cronstable_builtin.remote.overlap import can_ask, start_with_consent
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
 from cronstable_builtin.remote.polling import poll
@@ -42,12 +42,12 @@ _Answer = TypeVar("_Answer", bound=Answer)
 @click.command("run", epilog=EPILOG)
 @click.argument("job", type=JOB)
 @node_options
+@reason_option
 @param_options
 @click.option("--scheduled-at", "when", metavar="T", help="Run the job for this scheduled time.")
 @click.option("--force", is_flag=True, help="Start even into a full pool or beside a retry, and accept any T.")
 @click.option("--repair", is_flag=True, help="Refuse a T that has succeeded, wait, and rerun the blocked children.")
 @click.option("--wait", is_flag=True, help="Wait for the run to finish and print its outcome.")
-@click.option("--reason", metavar="TEXT", help="Say why, for the record of actions.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the run's record.")
 def run_command(
@@ -59,7 +59,6 @@ def run_command(
     force: bool,
     repair: bool,
     wait: bool,
-    reason: str | None,
     yes: bool,
     as_json: bool,
 ) -> int:
@@ -93,7 +92,7 @@ def run_command(
     params = read_params(node, entry, params, sources)
     if ask and moment is None and not params:
         _offer_repair(entry)
-    body: dict[str, Json] = {} if reason is None else {"reason": reason}
+    body: dict[str, Json] = {}
     if params:
         check_params(node, entry, params)
         body["params"] = {**params}
@@ -124,7 +123,7 @@ def run_command(
         click.echo(f"{started}, run {run_id}; waiting for it to finish", err=True)
     code = _show_end(job, _wait_for_run(node, job, run_id), as_json=as_json)
     if repair and not code:
-        _rerun_children(node, job, body["scheduledAt"], reason)
+        _rerun_children(node, job, body["scheduledAt"])
     return code
 
 
@@ -147,13 +146,13 @@ def _fetch_entry(node: NodeClient, job: str, needed_by: str) -> JobJson | None:
     return None
 
 
-def _rerun_children(node: NodeClient, job: str, at: Json, reason: str | None) -> None:
+def _rerun_children(node: NodeClient, job: str, at: Json) -> None:
     """Rerun the descendants of an occurrence that are not done."""
     plan = node.post(RerunsJson, build_job_path(job, "/rerun"), {"scheduledAt": at, "dryRun": True})
     rows = (row for row in to_rows(plan.get("occurrences"))[1:] if row.get("standing") == "not_done")
     wanted: list[Json] = [{"job": row.get("job"), "scheduledAt": row.get("scheduled_at")} for row in rows]
     if wanted:
-        click.echo(format_batch(post_batch(node, wanted, reason=reason), "rerunning", UTC), err=True)
+        click.echo(format_batch(post_batch(node, wanted), "rerunning", UTC), err=True)
 
 
 def _show_end(job: str, run: RunRowJson, *, as_json: bool) -> int:

@@ -275,4 +275,8 @@ def _read_file(path: str, is_env_file: bool) -> list[str]:
 
 
 def _select_secrets(variables: Iterable[tuple[str, str]]) -> list[str]:
-    return [value for name, value in variables if is_secret_variable(name, value)]
+    return [value for name, value in variables if is_secret_variable(name, value) or _is_proxy_login(name, value)]
+
+
+def _is_proxy_login(name: str, value: str) -> bool:
+    return name.lower().endswith("_proxy") and "@" in value

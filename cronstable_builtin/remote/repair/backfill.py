@@ -20,7 +20,7 @@ from cronstable.model.printable import format_count
 from cronstable.system.clock import SystemClock
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path
-from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options, reason_option
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
 from cronstable_builtin.remote.repair.backfill_account import Account, Judged
 from cronstable_builtin.remote.repair.backfill_driver import Backfill, BackfillPlan, Event, Step
@@ -62,6 +62,7 @@ class NodeTimer:
 @click.command("backfill", epilog=EPILOG)
 @click.argument("job", type=JOB)
 @node_options
+@reason_option
 @click.option("--from", "first", metavar="T", required=True, help="The start of the range.")
 @click.option("--to", "last", metavar="T", required=True, help="The end of the range, which is included.")
 @param_options

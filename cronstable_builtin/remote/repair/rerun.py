@@ -17,7 +17,7 @@ from cronstable_builtin.answers.actions import RerunBatchJson, RerunsJson
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
-from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.rerun_list import rerun_listed
 from cronstable_builtin.remote.repair.rerun_plans import (
@@ -55,6 +55,7 @@ class _Options(Struct, frozen=True):
 @click.command("rerun", epilog=EPILOG)
 @click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
 @node_options
+@reason_option
 @click.option("--to-repair", is_flag=True, help="Work through what `audit --to-repair` lists, and wait for the end.")
 @click.option("--scheduled-at", "when", metavar="T", help="Rerun the occurrence of this time, not the newest.")
 @click.option("--node", "ran_on", metavar="NAME", help="For an EveryNode job, the node that is to rerun it.")

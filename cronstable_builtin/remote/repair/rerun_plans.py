@@ -48,13 +48,11 @@ def list_undone(rows: Sequence[RerunRow]) -> list[RerunRow]:
     return [row for row in needed if row.get("status") != "success"]
 
 
-def post_batch(
-    node: NodeClient, occurrences: list[Json], *, dry_run: bool = False, reason: str | None = None
-) -> RerunBatchJson:
+def post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool = False) -> RerunBatchJson:
     """Send POST /rerun."""
     body: dict[str, Json] = {"occurrences": occurrences, "dryRun": dry_run}
     try:
-        return node.post(RerunBatchJson, "/rerun", body if reason is None else body | {"reason": reason})
+        return node.post(RerunBatchJson, "/rerun", body)
     except ErrorResponse as error:
         if error.status == HTTPStatus.NOT_FOUND:
             raise NodeError(f"{error.message}; a node older than 2.6 reruns only one job at a time") from None

@@ -65,6 +65,19 @@ async def test_each_node_says_who_did_what_even_after_a_restart(kind):
 
 
 @virtual
+async def test_the_commands_pass_on_a_reason():
+    async with StoreSite(*JOBS, tokens=TOKENS, lasts=1).running() as site:
+        site.failing, node = {"billing"}, await site.start()
+        await site.wait_until(70)
+        site.lasts = 100
+        lines = ["rerun billing", "cancel billing", "run billing", "pause billing", "resume billing", "undrain"]
+        for line in lines:
+            assert (await type_in(node, f"{line} --reason '{line}'")).code == 0
+            await anyio.sleep(5)
+        assert [each["reason"] for each in (await site.list_actions(node, "ops"))[0]] == lines
+
+
+@virtual
 async def test_a_pause_keeps_the_callers_by_and_names_the_token_too():
     async with StoreSite(*JOBS, tokens=TOKENS).running() as site:
         nodes = await site.start_all()
