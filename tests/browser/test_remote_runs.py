@@ -93,7 +93,7 @@ def test_the_dashboard_shows_runner_handle_and_reason_but_no_process(cluster, op
     url = cluster.owner.url
     page = open_page(f"{url}#/jobs/job/hangs/resources")
     expect(page.locator("#drawer .summary")).to_contain_text(cluster.active)
-    expect(page.get_by_role("tab")).to_have_text(["Log", "History", "Schedule", "Why", "Details"])
+    expect(page.get_by_role("tab")).to_have_text(["Log", "History", "Schedule", "Why", "Actions", "Details"])
     expect(page.get_by_role("tab", selected=True)).to_have_text("Log")
     page.get_by_role("tab", name="Why").click()
     page.keyboard.press("ArrowRight")

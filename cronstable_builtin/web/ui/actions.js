@@ -34,8 +34,8 @@ export class JobActions {
   /** Start a manual run, or repeat an `earlier` one. A job with an undone occurrence offers its rerun first. */
   async run(name, earlier = null) {
     const job = this.#model.jobs.get(name);
-    if (this.#isRefused() || !job) return;
-    const undone = earlier ? null : job.next_repair;
+    if (this.#isRefused("mayStart") || !job) return;
+    const undone = !earlier && job.next_repair && this.#model.mayRepair(job.next_repair) ? job.next_repair : null;
     const body = await askRun(job, this.#getNodeName(), earlier ?? {}, undone);
     if (body === "rerun") await this.repair(undone);
     else if (body) await this.#start(name, body);
@@ -55,7 +55,10 @@ export class JobActions {
       ["admission", askForce, "force", "true"],
     ]) {
       if (!error?.body[field]) continue;
-      if (!(await ask(name, error.message))) return;
+      const isForce = key === "force";
+      const refusal = isForce ? error.message.replace(/; [^;]*$/, "") : error.message; // it ends in advice to force
+      if (isForce && !this.#model.rights.mayControl) return showToast(`${name}: ${refusal}`, "error");
+      if (!(await ask(name, refusal))) return;
       query.set(key, value);
       ({ response, error } = await start());
     }
@@ -66,8 +69,11 @@ export class JobActions {
   }
 
   /** Repair the first occurrence of an undone series as the node advises. That may repeat an ancestor. */
-  async repair({ repair: { action, job, from, node } }) {
-    if (action !== "run") await this.rerun(job, { scheduled_at: from, trigger: "schedule" }, node ?? null);
+  async repair(series) {
+    if (this.#isRefused()) return;
+    const { action, job, from, node, note } = series.repair;
+    if (!this.#model.mayRepair(series)) showToast(`${series.job}: ${note}`, "error");
+    else if (action !== "run") await this.rerun(job, { scheduled_at: from, trigger: "schedule" }, node ?? null);
     else if (!this.#isElsewhere(job, node)) await this.run(job, { scheduled_at: from });
   }
 
@@ -75,9 +81,9 @@ export class JobActions {
    *
    * A run that belongs to no occurrence, or had parameters of its own, is started again as a manual run. */
   async rerun(name, earlier = null, node = this.#findNode(name, earlier)) {
-    if (this.#isRefused()) return;
     const runAgain = () => this.#isElsewhere(name, node) || this.run(name, earlier);
     if (earlier && (!earlier.scheduled_at || earlier.params)) return runAgain();
+    if (this.#isRefused()) return;
     const send = (text, body) =>
       showProgress(text, this.#model.act([name], jobPath(name, "/rerun"), { ...body, ...(node && { node }) }));
     const plan = await send(`Looking up ${name}…`, { dryRun: true, scheduledAt: earlier?.scheduled_at });
@@ -90,8 +96,9 @@ export class JobActions {
     // A forced rerun can cover more descendants.
     const exact = force ? await send(`Looking up ${name}…`, { ...body, dryRun: true }) : plan;
     if (exact.error) return showFailure(name, exact.error);
-    if (!(await askRerun(name, { ...exact.response, repeats: force }))) return;
-    const { error } = await send(`Rerunning ${name}…`, body);
+    const answer = await askRerun(name, { ...exact.response, repeats: force });
+    if (!answer) return;
+    const { error } = await send(`Rerunning ${name}…`, { ...body, ...answer });
     if (error) showFailure(name, error);
     else showToast(`Rerunning ${name}`);
   }
@@ -113,10 +120,11 @@ export class JobActions {
     const toast = h("p", { class: "toast" }, renderIcon("waiting"), text, renderButton(null, "Stop", stop));
     try {
       const plan = await showProgress("Planning…", repairing.fetchPlan());
-      if (!(await askReruns(plan)) || !plan.queues.length) return;
+      const answer = await askReruns(plan);
+      if (!answer || !plan.queues.length) return;
       document.getElementById("toasts").append(toast);
       const report = (ended, all) => setText(text, `Rerunning: ${ended} of ${all} ended. Keep this page open.`);
-      const { to_repair: left } = await repairing.carryOut(plan, report);
+      const { to_repair: left } = await repairing.carryOut(plan, answer.reason, report);
       const [refusal] = repairing.refused;
       if (left) showToast(`${left} still to repair${refusal ? `. ${refusal.join(": ")}` : ""}`, "doubt");
       else showToast(`Repaired ${formatCount(plan.to_repair, "occurrence")}`);
@@ -158,7 +166,7 @@ export class JobActions {
     const send = (verb, body) => showProgress(`${verb} ${name}…`, this.#model.act([name], path, { ...keys, ...body }));
     const plan = await send("Looking up", { dryRun: true });
     if (plan.error) return plan.error.status === 409 && onRefusal ? onRefusal() : showFailure(name, plan.error);
-    const answer = await ask(name, plan.response, this.#model.caller?.label);
+    const answer = await ask(name, plan.response, this.#model.rights.name);
     if (!answer) return;
     const { response, error } = await send(subject.succeeded ? "Confirming" : "Dismissing", answer);
     if (error) return showFailure(name, error);
@@ -184,7 +192,8 @@ export class JobActions {
     const answer = await askCancel(job, this.#getNodeName());
     if (!answer) return;
     const path = jobPath(name, `/cancel${answer.allNodes ? "?allNodes=true" : ""}`);
-    const { response, error } = await showProgress(`Cancelling ${name}…`, this.#model.act([name], path));
+    const request = this.#model.act([name], path, answer.reason ? { reason: answer.reason } : null);
+    const { response, error } = await showProgress(`Cancelling ${name}…`, request);
     if (error) return showFailure(name, error);
     const nodes = (response.nodes ?? []).map(({ node }) => node).join(", ");
     const text = `Cancelled ${name}${nodes && ` on ${nodes}`}`;
@@ -221,10 +230,11 @@ export class JobActions {
     if (failure) showFailure(describeJobs(names.slice(count)), failure);
   }
 
-  /** Return true, and say why, if the user may not control jobs. */
-  #isRefused() {
-    if (this.#model.refused !== null) showToast(this.#model.refused, "error");
-    return this.#model.refused !== null;
+  /** Return true, and say why, if the user lacks a `right`. */
+  #isRefused(right = "mayControl") {
+    const { rights } = this.#model;
+    if (!rights[right]) showToast(rights.refusal, "error");
+    return !rights[right];
   }
 
   #getNodeName() {

@@ -5,8 +5,12 @@ const COMMAND_TIMEOUT_MS = 35_000; // a command may wait for other nodes
 const STREAM_TIMEOUT_MS = 45_000; // the node sends a ping every 15 s
 const RECONNECT_DELAYS_MS = [250, 500, 1000, 2000, 5000];
 const TOKEN_KEY = "cronstable-token";
+const TOKEN_REFUSAL = "a valid token is needed"; // a proxy may send the node's status and headers, but not its words
+const PROXY_REFUSAL = "a proxy has refused the request; reload the page and sign in";
 
-/** A failed request. `status` is 0 if no response arrived. `body` holds the fields of the response. */
+/** A failed request. `body` holds the fields of the response.
+ *
+ * `status` is 0 if no response arrived, 401 only if the node asks for a token, and 403 for any refusal by a proxy. */
 export class ApiError extends Error {
   constructor(status, reason, body = {}) {
     super(reason);
@@ -93,19 +97,20 @@ export class Api extends EventTarget {
   /** Read an event stream and reconnect until `signal` aborts. `onMessage` receives {event, data, id}.
    *
    * Returns when `onMessage` returns "stop", and throws an ApiError on a 4xx status.
-   * `onConnection` receives true after a connect and false after a disconnect. */
+   * `onConnection` receives true after a connect, and false unless a working stream resumes at the first try. */
   async follow(path, { signal, onMessage, onConnection = () => {} }) {
     let lastId = null;
     for (let tries = 0; !signal.aborted; tries += 1) {
       const connection = new AbortController();
       const stop = () => connection.abort();
+      let hasWorked = false;
       signal.addEventListener("abort", stop, { once: true });
       try {
         const headers = { Accept: "text/event-stream", ...(lastId === null ? {} : { "Last-Event-ID": lastId }) };
         const response = await this.#request("GET", path, headers, null, connection.signal);
         onConnection(true);
         for await (const message of readMessages(response.body, () => connection.abort())) {
-          tries = 0;
+          [tries, hasWorked] = [0, true];
           if (message.id !== null) lastId = message.id;
           if (message.event !== "ping" && onMessage(message) === "stop") return;
         }
@@ -116,7 +121,7 @@ export class Api extends EventTarget {
         connection.abort();
       }
       if (signal.aborted) return;
-      onConnection(false);
+      if (!hasWorked) onConnection(false);
       await sleep(RECONNECT_DELAYS_MS[Math.min(tries, RECONNECT_DELAYS_MS.length - 1)], signal);
     }
   }
@@ -139,18 +144,30 @@ export class Api extends EventTarget {
         signal,
         cache: "no-store",
         credentials: "same-origin",
+        redirect: "manual", // only a proxy redirects, to its sign-in page
       });
     } catch (error) {
       throw toApiError(error);
     }
-    if (response.ok || response.status === 304) return response;
-    const problem = await response.json().catch(() => ({}));
-    // Behind a proxy with a password, the node asks for a token with 403.
-    const status = response.headers.get("WWW-Authenticate")?.startsWith("Bearer") ? 401 : response.status;
-    if (status === 401 && token === this.token) this.dispatchEvent(new Event("unauthorized"));
-    const reason = typeof problem.error === "string" ? problem.error : `status ${response.status}`;
-    throw new ApiError(status, reason, problem);
+    const failure = await findFailure(response);
+    if (!failure) return response;
+    if (failure.status === 401 && token === this.token) this.dispatchEvent(new Event("unauthorized"));
+    throw failure;
   }
+}
+
+/** Return the ApiError that a response stands for, or null. */
+async function findFailure(response) {
+  const { ok, status, type, headers } = response;
+  const isSignInPage = type === "opaqueredirect" || (ok && headers.get("Content-Type")?.startsWith("text/html"));
+  if (isSignInPage) return new ApiError(403, PROXY_REFUSAL);
+  if (ok || status === 304) return null;
+  const problem = (await response.json().catch(() => null)) ?? {};
+  const reason = typeof problem.error === "string" ? problem.error : null;
+  // Behind a proxy with a password, the node asks for a token with 403.
+  if (reason === TOKEN_REFUSAL) return new ApiError(401, reason);
+  if (status === 401 || (status === 403 && !reason)) return new ApiError(403, PROXY_REFUSAL);
+  return new ApiError(status, reason ?? `status ${status}`, problem);
 }
 
 /** Read a JSON body. Throws an ApiError if the connection breaks. */

@@ -164,7 +164,9 @@ function renderClaims({ claims, leader, is_leader: isLeader }) {
     ["Late starts, reruns and repeats", claims.catch_ups],
   ];
   const text = h("p", { class: "big" }, leader ? `start on ${isLeader ? "this node" : leader}` : "wait for a leader");
-  const hint = renderHint("The leader claims each occurrence, so that no two nodes start it. These are this node's claims.");
+  const hint = renderHint(
+    "The leader claims each occurrence, so that no two nodes start it. These are this node's claims.",
+  );
   return renderCard("Leader jobs", "", text, hint, renderDetails(rows));
 }
 

@@ -49,6 +49,15 @@ export function showDialog({ title, body, yes, no = "Cancel", danger, cautious, 
   });
 }
 
+/** Return the `elements` of a field for an optional reason, and `read`, which returns its part of a request body. */
+function createReasonField() {
+  const input = h("input", { id: "action-reason", maxlength: 500, autocomplete: "off" });
+  return {
+    elements: [h("label", { for: "action-reason" }, "Reason (optional)"), input],
+    read: () => (input.value.trim() ? { reason: input.value.trim() } : {}),
+  };
+}
+
 /** Ask whether to start a job on `node`, and for its parameters. Resolves to the request body, "rerun" or null.
  *
  * `earlier` is the run to repeat. Its `scheduled_at` is kept, and its parameters fill the form.
@@ -59,6 +68,7 @@ export function askRun(job, node, earlier, undone) {
   const fields = (job.params ?? []).map((param, index) => createField(param, given?.[param.name], index));
   const filled = () => fields.filter(({ input }) => input.type !== "password" || input.value);
   const params = () => Object.fromEntries(filled().map(({ name, input }) => [name, input.value]));
+  const reason = createReasonField();
   return showDialog({
     title: `Run ${job.name} on ${node}?`,
     body: [
@@ -69,12 +79,17 @@ export function askRun(job, node, earlier, undone) {
       h("code", { class: "block" }, job.command),
       fields.map(({ label, input, hint }) => [label, input, hint]),
       mustForce ? renderForce("The earlier run was interrupted. It may already have succeeded.") : null,
+      reason.elements,
     ],
     yes: undone ? "Start a new run" : mustForce ? "Run anyway" : "Run",
     better: undone && { icon: "again", text: "Rerun…", value: "rerun" },
     danger: mustForce,
     cautious: !fields.length || Boolean(undone),
-    answer: () => ({ ...(scheduledAt && { scheduledAt }), ...(fields.length && { params: params() }) }),
+    answer: () => ({
+      ...(scheduledAt && { scheduledAt }),
+      ...(fields.length && { params: params() }),
+      ...reason.read(),
+    }),
   });
 }
 
@@ -121,13 +136,15 @@ export function askRepeat(name, refusal) {
   return showDialog({ title: `Run ${name} for that time?`, body, yes: "Run anyway", danger: true, cautious: true });
 }
 
-/** Ask whether to start a job against an admission rule. `refusal` is the node's explanation, and ends in a remedy. */
+/** Ask whether to start a job against an admission rule. `refusal` is the node's explanation. */
 export function askForce(name, refusal) {
-  const body = h("p", {}, `${refusal.replace(/^not/, "Not").replace(/; [^;]*$/, "")}.`);
+  const body = h("p", {}, `${capitalize(refusal)}.`);
   return showDialog({ title: `Force a run of ${name}?`, body, yes: "Run anyway", danger: true, cautious: true });
 }
 
-/** Ask whether to repeat the occurrences of a dry run. With `repeats`, the first has or may have succeeded. */
+/** Ask whether to repeat the occurrences of a dry run. Resolves to {reason}, or to null.
+ *
+ * With `repeats`, the first has or may have succeeded. */
 export function askRerun(name, { node, occurrences, spared = [], warning, repeats: mustForce }) {
   const [first, ...later] = occurrences;
   const describe = ({ job, scheduled_at: at, status, detail, text }) => [
@@ -137,6 +154,7 @@ export function askRerun(name, { node, occurrences, spared = [], warning, repeat
   ];
   const doubt = first.standing === "left_out" ? "It was dismissed." : "It may already have succeeded.";
   const fact = first.status === "success" ? "It has already succeeded." : doubt;
+  const reason = createReasonField();
   const body = [
     h("p", {}, first.status === "pending" ? "The retry starts now: " : "This runs again: ", describe(first)),
     h("p", {}, later.length ? "These follow in order:" : "No other job follows it."),
@@ -150,12 +168,14 @@ export function askRerun(name, { node, occurrences, spared = [], warning, repeat
     spared.map((each) => h("p", { class: "dim" }, "Not rerun: ", describe(each))),
     warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
     mustForce ? renderForce(fact) : null,
+    reason.elements,
   ];
   const yes = mustForce ? "Rerun anyway" : "Rerun";
-  return showDialog({ title: `Rerun ${nameJob({ job: name, node })}?`, body, yes, danger: mustForce, cautious: true });
+  const title = `Rerun ${nameJob({ job: name, node })}?`;
+  return showDialog({ title, body, yes, danger: mustForce, cautious: true, answer: reason.read });
 }
 
-/** Show the answer of GET /audit/repair-plan, and ask whether to carry it out. */
+/** Show the answer of GET /audit/repair-plan, and ask whether to carry it out. Resolves to {reason}, or to null. */
 export function askReruns({ queues, left_out: leftOut, problems }) {
   const renderDue = (at) => renderTime(at, formatOccurrence(at));
   const renderItem = ({ first, last, rerun, reason, ...each }) => [
@@ -174,11 +194,13 @@ export function askReruns({ queues, left_out: leftOut, problems }) {
     ...problems.map((text) => h("p", { class: "error" }, `The list is incomplete: ${text}.`)),
   ];
   if (!planned.length) return showDialog({ title: "Nothing can be rerun", body: notes, yes: "Close", no: null });
+  const { elements, read } = createReasonField();
   return showDialog({
     title: `Rerun ${formatCount(planned.length, "occurrence")}?`,
-    body: [h("p", {}, "The oldest come first, and their children follow:"), renderList(planned), ...notes],
+    body: [h("p", {}, "The oldest come first, and their children follow:"), renderList(planned), ...notes, elements],
     yes: "Rerun",
     cautious: true,
+    answer: read,
   });
 }
 
@@ -251,7 +273,7 @@ export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning
   });
 }
 
-/** Ask whether to cancel a job's runs. Resolves to {allNodes}, or to null. */
+/** Ask whether to cancel a job's runs. Resolves to {allNodes, reason}, or to null. */
 export function askCancel(job, node) {
   const nodes = listRunningNodes(job);
   const effect = job.runner
@@ -259,6 +281,7 @@ export function askCancel(job, node) {
     : "Its active runs get SIGTERM, then SIGKILL after killTimeout.";
   const isPerNode = Boolean(job.nodes) && nodes.some((other) => other !== node);
   const everywhere = h("input", { type: "checkbox", checked: true });
+  const reason = createReasonField();
   return showDialog({
     title: `Cancel ${job.name}?`,
     body: [
@@ -267,11 +290,12 @@ export function askCancel(job, node) {
       job.retry || job.queued ? h("p", {}, `Its ${job.retry ? "waiting retry" : "queued run"} is dropped.`) : null,
       job.waiting?.length ? h("p", {}, "Its waiting attempts are skipped.") : null,
       isPerNode ? h("label", {}, everywhere, ` on all nodes, not only on ${node}`) : null,
+      reason.elements,
     ],
     yes: job.retry && !nodes.length ? "Cancel the retry" : "Cancel the run",
     no: "Keep it",
     danger: true,
-    answer: () => ({ allNodes: isPerNode && everywhere.checked }),
+    answer: () => ({ allNodes: isPerNode && everywhere.checked, ...reason.read() }),
   });
 }
 
@@ -308,15 +332,16 @@ export function askPause(name) {
   });
 }
 
+// A key, its effect, and the right that it needs.
 const KEYS = [
   ["/", "search the jobs, or the open log"],
   ["1 … 9", "filter by state"],
   ["j k ↓ ↑", "next and previous job"],
   ["Enter", "open the job"],
-  ["r", "run it, after a confirmation"],
-  ["c", "cancel it"],
-  ["p", "pause or resume it"],
-  ["x", "select it"],
+  ["r", "run it, after a confirmation", "mayStart"],
+  ["c", "cancel it", "mayControl"],
+  ["p", "pause or resume it", "mayControl"],
+  ["x", "select it", "mayControl"],
   ["Home End", "go to the start and the end of a log"],
   ["← → ↓ ↑", "move in the timeline"],
   ["g then j i t r c f s", "go to jobs, to repair, timeline, runs, cluster, fleet, schedule"],
@@ -324,13 +349,14 @@ const KEYS = [
   ["?", "this list"],
 ];
 
-export function showKeys() {
+export function showKeys(rights) {
+  const keys = KEYS.filter(([, , right]) => !right || rights[right]);
   return showDialog({
     title: "Keys",
     body: h(
       "dl",
       { class: "keys" },
-      KEYS.map(([key, text]) => [h("dt", {}, h("kbd", {}, key)), h("dd", {}, text)]),
+      keys.map(([key, text]) => [h("dt", {}, h("kbd", {}, key)), h("dd", {}, text)]),
     ),
     yes: "Close",
     no: null,

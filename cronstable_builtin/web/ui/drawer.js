@@ -1,5 +1,6 @@
-// The job drawer: a side panel with a job's log, history, schedule, flow, decisions, resources and settings.
+// The job drawer: a side panel with a job's log, history, schedule, flow, decisions, actions, resources and settings.
 
+import { renderActionList } from "./action-list.js";
 import { jobPath } from "./api.js";
 import { OccurrenceCard } from "./audit/occurrence.js";
 import { renderResources } from "./charts.js";
@@ -18,10 +19,12 @@ const TABS = [
   ["schedule", "Schedule"],
   ["flow", "Flow"],
   ["why", "Why"],
+  ["actions", "Actions"],
   ["resources", "Resources"],
   ["details", "Details"],
 ];
-const RUNS_PER_PAGE = 100;
+const ROWS_PER_PAGE = 100;
+const ACTION_STORED_MS = 2_000; // a balancer may choose a node that does not see the newest action yet
 
 export class Drawer {
   #element;
@@ -37,7 +40,7 @@ export class Drawer {
   #renderedKey = null;
   #renderedReasons = null; // the model's reason texts when the tab was last loaded
   #loads = { started: 0, shown: 0 };
-  #runLimit = RUNS_PER_PAGE;
+  #rowLimit = ROWS_PER_PAGE;
   #remoteChanged = false;
   #showsAllRelatives = false;
 
@@ -71,7 +74,7 @@ export class Drawer {
     this.#element.hidden = false;
     document.body.classList.add("with-drawer");
     this.#element.setAttribute("aria-label", `Job ${name}`);
-    this.#runLimit = RUNS_PER_PAGE;
+    this.#rowLimit = ROWS_PER_PAGE;
     this.#showsAllRelatives = false;
     this.state = h("span", {});
     this.summary = h("p", { class: "summary" });
@@ -118,7 +121,8 @@ export class Drawer {
     if (this.#tab !== "log" && this.#renderedReasons !== this.#model.reasons) this.#loadTab();
     const job = this.#model.jobs.get(this.#name);
     if (!job) {
-      setChildren(this.state, renderDim(this.#model.jobs.size ? "not configured on this node" : ""));
+      const absence = this.#model.isForeign(this.#name) ? "not among your token's jobs" : "not configured on this node";
+      setChildren(this.state, renderDim(this.#model.version ? absence : ""));
       setText(this.summary, "");
       setChildren(this.buttons);
       this.#renderedKey &&= "removed";
@@ -128,15 +132,26 @@ export class Drawer {
     const tabs = this.#listTabs(job.name);
     TABS.forEach(([tab], index) => this.tabs.children[index].toggleAttribute("hidden", !tabs.includes(tab)));
     if (!tabs.includes(this.#tab)) this.#switchTab("log", null);
-    const { refused } = this.#model;
-    const inputs = [job.state, describeNodes(job), canCancel(job), Boolean(job.paused), job.enabled, refused];
+    const { rights } = this.#model;
+    const inputs = [
+      job.state,
+      describeNodes(job),
+      canCancel(job),
+      Boolean(job.paused),
+      job.enabled,
+      rights,
+      this.#mayRerun(job),
+    ];
     const waits = this.#tab === "why" && job.waiting;
     const key = JSON.stringify([inputs, waits, job.description, job.running_on?.flatMap((run) => run.handle ?? [])]);
     if (this.#renderedKey === key) return;
     const first = this.#renderedKey === null;
     this.#renderedKey = key;
     setChildren(this.state, renderChip(job.state));
-    setChildren(this.buttons, refused === null ? this.#renderActions(job) : renderHint(`${capitalize(refused)}.`));
+    setChildren(
+      this.buttons,
+      rights.mayStart ? this.#renderActions(job) : renderHint(`${capitalize(rights.refusal)}.`),
+    );
     // A history that was drawn before the job was known lacks its buttons.
     if (this.#tab !== "log" && (!first || this.panel.hasChildNodes())) this.#loadTab();
   }
@@ -186,6 +201,13 @@ export class Drawer {
     else this.#loadTab();
   }
 
+  /** Update the list of actions, if it is shown, after the user has sent a command. */
+  refreshActions() {
+    const load = () => this.#name !== null && this.#tab === "actions" && this.#loadTab();
+    load();
+    setTimeout(load, ACTION_STORED_MS);
+  }
+
   /** Update the open tab if an event from the node concerns this job. */
   handleEvent({ event, job, run_id: run }) {
     if (job !== this.#name) return;
@@ -198,13 +220,20 @@ export class Drawer {
   /** Return the keys of the tabs that apply to a job. A job with a runner has no process to measure. */
   #listTabs(name) {
     const job = this.#model.jobs.get(name);
-    if (job?.removed) return ["log", "history", "why"];
+    if (job?.removed) return ["log", "history", "why", "actions"];
     const absent = [job?.runner && "resources", job && !hasFlow(job, this.#model) && "flow"];
     return TABS.map(([key]) => key).filter((key) => !absent.includes(key));
   }
 
+  #mayRerun({ enabled, schedule, undone }) {
+    if (!enabled || /^@(manual|reboot)$/i.test(schedule)) return false;
+    return undone?.series.length ? this.#model.mayRepair(undone.series[0]) : this.#model.rights.mayControl;
+  }
+
   #renderActions(job) {
     const { name } = job;
+    const run = job.enabled && !job.removed && renderButton("running", "Run now", () => this.#actions.run(name));
+    if (!this.#model.rights.mayControl) return run;
     const cancel = renderButton("stop", "Cancel", () => this.#actions.cancel(name), { class: "danger" });
     if (job.removed) return cancel;
     const rerun = () => {
@@ -212,8 +241,8 @@ export class Drawer {
       return oldest ? this.#actions.repair(oldest) : this.#actions.rerun(name);
     };
     return [
-      job.enabled ? renderButton("running", "Run now", () => this.#actions.run(name)) : null,
-      job.enabled && !/^@(manual|reboot)$/i.test(job.schedule) ? renderButton("again", "Rerun…", rerun) : null,
+      run,
+      this.#mayRerun(job) && renderButton("again", "Rerun…", rerun),
       canCancel(job) ? cancel : null,
       job.paused
         ? renderButton("ok", "Resume", () => this.#actions.resume(name))
@@ -306,15 +335,23 @@ export class Drawer {
       return renderDecisions(decided, runs, entry ?? (await get("")), explain);
     }
     if (tab === "resources") return renderResources(await get("/resources?limit=20"));
+    const renderOlder = (text) => renderButton(null, text, () => this.#showOlderRows());
+    if (tab === "actions") {
+      const list = await this.#api.getOnce(`actions?${new URLSearchParams({ job: name, limit: this.#rowLimit })}`);
+      const hasOlder = list.truncated && list.actions.length === this.#rowLimit;
+      return [renderActionList(list), hasOlder && renderOlder("Show older actions")];
+    }
     if (tab === "history") {
       const getTrends = () => (entry?.removed ? null : get("/trends"));
-      const [history, trends] = await Promise.all([get(`/runs?limit=${this.#runLimit}`), getTrends()]);
-      const mayRun = this.#model.refused === null && this.#model.jobs.get(name)?.enabled;
-      const runAgain = mayRun ? (run) => this.#actions.rerun(name, run) : null;
+      const [history, trends] = await Promise.all([get(`/runs?limit=${this.#rowLimit}`), getTrends()]);
+      const { mayStart, mayControl } = this.#model.rights;
+      const mayRunAgain = (run) =>
+        Boolean(this.#model.jobs.get(name)?.enabled) && (run.scheduled_at ? mayControl : mayStart);
+      const runAgain = (run) => this.#actions.rerun(name, run);
       const showLog = (run) => this.#actions.show(name, "log", run);
-      const hasOlder = history.truncated && history.runs.length === this.#runLimit;
-      const older = hasOlder ? renderButton(null, "Show older runs", () => this.#showOlderRuns()) : null;
-      return [renderHistory(history, trends, { explain, showLog, runAgain }), older];
+      const hasOlder = history.truncated && history.runs.length === this.#rowLimit;
+      const older = hasOlder && renderOlder("Show older runs");
+      return [renderHistory(history, trends, { explain, showLog, runAgain, mayRunAgain }), older];
     }
     const job = entry ?? (await get(""));
     if (tab === "details") return renderJobDetails(job, (await get("/definition")).jobs[0].keys);
@@ -322,8 +359,8 @@ export class Drawer {
     return renderSchedule(job, await preview.catch((error) => ({ error })));
   }
 
-  #showOlderRuns() {
-    this.#runLimit *= 4;
+  #showOlderRows() {
+    this.#rowLimit *= 4;
     this.panel.focus(); // the button is about to be replaced
     this.#loadTab();
   }

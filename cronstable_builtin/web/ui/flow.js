@@ -65,6 +65,10 @@ function renderRelatives(label, names, model, { open, expand }) {
 
 /** Render a job's box with its state. Without `open`, it is the job of the drawer. */
 function renderNode(name, model, open) {
+  if (model.isForeign(name)) {
+    const note = h("small", {}, "not among your token's jobs");
+    return h("div", { class: "job foreign", title: name }, h("b", {}, name), renderHidden(": "), note);
+  }
   const job = model.jobs.get(name);
   const { text, icon, tone } = STATES[job?.state ?? "unseen"];
   const detail = job && open ? describeState(job, model) : "";
@@ -104,9 +108,9 @@ function renderAttempts(job) {
 }
 
 function renderPool(pool, model, open) {
-  const links = pool.active
-    .slice(0, MAX_ACTIVE)
-    .map((name) => renderLink(name, () => open(name), { data: { key: name } }));
+  const renderHolder = (name) =>
+    model.isForeign(name) ? h("span", {}, name) : renderLink(name, () => open(name), { data: { key: name } });
+  const links = pool.active.slice(0, MAX_ACTIVE).map(renderHolder);
   const more = pool.active.length - links.length;
   return [
     h("h3", {}, "Pool ", namePool(pool, model.summary.pools)),

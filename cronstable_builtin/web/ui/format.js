@@ -185,3 +185,8 @@ export function formatDetail(run) {
   if (reason === run.outcome || isRunnerFailure(run)) return "";
   return reason.startsWith("failsWhen=") ? (reason.match(/\((.*)\)$/s)?.[1] ?? "") : reason;
 }
+
+/** Name a caller. `alias` is a name that the caller has chosen, which nothing verifies. */
+export function formatCaller(caller, alias) {
+  return alias ? `${caller} (as “${alias}”, unverified)` : caller;
+}

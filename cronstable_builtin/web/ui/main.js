@@ -7,14 +7,14 @@ import { RunsView } from "./audit/runs.js";
 import { TimelineView } from "./audit/timeline.js";
 import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
 import { showKeys } from "./dialogs.js";
-import { h, renderButton, renderIcon, renderMessage, setChildren, setText } from "./dom.js";
+import { h, renderButton, renderIcon, renderMessage, setChildren, setText, updateChildren } from "./dom.js";
 import { Drawer } from "./drawer.js";
 import { FleetView } from "./fleet.js";
 import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTime, useUtc } from "./format.js";
 import { IncidentsView } from "./incidents/view.js";
 import { Model } from "./model.js";
 import { PlanningView } from "./planning.js";
-import { askToken } from "./sign-in.js";
+import { askToken, renderObstacle, showProxyUser } from "./sign-in.js";
 import { JobsView } from "./table.js";
 
 const THEMES = ["auto", "light", "dark"];
@@ -74,6 +74,7 @@ function route() {
   const [, name, , job, tab, run] = path.split("/");
   applyZone(options.get("zone") !== "local");
   views.jobs.applyOptions(options);
+  if (!model.isOpen) return showObstacle();
   const view = Object.hasOwn(views, name) ? name : "jobs";
   if (view !== current) {
     current = view;
@@ -89,6 +90,14 @@ function route() {
   views.jobs.refresh("jobs");
   drawViewLinks();
   updateTitle();
+}
+
+/** Replace the view with the reason why it cannot be shown. */
+function showObstacle() {
+  current = null;
+  drawer.close();
+  const content = renderObstacle(model, () => promptForToken(false));
+  updateChildren(getElement("main"), [content]);
 }
 
 function applyZone(utc) {
@@ -143,6 +152,15 @@ function renderLostContact({ summary, contact, members }) {
   ];
 }
 
+function renderDenial({ version, contact: { reason, since } }) {
+  return [
+    h("b", {}, "Access is refused: "),
+    `${reason}. `,
+    version > 0 && ["The grey data is from ", renderTime(since, formatClock(since)), ". "],
+    renderButton(null, "Reload and sign in", () => location.reload()),
+  ];
+}
+
 function renderReloadError(reload) {
   return [
     h("b", {}, "The configuration could not be reloaded"),
@@ -173,7 +191,8 @@ function renderNodes({ up, total, silent }) {
 function collectBanners() {
   const { summary, cluster, contact } = model;
   const banners = new Map();
-  if (!contact.ok) banners.set("contact", { icon: "failed", body: renderLostContact(model) });
+  const renderContact = contact.isDenied ? renderDenial : renderLostContact;
+  if (!contact.ok) banners.set("contact", { icon: "failed", body: renderContact(model) });
   if (summary?.reload && !summary.reload.ok) banners.set("reload", { body: renderReloadError(summary.reload) });
   const more = summary?.conditions?.filter(({ reason }) => /^(behind|peer-untrusted)$/.test(reason)) ?? [];
   const conditions = new Map([...(cluster?.conditions ?? []), ...more].map(({ reason, message }) => [reason, message]));
@@ -221,7 +240,8 @@ function drawBanners() {
   document.body.classList.toggle("lost", !model.contact.ok);
 }
 
-function describeConnection({ ok, streaming }) {
+function describeConnection({ ok, streaming, isDenied }) {
+  if (isDenied) return ["refused", "bad", "access is refused"];
   if (!ok) return ["no contact", "bad", "the node does not answer"];
   if (streaming) return ["live", "good", "changes appear immediately"];
   return ["polling", "warn", "the event stream is unavailable, so the node is polled every few seconds"];
@@ -232,6 +252,7 @@ function drawConnection() {
   const link = getElement("link");
   link.className = `link ${tone}`;
   link.title = title;
+  link.hidden = model.locked || !model.rights.mayView;
   if (link.textContent !== text) setChildren(link, h("span", { class: "dot", "aria-hidden": "true" }), text);
 }
 
@@ -272,37 +293,32 @@ function applyTheme(next = localStorage.getItem("cronstable-theme") ?? "auto") {
 }
 
 function drawAccess() {
-  const { caller } = model;
-  getElement("access").hidden = !caller || (!caller.authenticated && caller.allScopes);
-  if (caller) setText(getElement("access"), caller.authenticated ? caller.label : "sign in");
-  getElement("access").title = caller?.authenticated ? "sign out, or change the token" : "enter a token";
+  const { rights, locked } = model;
+  const isSignedIn = !locked && rights.caller?.authenticated;
+  const isNeeded = rights.caller ? rights.caller.authenticated || !rights.caller.allScopes : api.token !== null;
+  getElement("access").hidden = !isNeeded;
+  setText(getElement("access"), isSignedIn ? rights.name : "sign in");
+  getElement("access").title = isSignedIn ? `Signed in as ${rights.name}. ${rights.describe()}` : "enter a token";
+  getElement("limit").hidden = !isSignedIn || rights.limit === null;
+  setText(getElement("limit"), isSignedIn && rights.limit ? `only ${rights.limit}` : "");
+  getElement("limit").title = getElement("limit").textContent;
+  getElement("views").hidden = !model.isOpen;
 }
 
 async function promptForToken(refused) {
   if (asking) return;
+  const rights = !model.locked && model.rights.caller?.authenticated ? model.rights : null;
+  if (rights && api.token === null) return showProxyUser(rights);
   asking = true;
-  const signedInAs = api.token === null ? null : model.caller?.label;
-  const answer = await askToken(location.host, { refused, signedInAs, isRemembered: api.isRemembered });
+  const kept = { hasToken: api.token !== null, isRemembered: api.isRemembered };
+  const answer = await askToken(location.host, { refused, rights, ...kept });
   asking = false;
-  if (answer === "sign out") {
-    api.forgetToken();
-    location.reload(); // drops all that the token has shown
-  } else if (answer) {
-    api.keepToken(answer.token, answer.remember);
-    drawer.close(); // its requests may have been refused
-    await begin();
-  } else if (model.locked) {
-    drawer.close();
-    const text = h("p", {}, "This node shows nothing without a token.");
-    const button = renderButton(null, "Enter a token", () => promptForToken(false), { class: "primary" });
-    setChildren(getElement("main"), h("div", { class: "empty" }, text, button));
-    current = null;
-  }
-}
-
-async function begin() {
-  route();
-  await model.start();
+  if (!answer) return;
+  if (answer === "sign out") api.forgetToken();
+  else api.keepToken(answer.token, answer.remember);
+  // A reload drops all that the last token has shown.
+  if (answer === "sign out" || model.rights.caller || model.version) location.reload();
+  else await model.start();
 }
 
 // -- event listeners --
@@ -312,6 +328,9 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
     const refused = api.token !== null;
     api.forgetToken();
     promptForToken(refused);
+  }
+  if (change === "acted") {
+    drawer.refreshActions();
     return;
   }
   if (change === "event") {
@@ -323,6 +342,7 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
     setText(getElement("node"), model.summary.node_name);
     getElement("node").title = `cronstable ${model.summary.version}`;
   }
+  if (!model.isOpen || current === null) route();
   drawRole();
   drawViewLinks();
   drawBanners();
@@ -350,7 +370,7 @@ document.addEventListener("keydown", (event) => {
       afterGKey = false;
     }, 1500);
   } else if (event.key === "?") {
-    showKeys();
+    showKeys(model.rights);
   } else if ((getElement("drawer").contains(event.target) ? drawer : views[current])?.handleKey?.(event)) {
     event.preventDefault();
   }
@@ -376,7 +396,7 @@ document.querySelector(".skip").addEventListener("click", (event) => {
 setChildren(getElement("help"), renderIcon("help"));
 getElement("help").setAttribute("aria-label", "Keys");
 getElement("help").title = "Keys (?)";
-getElement("help").addEventListener("click", showKeys);
+getElement("help").addEventListener("click", () => showKeys(model.rights));
 getElement("zone").title = "switch between UTC and local time";
 getElement("zone").addEventListener("click", () => {
   setOptions({ zone: isUtc() ? "local" : null });
@@ -396,4 +416,5 @@ setInterval(() => {
   drawer.tick();
   views[current]?.tick?.();
 }, 1000);
-begin();
+route();
+model.start();

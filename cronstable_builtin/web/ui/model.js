@@ -3,6 +3,7 @@
 import { ApiError, jobPath } from "./api.js";
 import { now, syncClock } from "./format.js";
 import { assess } from "./health.js";
+import { Rights } from "./rights.js";
 
 const SLOW_POLL_MS = 30_000;
 const MAX_JOBS_FOR_FAST_POLL = 500; // with more jobs, the list is polled slowly
@@ -45,16 +46,18 @@ export class Model extends EventTarget {
   members = []; // from GET /members
   summary = null;
   cluster = null;
-  caller = null; // the response of GET /whoami; null until loaded
+  rights = new Rights(); // replaced whenever the caller changes
   reasons = null; // explanations by reason code; null until loaded
   handover = null; // occurrences started late or skipped during handovers, newest first; null until loaded
   showsHandover = false; // true while a view shows them
   transitions = []; // changes of leadership and quorum since the page was opened, newest first
-  contact = { ok: true, since: now(), streaming: false, reason: "" };
+  contact = { ok: true, since: now(), streaming: false, reason: "", isDenied: false };
   version = 0; // incremented whenever a job changes
   #api;
   #stale = new Set();
   #locked = false;
+  #hasAsked = false; // the first GET /whoami has ended
+  #callerExpiresAt = 0;
   #abortController = null;
   #stream = null;
   #busy = false;
@@ -71,12 +74,19 @@ export class Model extends EventTarget {
     this.#abortController = new AbortController();
     this.#locked = false;
     const { signal } = this.#abortController;
-    this.caller = null;
-    await this.#attempt(() => this.#fetchCallerAndReasons(signal));
+    [this.rights, this.#hasAsked] = [new Rights(), false];
+    const fetchCaller = () => this.#fetchCallerAndReasons(signal);
+    await this.#attemptEvenIfDenied(fetchCaller);
     if (this.#locked) return;
+    this.#hasAsked = true;
+    this.#notify("caller");
     const poll = (delay, load) => this.#poll(() => delay, load, signal);
     const getJobsDelay = () => (this.jobs.size > MAX_JOBS_FOR_FAST_POLL ? SLOW_POLL_MS : FAST_POLL_MS);
-    poll(FAST_POLL_MS, () => this.#fetchCallerAndReasons(signal));
+    repeat(
+      () => FAST_POLL_MS,
+      () => this.#attemptEvenIfDenied(fetchCaller),
+      signal,
+    );
     await this.#attempt(() => this.#fetchSummary()); // first, for its clock
     poll(SUMMARY_POLL_MS, () => this.#fetchSummary());
     poll(CLUSTER_POLL_MS, () => this.#fetchCluster());
@@ -85,7 +95,7 @@ export class Model extends EventTarget {
     this.#poll(getHandoverDelay, () => this.#fetchHandover(), signal);
     poll(1_000, () => this.#fetchStaleJobs());
     poll(FAST_POLL_MS, () => this.#fetchMembers());
-    if (!document.hidden) this.#listen();
+    this.#listen();
   }
 
   /** Close the event stream while the tab is hidden. Browsers allow only six connections per host. */
@@ -95,7 +105,6 @@ export class Model extends EventTarget {
 
   /** Reopen the event stream and refresh the data when the tab becomes visible. */
   wake() {
-    if (this.#locked || this.#abortController === null) return;
     this.#listen();
     this.#attempt(() => this.#fetchCluster());
     this.#attempt(() => this.#fetchSummary());
@@ -107,10 +116,24 @@ export class Model extends EventTarget {
     return this.#locked;
   }
 
-  /** The reason why the user may not start, cancel or pause jobs, or null if they may. */
+  /** True if the views may fetch and show data. */
+  get isOpen() {
+    return this.#hasAsked && !this.#locked && this.rights.mayView && !(this.contact.isDenied && !this.rights.caller);
+  }
+
+  /** The reason why the user may not control jobs, or null if they may. */
   get refused() {
-    if (this.caller === null) return "your permissions are still loading";
-    return this.caller.scopes.includes("control") ? null : "your token is read-only";
+    return this.rights.mayControl ? null : this.rights.refusal;
+  }
+
+  /** Return true for a job of which the token gets only the name, such as a parent that another team owns. */
+  isForeign(name) {
+    return this.rights.limit !== null && !this.jobs.has(name);
+  }
+
+  /** Return true if the token may carry out the repair of an undone series. */
+  mayRepair({ job, repair }) {
+    return this.rights.mayControl && (repair.job === job || !this.isForeign(repair.job));
   }
 
   /** Return the explanation of a reason code. `detail` holds an admission rule's words. */
@@ -138,7 +161,10 @@ export class Model extends EventTarget {
       if (undone) return undone.series.some(({ first, last }) => first <= at && at <= last);
       return count && incident?.scheduled_at === at;
     };
-    return job.undone?.series.filter(({ blocked_by: root }) => !root || !isListed(root)) ?? [];
+    // If only another team can repair a series, all that is left to this token is to dismiss it.
+    const limit = (each) =>
+      this.isForeign(each.repair.job) ? { ...each, repair: { ...each.repair, action: "dismiss" } } : each;
+    return job.undone?.series.filter(({ blocked_by: root }) => !root || !isListed(root)).map(limit) ?? [];
   }
 
   /** Return the number that `cronstable status` shows as "to repair". */
@@ -174,6 +200,7 @@ export class Model extends EventTarget {
       (error) => ({ error }),
     );
     await this.#attempt(() => (names.length === 1 ? this.#fetchJob(names[0]) : this.fetchJobs()));
+    if (!body?.dryRun) this.#notify("acted");
     return result;
   }
 
@@ -238,19 +265,33 @@ export class Model extends EventTarget {
     return true;
   }
 
-  /** Fetch the caller and the reason texts, unless both are already loaded. */
+  /** Fetch the reason texts once, and the caller now and then. A reload or a proxy may change its rights. */
   async #fetchCallerAndReasons(signal) {
-    if (this.caller !== null && this.reasons !== null) return false; // no request was sent
+    const isKnown = this.rights.caller !== null && !this.contact.isDenied && performance.now() < this.#callerExpiresAt;
+    if (isKnown && this.reasons !== null) return false; // no request was sent
     const [caller, reasons] = await Promise.allSettled([
-      this.caller ?? this.#api.get("whoami"),
+      isKnown ? this.rights.caller : this.#api.get("whoami"),
       this.reasons ?? this.#api.get("ui/reasons.json"),
     ]);
     if (signal.aborted) return false; // the token has changed
-    this.caller = caller.value ?? null;
     this.reasons = reasons.value ?? null;
+    if (caller.value && !isKnown) this.#setCaller(caller.value);
     this.#notify("caller");
     for (const { reason } of [caller, reasons]) if (reason) throw reason;
     return true;
+  }
+
+  #setCaller(caller) {
+    const couldFetch = this.#mayFetch;
+    this.#callerExpiresAt = performance.now() + SLOW_POLL_MS;
+    if (JSON.stringify(caller) !== JSON.stringify(this.rights.caller)) this.rights = new Rights(caller);
+    this.contact = { ...this.contact, isDenied: false };
+    if (this.#mayFetch !== couldFetch) this.wake();
+  }
+
+  /** After a refusal, only GET /whoami is tried until it succeeds. */
+  get #mayFetch() {
+    return this.isOpen && !this.contact.isDenied;
   }
 
   async #fetchSummary() {
@@ -291,6 +332,7 @@ export class Model extends EventTarget {
   /** Listen for events. An event only triggers a fetch, so missed events need no replay. */
   #listen() {
     this.#stream?.abort();
+    if (document.hidden || !this.#mayFetch) return;
     const controller = new AbortController();
     this.#stream = controller;
     const signal = AbortSignal.any([controller.signal, this.#abortController.signal]);
@@ -302,6 +344,7 @@ export class Model extends EventTarget {
       } else if (event === "leadership" || event === "quorum" || event === "cluster") {
         this.#attempt(() => this.#fetchCluster());
       } else if (event === "reloaded" || event === "reset") {
+        this.#callerExpiresAt = 0;
         this.#attempt(() => this.#fetchSummary());
         this.#attempt(() => this.fetchJobs());
       }
@@ -335,20 +378,19 @@ export class Model extends EventTarget {
     return true;
   }
 
-  /** Call `load` repeatedly. A hidden tab polls ten times less often. */
-  async #poll(delay, load, signal) {
-    while (!signal.aborted) {
-      await this.#attempt(load);
-      const rest = document.hidden ? 10 * delay() : delay();
-      await new Promise((resolve) => setTimeout(resolve, rest));
-    }
+  #poll(delay, load, signal) {
+    repeat(delay, () => this.#attempt(load), signal);
   }
 
   async #attempt(load) {
+    if (this.#mayFetch) await this.#attemptEvenIfDenied(load);
+  }
+
+  async #attemptEvenIfDenied(load) {
     if (this.#locked) return;
     try {
       const requested = await load();
-      if (!this.contact.ok && requested !== false) {
+      if (!this.contact.ok && !this.contact.isDenied && requested !== false) {
         this.contact = { ...this.contact, ok: true, since: now(), reason: "" };
         this.#notify("contact");
         this.#notify("back");
@@ -360,11 +402,12 @@ export class Model extends EventTarget {
 
   #handleError(error) {
     if (!(error instanceof ApiError)) throw error;
-    if (error.status === 401) return;
-    if (this.contact.ok && (error.status === 0 || error.status >= 500)) {
-      this.contact = { ...this.contact, ok: false, since: now(), reason: error.message };
-      this.#notify("contact");
-    }
+    const isDenied = error.status === 403;
+    const isNews = isDenied ? !this.contact.isDenied : this.contact.ok && (error.status === 0 || error.status >= 500);
+    if (!isNews) return;
+    const since = this.contact.ok ? now() : this.contact.since;
+    this.contact = { ...this.contact, ok: false, since, reason: error.message, isDenied };
+    this.#notify("contact");
   }
 
   #lock() {
@@ -376,6 +419,15 @@ export class Model extends EventTarget {
 
   #notify(change, payload = null) {
     this.dispatchEvent(new CustomEvent("change", { detail: { change, payload } }));
+  }
+}
+
+/** Call `act` repeatedly. A hidden tab does so ten times less often. */
+async function repeat(delay, act, signal) {
+  while (!signal.aborted) {
+    await act();
+    const rest = document.hidden ? 10 * delay() : delay();
+    await new Promise((resolve) => setTimeout(resolve, rest));
   }
 }
 

@@ -1,14 +1,32 @@
-// The dialog that signs in and out.
+// The dialog that signs in and out, and the page for a caller who may see nothing.
 
 import { showDialog } from "./dialogs.js";
-import { h } from "./dom.js";
+import { h, renderButton, renderHint } from "./dom.js";
 
 const HELP =
   "Enter a token from web.authToken or web.authTokens. It is kept in this tab only, unless you let the browser " +
   "remember it until you sign out.";
 
-/** Resolves to {token, remember}, to "sign out", or to null. `refused` is true if the last token was wrong. */
-export function askToken(node, { refused, signedInAs, isRemembered }) {
+/** Return what takes the place of the views while the model is not open. `signIn` opens the dialog. */
+export function renderObstacle({ locked, rights, contact }, signIn) {
+  const render = (text, ...more) => h("div", { class: "empty" }, h("p", {}, text), more);
+  const button = renderButton(null, "Enter a token", signIn, { class: "primary" });
+  if (locked) return render("This node shows nothing without a token.", button);
+  if (rights.mayView) return render(contact.isDenied ? "Nothing can be shown until access is granted." : "Loading…");
+  const remedy = renderHint("Start a job with ", h("code", {}, "cronstable run JOB"), ", or use another token.");
+  return render(`The dashboard needs a token with the scope view. ${rights.describe()}`, remedy, button);
+}
+
+/** Say who is signed in, if a proxy adds the token. */
+export function showProxyUser(rights) {
+  const body = [h("p", {}, rights.describe()), renderHint("A proxy adds this token to your requests. Sign out there.")];
+  return showDialog({ title: `Signed in as ${rights.name}`, body, yes: "Close", no: null });
+}
+
+/** Resolves to {token, remember}, to "sign out", or to null.
+ *
+ * `refused` is true if the last token was wrong. `rights` are those of the current token, or null. */
+export function askToken(node, { refused, rights, hasToken, isRemembered }) {
   // A password manager saves a password under a user name.
   const user = h("input", { name: "username", autocomplete: "username", value: "cronstable", hidden: true });
   const token = h("input", {
@@ -22,9 +40,10 @@ export function askToken(node, { refused, signedInAs, isRemembered }) {
   });
   const remember = h("input", { type: "checkbox", checked: isRemembered });
   return showDialog({
-    title: signedInAs ? `Signed in as ${signedInAs}` : "This node requires a token",
+    title: rights ? `Signed in as ${rights.name}` : "This node requires a token",
     body: [
       refused ? h("p", { class: "error", role: "alert" }, "That token was not accepted.") : null,
+      rights && h("p", {}, rights.describe()),
       user,
       h("label", { for: "token" }, `Token for ${node}`),
       token,
@@ -33,7 +52,7 @@ export function askToken(node, { refused, signedInAs, isRemembered }) {
     ],
     yes: "Sign in",
     no: "Not now",
-    better: signedInAs && { text: "Sign out", value: "sign out" },
+    better: hasToken && { text: "Sign out", value: "sign out" },
     answer: () => (token.value.trim() ? { token: token.value.trim(), remember: remember.checked } : null),
   });
 }

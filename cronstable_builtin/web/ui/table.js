@@ -198,7 +198,7 @@ export class JobsView {
     } else if (name !== null && event.key === "r") this.#actions.run(name);
     else if (name !== null && event.key === "c") this.#actions.cancel(name);
     else if (name !== null && event.key === "p") this.#togglePause(name);
-    else if (name !== null && event.key === "x") this.#selection.toggle(name);
+    else if (name !== null && event.key === "x" && this.#model.rights.mayControl) this.#selection.toggle(name);
     else if (/^[1-9]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
     else return false;
     return true;
@@ -273,7 +273,7 @@ export class JobsView {
     if (focused !== undefined && !this.#model.jobs.has(focused))
       this.body.closest("main")?.focus({ preventScroll: true });
     this.#rows.items = this.#order;
-    this.#selection.limitTo(matching.map((job) => job.name));
+    this.#selection.limitTo(this.#model.rights.mayControl ? matching.map((job) => job.name) : []);
     if (!matching.length) setChildren(this.empty, this.#renderEmptyState());
   }
 
@@ -299,6 +299,8 @@ export class JobsView {
     };
     if (this.#model.jobs.size) return [h("p", {}, "No matching jobs."), renderButton(null, "Show all jobs", showAll)];
     if (!this.#model.version) return h("p", {}, "Loading…");
+    if (this.#model.rights.limit)
+      return [h("p", {}, "No job matches your token."), renderHint(this.#model.rights.describe())];
     return [
       h("p", {}, "This node has no jobs yet."),
       renderHint("Add some to its configuration; it is read again within a minute, or at once on SIGHUP."),
@@ -360,21 +362,22 @@ export class JobsView {
     element.classList.toggle("open", name === this.#actions.getOpenJob());
     element.querySelector("input").checked = this.#selection.has(name);
     if (!job) return;
-    const { refused, reasons } = this.#model;
-    const isCurrent = element.renderedJob === job && element.refused === refused && element.reasons === reasons;
+    const { rights, reasons } = this.#model;
+    const isCurrent = element.renderedJob === job && element.rights === rights && element.reasons === reasons;
     if (!isCurrent) this.#fill(element, job);
     this.#drawTimes(element, job);
   }
 
   #fill(element, job) {
     element.renderedJob = job;
-    element.refused = this.#model.refused;
+    element.rights = this.#model.rights;
     element.reasons = this.#model.reasons;
     const [state, name, schedule, , , recent, actions] = element.children;
     element.className = `row is-${STATES[job.state].tone}`;
     element.classList.toggle("dimmed", job.state === "off");
     element.classList.toggle("held", job.state === "waiting");
     element.classList.toggle("open", job.name === this.#actions.getOpenJob());
+    state.firstChild.hidden = !this.#model.rights.mayControl;
     setChildren(state.lastChild, renderChip(job.state));
     name.children[0].title = [job.name, job.description].filter(Boolean).join("\n");
     setText(name.children[1], job.command);
@@ -392,21 +395,23 @@ export class JobsView {
 
   #renderButtons(job) {
     const { name } = job;
-    const { refused } = this.#model;
+    const { rights } = this.#model;
     const createButton = (action, icon, verb, onClick, refusal) => {
       const disabled = refusal ? { "aria-disabled": "true", title: refusal } : {};
       return renderButton(icon, `${verb} ${name}`, onClick, { iconOnly: true, "data-act": action, ...disabled });
     };
-    const pauseRefusal = refused ?? (job.removed ? "the job was removed" : null);
-    const runRefusal = pauseRefusal ?? (job.enabled ? null : "the job is disabled");
-    const cancelRefusal = refused ?? (canCancel(job) ? null : "the job is not running");
+    const pauseRefusal = job.removed ? "the job was removed" : null;
+    const runRefusal = rights.mayStart
+      ? (pauseRefusal ?? (job.enabled ? null : "the job is disabled"))
+      : rights.refusal;
+    const cancelRefusal = canCancel(job) ? null : "the job is not running";
     const [pauseIcon, pauseVerb] = job.paused ? ["ok", "Resume"] : ["paused", "Pause"];
     const buttons = [
       createButton("run", "running", "Run", () => this.#actions.run(name), runRefusal),
-      createButton("cancel", "stop", "Cancel", () => this.#actions.cancel(name), cancelRefusal),
-      createButton("pause", pauseIcon, pauseVerb, () => this.#togglePause(name), pauseRefusal),
+      rights.mayControl && createButton("cancel", "stop", "Cancel", () => this.#actions.cancel(name), cancelRefusal),
+      rights.mayControl && createButton("pause", pauseIcon, pauseVerb, () => this.#togglePause(name), pauseRefusal),
       createButton("log", "log", "Log of", () => this.#actions.open(name, "log"), null),
-    ];
+    ].filter(Boolean);
     // Restore the focus if it was on a button that is being replaced.
     const focused = document.activeElement?.closest?.("[data-job]")?.dataset.job === name && document.activeElement;
     const successor = focused && buttons.find((button) => button.dataset.act === focused.dataset.act);

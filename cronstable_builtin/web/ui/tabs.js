@@ -13,6 +13,7 @@ import {
 } from "./dom.js";
 import {
   formatBytes,
+  formatCaller,
   formatCount,
   formatDetail,
   formatDuration,
@@ -52,7 +53,7 @@ const TIME_EVIDENCE = new Set(["expiry", "first", "last", "until"]);
 
 /** Render the responses of /runs and /trends.
  *
- * `explain` takes a reason code and a rule's words, and `showLog` a run id. `runAgain` takes a row, or is null. */
+ * `explain` takes a reason code and a rule's words, and `showLog` a run id. `mayRunAgain` and `runAgain` take a row. */
 export function renderHistory({ runs, stats }, trends, callbacks) {
   if (!runs.length) return h("p", { class: "empty" }, "No run is known.");
   const rows = runs.map((run) => renderRun(run, callbacks));
@@ -117,15 +118,17 @@ function renderTrends({ windows, source }) {
   return table;
 }
 
-function renderRun(run, { explain, showLog, runAgain }) {
+function renderRun(run, { explain, showLog, runAgain, mayRunAgain }) {
   const failure = [run.outcome === "failure" && formatExit(run), formatDetail(run)].filter(Boolean).join(", ");
   const link = renderLink(run.run_id, () => showLog(run.run_id), { class: "name mono", title: "the log of this run" });
   const due = renderDue(run);
   const params = Object.entries(run.params ?? {}).map(([name, value]) => `${name}=${value}`);
-  const facts = [due, ...params, ...listPeople(run)].filter(Boolean).map((fact) => h("div", { class: "dim fact" }, fact));
+  const facts = [due, ...params, ...listPeople(run)]
+    .filter(Boolean)
+    .map((fact) => h("div", { class: "dim fact" }, fact));
   const data = { again: run.run_id ?? run.scheduled_at };
   const again =
-    runAgain &&
+    mayRunAgain(run) &&
     renderButton("again", run.scheduled_at ? "Rerun" : "Run now", () => runAgain(run), {
       iconOnly: true,
       quiet: true,
@@ -138,12 +141,7 @@ function renderRun(run, { explain, showLog, runAgain }) {
     h("td", {}, renderTime(run.started_at ?? run.finished_at), run.run_id ? h("div", {}, link) : null),
     h("td", {}, renderChip(getRunState(run))),
     h("td", { class: "number" }, formatDuration(run.duration)),
-    h(
-      "td",
-      {},
-      nameAttempt(run) ?? run.trigger,
-      h("div", { class: "dim where" }, run.node),
-    ),
+    h("td", {}, nameAttempt(run) ?? run.trigger, h("div", { class: "dim where" }, run.node)),
     h(
       "td",
       { class: "rest" },
@@ -373,6 +371,7 @@ function describeAlert(alert) {
   return `on failures${onMissed ? " and missed runs" : ""}, by ${channel}; ${reminder}`;
 }
 
-function describePause({ until, by, note }) {
-  return `until ${until ? formatTime(until) : "resumed"}${by ? ` by ${by}` : ""}${note ? `: ${note}` : ""}`;
+function describePause({ until, by, caller, note }) {
+  const who = caller ? formatCaller(caller, by) : by;
+  return `until ${until ? formatTime(until) : "resumed"}${who ? ` by ${who}` : ""}${note ? `: ${note}` : ""}`;
 }

@@ -60,7 +60,8 @@ function renderFailure({ name, job, last, series, since, count, output }, model,
 /** Return the buttons for a job's latest failure. An undone series that includes it has its own. */
 function renderButtons(job, series, model, actions) {
   const { name, incident: last, next_repair: next, retry, removed, nodes, health_note: note } = job;
-  const refused = model.refused ?? (removed ? `only ${last.node} has this job` : null);
+  const { mayStart, mayControl } = model.rights;
+  const refused = removed ? `only ${last.node} has this job` : null;
   const guard = { "aria-disabled": refused && "true", title: refused };
   const [at, isStuck] = [last.scheduled_at, last.skip_reason === "stuck"];
   const isListed = series.some((each) => each.first <= at && at <= each.last);
@@ -70,21 +71,27 @@ function renderButtons(job, series, model, actions) {
     actions.dismiss({ job: name, first: at, last: last.skipped_until ?? at, node, orIncident: true });
   const close = () => actions.dismissIncident({ job: name, node });
   const confirm = () => actions.confirm({ job: name, at, node });
-  const rerun = () => (last.missed && next?.node === node ? actions.repair(next) : actions.rerun(name, last));
+  const advised = last.missed && next?.node === node ? next : null;
+  const rerun = () => (advised ? actions.repair(advised) : actions.rerun(name, last));
+  const mayRerun = advised ? model.mayRepair(advised) : at ? mayControl : mayStart;
+  const again = mayRerun && renderButton("again", at ? "Rerun" : "Run now", rerun, guard);
   const repairs = [
     isOccurrence && isInDoubt ? renderButton("ok", "It succeeded…", confirm, guard) : null,
-    renderButton("again", at ? "Rerun" : "Run now", rerun, guard),
+    again,
     !retry ? renderButton(null, "Dismiss…", isOccurrence ? dismiss : close, guard) : null,
     isOccurrence && !isInDoubt && !retry && !(last.skipped_count > 1)
       ? renderButton(null, "Done by hand…", confirm, guard)
       : null,
   ];
-  return h(
-    "div",
-    { class: "buttons", data: { run: last.run_id ?? `${at} ${last.skipped_until}` } },
+  const controls = [
     isStuck ? renderButton("stop", "Cancel the run", () => actions.cancel(name), guard) : !isListed && repairs,
     note && isOccurrence && !retry ? renderButton(null, "Release the job…", close, guard) : null,
     retry ? renderButton("stop", "Cancel the retry", () => actions.cancel(name), guard) : null,
+  ];
+  return h(
+    "div",
+    { class: "buttons", data: { run: last.run_id ?? `${at} ${last.skipped_until}` } },
+    mayControl ? controls : !isStuck && !isListed && again,
     last.run_id && !isListed ? renderButton("log", "Output", () => actions.show(name, "log", last.run_id)) : null,
   );
 }

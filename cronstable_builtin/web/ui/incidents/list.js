@@ -26,7 +26,9 @@ export class IncidentList {
       this.#hovered = type === "pointerenter";
     };
     this.element = h("ol", { class: "decisions incidents", on: { pointerenter: track, pointerleave: track } });
-    this.#selection = new Selection([["again", "Rerun…", (...names) => this.#actions.rerunListed(names)]], () => this.#drawCards());
+    this.#selection = new Selection([["again", "Rerun…", (...names) => this.#actions.rerunListed(names)]], () =>
+      this.#drawCards(),
+    );
     this.bar = this.#selection.bar;
     this.rerunAll = renderButton("again", "Rerun all…", () => this.#actions.rerunListed([]), { hidden: true });
   }
@@ -49,7 +51,7 @@ export class IncidentList {
   }
 
   #canRerunTogether(incidents) {
-    return this.#model.refused === null && incidents.reduce((sum, { job }) => sum + (job.to_repair ?? 0), 0) > 1;
+    return this.#model.rights.mayControl && incidents.reduce((sum, { job }) => sum + (job.to_repair ?? 0), 0) > 1;
   }
 
   #drawCards() {
@@ -70,7 +72,8 @@ export class IncidentList {
     const look = { class: "primary", data: { key: JSON.stringify(names) } };
     const lines = [
       h("h2", {}, `${names.length} jobs: ${cause}`),
-      this.#canRerunTogether(members) && renderButton("again", "Rerun these…", () => this.#actions.rerunListed(names), look),
+      this.#canRerunTogether(members) &&
+        renderButton("again", "Rerun these…", () => this.#actions.rerunListed(names), look),
       output?.error && renderErrorLine(output),
     ];
     updateTree(group.firstChild, lines.filter(Boolean));

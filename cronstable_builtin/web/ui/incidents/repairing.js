@@ -16,6 +16,7 @@ export class Repairing {
   #api;
   #path;
   #until = null;
+  #reason;
   #onProgress = null;
   #tried = new Set();
   #expected = new Set();
@@ -32,8 +33,8 @@ export class Repairing {
   }
 
   /** Return the plan of what is left. `onProgress` gets the numbers of the ended and of all occurrences. */
-  async carryOut(plan, onProgress) {
-    [this.#until, this.#onProgress] = [plan.generated_at, onProgress];
+  async carryOut(plan, reason, onProgress) {
+    [this.#until, this.#reason, this.#onProgress] = [plan.generated_at, reason, onProgress];
     for (;;) {
       const [waiting, tried] = [plan.queues.values(), this.#tried.size];
       for (const { job, first, rerun } of plan.queues.flat(2))
@@ -60,7 +61,7 @@ export class Repairing {
     for (let tries = 0; occurrences.length && tries < MAX_FAILURES && !this.isStopped; tries++) {
       if (tries) await sleep(MAX_POLL_MS);
       for (const each of occurrences) this.#tried.add(identify(each));
-      const { reruns, left_out: refused } = await this.#api.post("rerun", { occurrences });
+      const { reruns, left_out: refused } = await this.#api.post("rerun", { occurrences, reason: this.#reason });
       for (const { job, reason, temporary } of refused) {
         const own = temporary ? [] : occurrences.filter((each) => each.job === job);
         const underWay = (await Promise.all(own.map((each) => this.#findUnderWay(each)))).filter(Boolean);

@@ -1,0 +1,148 @@
+"""The dashboard with tokens that are limited to some jobs or to starting them, and the record of actions."""
+
+import re
+import signal
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import yaml
+from playwright.sync_api import expect
+
+from tests.browser.checks import CHECKS, injected
+from tests.browser.conftest import HOSTILE, confirm
+
+CONTROLS = re.compile(r"^(Rerun|Dismiss|Pause|Resume|Cancel|Done by hand|Release)")
+
+
+@pytest.fixture(scope="module")
+def teams(daemons, tmp_path_factory):
+    """A node on which web-own has failed, and db-dump has failed and blocks web-report. db-hold fills the pool."""
+    folder = tmp_path_factory.mktemp("teams")
+    tokens = [
+        {"label": "ops", "value": "ops", "scopes": ["control"]},
+        {"label": "web", "value": "web", "scopes": ["control"], "jobs": ["web-*"]},
+        {"label": "support", "value": "support", "scopes": ["view", "start"], "jobs": ["web-*"]},
+        {"label": "shop", "value": "shop", "scopes": ["start"], "jobs": ["web-sync"]},
+        {"label": "guest", "value": "guest", "scopes": ["view"]},
+    ]
+    node = daemons({"name": "idle"}, name="teams", web={"authTokens": tokens}, state={"path": str(folder / "state")})
+    node.headers = {"Authorization": "Bearer ops"}
+    node.wait_until_ready()
+    once = {"schedule": f"{datetime.now(UTC) + timedelta(seconds=4):%S %M %H %d %m * %Y}", "command": "exit 3"}
+    jobs = [
+        {"name": "db-dump", **once},
+        {"name": "db-hold", "schedule": "@manual", "command": "sleep 300", "pool": "db"},
+        {"name": "web-own", **once},
+        {"name": "web-report", **once, "after": ["db-dump"], "pool": "db"},
+        {"name": "web-sync", "schedule": "@yearly", "command": "sleep 300"},
+    ]
+    node.write(**yaml.safe_load(node.config.read_text()) | {"jobs": jobs, "pools": {"db": {"limit": 1}}})
+    node.signal(signal.SIGHUP)
+    node.wait_for("jobs/web-report", lambda job: job.get("undone"))
+    node.request("POST", "jobs/db-hold/start")
+    yield node
+    node.request("POST", "jobs/db-hold/cancel")
+
+
+@pytest.fixture
+def open_as(teams, open_page):
+    def opened(token, address=""):
+        stored = [{"origin": teams.url[:-1], "localStorage": [{"name": "cronstable-token:/", "value": token}]}]
+        return open_page(teams.url + address, storage_state={"cookies": [], "origins": stored})
+
+    return opened
+
+
+def test_a_team_sees_its_jobs_and_only_the_names_of_others(open_as):
+    page = open_as("web")
+    expect(page.locator("#limit")).to_have_text("only web-*")
+    expect(page.locator("[data-job] .name")).to_have_text(["web-own", "web-report", "web-sync"])
+    for view in ("Timeline", "Runs", "Schedule", "To repair"):
+        page.get_by_role("link", name=view).click()
+        expect(page.locator("main")).to_contain_text("web-")
+    blocked = page.locator('[data-name="web-report"]')
+    expect(blocked).to_contain_text("Your token does not reach db-dump")
+    expect(blocked.get_by_role("button", name=CONTROLS)).to_have_text(["Dismiss…"])
+    blocked.get_by_role("button", name="web-report", exact=True).click()
+    page.get_by_role("tab", name="Flow").click()
+    drawer = page.locator("#drawer")
+    expect(drawer).to_contain_text("db-dump: not among your token's jobs")
+    expect(drawer).to_contain_text("In use bydb-hold")
+    expect(drawer.get_by_role("button", name=re.compile("db-|Rerun"))).to_have_count(0)
+    assert page.evaluate(CHECKS) == []
+
+
+def test_the_scope_start_offers_only_a_start_and_never_force(open_as, page_errors):
+    page_errors.expected = ("503", "409")  # the pool is full
+    page = open_as("support")
+    row = page.locator('[data-job="web-report"]')
+    expect(row).to_be_visible()
+    expect(page.get_by_role("button", name=CONTROLS)).to_have_count(0)
+    expect(page.get_by_role("checkbox")).to_have_count(0)
+    row.locator(".name").press("p")
+    expect(page.locator("#toasts")).to_contain_text("your token may only start jobs")
+    page.keyboard.press("r")
+    expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Cancel", "Run"])
+    confirm(page)
+    expect(page.locator("#toasts")).to_contain_text("pool db is full")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    page.get_by_role("link", name="To repair").click()
+    page.locator('[data-name="web-own"] .name').first.click()
+    expect(page.locator("#panel tbody tr").last).to_contain_text("exit 3")
+    expect(page.get_by_role("button", name="Run now")).to_have_count(1)
+    expect(page.get_by_role("button", name=CONTROLS)).to_have_count(0)
+
+
+def test_a_token_that_may_not_view_gets_an_explanation(open_as):
+    page = open_as("shop", "#/timeline/job/web-sync/log")
+    expect(page.locator("main")).to_contain_text("the scope view. Your token may start only these jobs: web-sync.")
+    page.get_by_role("button", name="Enter a token").click()
+    page.get_by_label("Token for").fill("web")
+    page.keyboard.press("Enter")
+    expect(page.locator("#drawer").get_by_role("button", name="Run now")).to_be_visible()
+
+
+def test_a_job_lists_who_has_done_what_and_why(teams, open_as):
+    teams.request("POST", "jobs/web-sync/pause", {"by": HOSTILE, "note": "migration"})
+    who = f"by ops (as “{HOSTILE}”, unverified)"
+    page = open_as("web", "#/jobs/job/web-sync/details")
+    expect(page.locator("#panel")).to_contain_text(f"{who}: migration")
+    page.get_by_role("tab", name="Actions").click()
+    newest = page.get_by_role("list", name="Actions").get_by_role("listitem").first
+    expect(newest).to_contain_text(f"Pause {who}")
+    for button, yes, action in (("Run now", "Run", "Start"), ("Cancel", "Cancel the run", "Cancel")):
+        page.locator("#drawer").get_by_role("button", name=button).click()
+        page.get_by_label("Reason (optional)").fill(f"{action} {HOSTILE}")
+        confirm(page, yes)
+        expect(newest).to_contain_text(f"{action} by webReason: {action} {HOSTILE}done: ")
+    assert injected(page) == [None, 0]
+    assert page.evaluate(CHECKS) == []
+    # A rerun sends its reason, although its dry run has none.
+    page.goto(f"{teams.url}#/jobs/job/web-own/actions")
+    page.locator("#drawer").get_by_role("button", name="Rerun…").click()
+    page.get_by_label("Reason (optional)").fill("disk replaced")
+    confirm(page, "Rerun")
+    expect(newest).to_contain_text("Rerun by webReason: disk replaced")
+
+
+def test_an_incomplete_list_of_actions_says_so(open_as, mock_response):
+    page = open_as("web", "#/jobs/job/web-sync/details")
+    mock_response(page, "actions", {"actions": [], "problems": ["node-b cannot be asked"]})
+    page.get_by_role("tab", name="Actions").click()
+    expect(page.locator("#panel")).to_contain_text("The list is incomplete: node-b cannot be asked.")
+
+
+def test_a_revoked_token_is_forgotten_with_all_that_it_has_shown(teams, open_as, page_errors):
+    page_errors.expected = ("401", "net::ERR_")  # the reload restarts the web service
+    page = open_as("guest")
+    expect(page.locator('[data-job="db-dump"]')).to_be_visible()
+    config = yaml.safe_load(teams.config.read_text())
+    config["web"]["authTokens"].pop()
+    teams.write(**config)
+    teams.signal(signal.SIGHUP)
+    expect(page.get_by_role("dialog")).to_contain_text("That token was not accepted.")
+    expect(page.locator("main")).not_to_contain_text("db-dump")
+    assert page.evaluate("localStorage.getItem('cronstable-token:/')") is None
+    page.get_by_label("Token for").fill("web")
+    page.keyboard.press("Enter")
+    expect(page.locator("[data-job]")).to_have_count(3)
