@@ -157,6 +157,7 @@ def test_a_refusal_by_the_proxy_keeps_the_remembered_token(sign_in_proxy, open_p
 
 
 def test_a_proxy_adds_the_token_and_the_person_and_ended_streams_resume_quietly(sign_in_proxy, upstream, open_page):
+    upstream[1].unlink(missing_ok=True)
     sign_in_proxy.added = {"X-Cronstable-Token": "team", "X-User": "alice"}
     page = open_page(sign_in_proxy.url)
     page.get_by_role("button", name="alice via web").click()
@@ -181,3 +182,17 @@ def test_a_proxy_adds_the_token_and_the_person_and_ended_streams_resume_quietly(
     expect(page.locator(".log-status")).to_contain_text("the output is complete")
     expect(lines).to_have_text(["one", "two"])
     assert not page.evaluate("/polling|reconnecting/.test(window.seen)")
+
+
+def test_the_log_asks_again_if_a_balancer_chose_a_node_that_lacks_the_run(upstream, open_page, mock_response):
+    node, go = upstream
+    go.touch()
+    node.headers = {"Authorization": "Bearer act"}
+    node.run("slow")
+    page = open_page("about:blank", extra_http_headers=node.headers)
+    entry = node.get("jobs/slow?words=true") | {"runs_source": "store"}
+    mock_response(page, "jobs", [entry])
+    nothing = 'event: run\ndata: {"run_id": null}\n\nevent: end\ndata: {}\n\n'
+    page.route("**/logs?*", lambda route: route.fulfill(body=nothing, content_type="text/event-stream"), times=2)
+    page.goto(f"{node.url}#/jobs/job/slow/log")
+    expect(page.locator(".lines .content")).to_have_text(["one", "two"])

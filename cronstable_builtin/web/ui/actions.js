@@ -36,7 +36,12 @@ export class JobActions {
     const job = this.#model.jobs.get(name);
     if (this.#isRefused("mayStart") || !job) return;
     const undone = !earlier && job.next_repair && this.#model.mayRepair(job.next_repair) ? job.next_repair : null;
-    const body = await askRun(job, this.#getNodeName(), earlier ?? {}, undone);
+    const body = await askRun(
+      job,
+      this.#model.isBalanced ? "one of the nodes" : this.#getNodeName(),
+      earlier ?? {},
+      undone,
+    );
     if (body === "rerun") await this.repair(undone);
     else if (body) await this.#start(name, body);
   }

@@ -41,7 +41,7 @@ export class Drawer {
   #renderedReasons = null; // the model's reason texts when the tab was last loaded
   #loads = { started: 0, shown: 0 };
   #rowLimit = ROWS_PER_PAGE;
-  #remoteChanged = false;
+  #startedRun = null; // from the job's latest event, which is newer than the model
   #showsAllRelatives = false;
 
   /** `actions` holds the callbacks that act on jobs and change the address. */
@@ -75,6 +75,7 @@ export class Drawer {
     document.body.classList.add("with-drawer");
     this.#element.setAttribute("aria-label", `Job ${name}`);
     this.#rowLimit = ROWS_PER_PAGE;
+    this.#startedRun = null;
     this.#showsAllRelatives = false;
     this.state = h("span", {});
     this.summary = h("p", { class: "summary" });
@@ -181,7 +182,8 @@ export class Drawer {
     const incidents = job.incident || job.undone ? this.#model.incidents.length : 0;
     this.others.hidden = incidents < 2;
     if (this.#tab === "flow") this.#drawFlow(job);
-    if (this.#remoteChanged) this.#log?.followRun(job.running_on?.at(-1).run_id ?? job.last_run?.run_id);
+    const newest = this.#startedRun ?? job.running_on?.at(-1).run_id ?? job.last_run?.run_id;
+    if (job.runs_source) this.#log?.followRun(newest);
   }
 
   #drawFlow(job) {
@@ -212,7 +214,7 @@ export class Drawer {
   handleEvent({ event, job, run_id: run }) {
     if (job !== this.#name) return;
     if (event === "started") this.#log?.followRun(run);
-    if (event === "started" || event === "remote") this.#remoteChanged = event === "remote";
+    if (event === "started" || event === "remote") this.#startedRun = event === "started" ? run : null;
     if (["finished", "remote"].includes(event) && ["history", "resources"].includes(this.#tab)) this.#loadTab();
     if (["decided", "skipped", "finished", "remote"].includes(event) && this.#tab === "why") this.#loadTab();
   }

@@ -49,6 +49,7 @@ export class Model extends EventTarget {
   rights = new Rights(); // replaced whenever the caller changes
   reasons = null; // explanations by reason code; null until loaded
   handover = null; // occurrences started late or skipped during handovers, newest first; null until loaded
+  isBalanced = false; // true once a second node has answered at the page's address
   showsHandover = false; // true while a view shows them
   transitions = []; // changes of leadership and quorum since the page was opened, newest first
   contact = { ok: true, since: now(), streaming: false, reason: "", isDenied: false };
@@ -310,6 +311,7 @@ export class Model extends EventTarget {
     const current = await this.#api.get("cluster");
     const before = this.cluster;
     this.cluster = current;
+    this.isBalanced ||= Boolean(before?.node_name && current.node_name) && before.node_name !== current.node_name;
     if (before) this.#recordTransitions(before, current);
     this.#notify("cluster");
   }

@@ -11,6 +11,8 @@ import { LogPages } from "./pages.js";
 import { LogSearch } from "./search.js";
 
 const FIRST_LINES = 2_000; // from the end of the log
+const MAX_FOLLOW_TRIES = 4; // a balancer may choose a node that does not know the newest run yet
+const FOLLOW_AGAIN_MS = 1_000;
 const FOLLOW_MARGIN_PX = 40; // scrolling further from the end stops following
 const LOAD_MARGIN_PX = 800; // scrolling closer to an edge loads the next lines
 
@@ -22,7 +24,7 @@ export class Log {
   #pending = [];
   #frame = 0;
   #run = null;
-  #followed = null; // the run for which the stream was last reopened
+  #followed = { run: null, tries: 0, at: 0 }; // the run for which the stream was last reopened
   #node = null;
   #statusText = "Connecting…"; // the status line while connected
   #end = null; // the stream's last event
@@ -97,8 +99,10 @@ export class Log {
   /** Switch to the job's newest run, if it is another one and the shown run has ended. */
   followRun(run) {
     if (this.#fixedRun !== null || !this.#end || !this.following.checked) return;
-    if (!run || run === this.#run || run === this.#followed) return;
-    this.#followed = run;
+    if (!run || run === this.#run) return;
+    const tries = run === this.#followed.run ? this.#followed.tries : 0;
+    if (tries >= MAX_FOLLOW_TRIES || (tries && performance.now() < this.#followed.at + FOLLOW_AGAIN_MS)) return;
+    this.#followed = { run, tries: tries + 1, at: performance.now() };
     this.#connect(null);
   }
 
