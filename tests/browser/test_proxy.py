@@ -133,7 +133,7 @@ def test_the_dashboard_needs_the_password_once_and_then_the_token(proxy, open_pa
 def test_the_command_line_takes_the_password_from_the_url(proxy):
     address = f"127.0.0.1:{proxy.server_port}"
     assert create_client(f"http://joe:p%77@{address}", "act").get(WhoamiJson, "/whoami")["label"] == "ops"
-    with pytest.raises(NodeError, match="if a proxy needs a password") as refused:
+    with pytest.raises(NodeError, match="the proxy has refused the user or the password") as refused:
         create_client(f"http://joe:mistyped@{address}", "act").get(WhoamiJson, "/whoami")
     assert "mistyped" not in refused.value.message
 
@@ -190,8 +190,8 @@ def test_the_log_asks_again_if_a_balancer_chose_a_node_that_lacks_the_run(upstre
     node.headers = {"Authorization": "Bearer act"}
     node.run("slow")
     page = open_page("about:blank", extra_http_headers=node.headers)
-    entry = node.get("jobs/slow?words=true") | {"runs_source": "store"}
-    mock_response(page, "jobs", [entry])
+    entry, run = node.get("jobs/slow?words=true"), node.get("jobs/slow/runs")["runs"][-1]
+    mock_response(page, "jobs", [entry | {"runs_source": "store", "last_run": run}])
     nothing = 'event: run\ndata: {"run_id": null}\n\nevent: end\ndata: {}\n\n'
     page.route("**/logs?*", lambda route: route.fulfill(body=nothing, content_type="text/event-stream"), times=2)
     page.goto(f"{node.url}#/jobs/job/slow/log")

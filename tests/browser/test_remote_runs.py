@@ -95,7 +95,7 @@ def test_the_dashboard_shows_runner_handle_and_reason_but_no_process(cluster, op
     expect(page.locator("#drawer .summary")).to_contain_text(cluster.active)
     expect(page.get_by_role("tab")).to_have_text(["Log", "History", "Schedule", "Why", "Actions", "Details"])
     expect(page.get_by_role("tab", selected=True)).to_have_text("Log")
-    page.get_by_role("tab", name="Why").click()
+    page.get_by_role("tab", name="Actions").click()
     page.keyboard.press("ArrowRight")
     expect(page.locator("#panel dt")).to_have_text(
         [

@@ -74,11 +74,8 @@ export class JobActions {
   }
 
   /** Repair the first occurrence of an undone series as the node advises. That may repeat an ancestor. */
-  async repair(series) {
-    if (this.#isRefused()) return;
-    const { action, job, from, node, note } = series.repair;
-    if (!this.#model.mayRepair(series)) showToast(`${series.job}: ${note}`, "error");
-    else if (action !== "run") await this.rerun(job, { scheduled_at: from, trigger: "schedule" }, node ?? null);
+  async repair({ repair: { action, job, from, node } }) {
+    if (action !== "run") await this.rerun(job, { scheduled_at: from, trigger: "schedule" }, node ?? null);
     else if (!this.#isElsewhere(job, node)) await this.run(job, { scheduled_at: from });
   }
 

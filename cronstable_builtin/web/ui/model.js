@@ -122,19 +122,19 @@ export class Model extends EventTarget {
     return this.#hasAsked && !this.#locked && this.rights.mayView && !(this.contact.isDenied && !this.rights.caller);
   }
 
-  /** The reason why the user may not control jobs, or null if they may. */
-  get refused() {
-    return this.rights.mayControl ? null : this.rights.refusal;
-  }
-
   /** Return true for a job of which the token gets only the name, such as a parent that another team owns. */
   isForeign(name) {
     return this.rights.limit !== null && !this.jobs.has(name);
   }
 
+  /** Return true if an undone series needs the rerun of an ancestor that is not the token's. */
+  needsOtherTeam({ job, repair }) {
+    return repair.job !== job && this.isForeign(repair.job);
+  }
+
   /** Return true if the token may carry out the repair of an undone series. */
-  mayRepair({ job, repair }) {
-    return this.rights.mayControl && (repair.job === job || !this.isForeign(repair.job));
+  mayRepair(series) {
+    return this.rights.mayControl && !this.needsOtherTeam(series);
   }
 
   /** Return the explanation of a reason code. `detail` holds an admission rule's words. */
@@ -162,10 +162,7 @@ export class Model extends EventTarget {
       if (undone) return undone.series.some(({ first, last }) => first <= at && at <= last);
       return count && incident?.scheduled_at === at;
     };
-    // If only another team can repair a series, all that is left to this token is to dismiss it.
-    const limit = (each) =>
-      this.isForeign(each.repair.job) ? { ...each, repair: { ...each.repair, action: "dismiss" } } : each;
-    return job.undone?.series.filter(({ blocked_by: root }) => !root || !isListed(root)).map(limit) ?? [];
+    return job.undone?.series.filter(({ blocked_by: root }) => !root || !isListed(root)) ?? [];
   }
 
   /** Return the number that `cronstable status` shows as "to repair". */

@@ -46,7 +46,7 @@ export function renderSeries(series, model, actions, { withName = false, withCom
     root && `It needs a rerun of ${root.job}.`,
     blocked.length && `Blocks ${formatNames(blocked)}.`,
     (repair.force || repair.confirm) && `${nameSubject(series)} may have succeeded, so check before you repeat it.`,
-    repair.action === "dismiss" && `${capitalize(repair.note)}.`,
+    (repair.action === "dismiss" || model.needsOtherTeam(series)) && `${capitalize(repair.note)}.`,
   ];
   const when = [times ?? renderDue(series, first), node && ` on ${node}`];
   const heading = isOpen ? h("b", { class: "error" }, "Not done", node && ` on ${node}`) : [name, when];
@@ -64,8 +64,8 @@ export function renderSeries(series, model, actions, { withName = false, withCom
     ),
     h(
       "div",
-      { class: "buttons", data: { key: String(model.refused) } },
-      renderRepairs(series, model, actions),
+      { class: "buttons", data: { key: String(model.rights.mayControl) } },
+      model.rights.mayControl && renderRepairs(series, model, actions),
       !isOpen && renderButton("log", run ? "Output" : "Why", open, { quiet: true }),
     ),
   );
@@ -79,11 +79,11 @@ function nameSubject({ job, repair }) {
 /** Return the buttons of a series. A manual run does not reach another node, so a link stands for it. */
 function renderRepairs(series, model, actions) {
   const { action, confirm, job, from, node, address } = series.repair;
-  const guard = { "aria-disabled": model.refused && "true", title: model.refused };
   const verb = series.count > 1 ? "Rerun the first" : "Rerun";
   // Only a person's check can choose between a confirmation and a rerun, so neither is the primary button.
-  const look = confirm ? guard : { ...guard, class: "primary" };
-  const rerun = action !== "dismiss" && renderButton("again", verb, () => actions.repair(series), look);
+  const look = confirm ? {} : { class: "primary" };
+  const mayRerun = action !== "dismiss" && model.mayRepair(series);
+  const rerun = mayRerun && renderButton("again", verb, () => actions.repair(series), look);
   if (action === "run" && node && node !== model.summary?.node_name) {
     const text = `Repair it on ${node}`;
     return [/^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text)];
@@ -91,10 +91,10 @@ function renderRepairs(series, model, actions) {
   const markDone = () => actions.confirm({ job, at: from, node });
   const isOneStep = series.count === 1 && job === series.job && action !== "dismiss";
   return [
-    confirm && renderButton("ok", `${nameSubject(series)} succeeded…`, markDone, guard),
+    confirm && renderButton("ok", `${nameSubject(series)} succeeded…`, markDone),
     rerun,
-    renderButton(null, "Dismiss…", () => actions.dismiss({ ...series, node }), guard),
-    !confirm && isOneStep && renderButton(null, "Done by hand…", markDone, { ...guard, quiet: true }),
+    renderButton(null, "Dismiss…", () => actions.dismiss({ ...series, node })),
+    !confirm && isOneStep && renderButton(null, "Done by hand…", markDone, { quiet: true }),
   ].filter(Boolean);
 }
 
