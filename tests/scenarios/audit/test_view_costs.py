@@ -178,7 +178,7 @@ async def test_each_page_is_that_of_the_whole_histories(fault, seed):
             store_late(fleet, rng)
         if rng.random() < 0.5:
             node = await deploy(fleet, fleet.jobs, "restart")
-        await check_pages(node, limit=rng.randint(3, 6), job="often")
+        await check_pages(node, limit=rng.randint(5, 10), job="*o*")
         query = rng.choice(({}, {"outcome": "failure,missed"}, {"from": DUE + 100, "to": DUE + 400}))
         await check_pages(node, limit=rng.randint(5, 20), **query)
 
@@ -193,6 +193,16 @@ async def test_rows_from_before_a_clock_was_set_back_are_listed_however_many_hav
         await anyio.sleep(600)
         node = await deploy(fleet, fleet.jobs, "restart") if restarts else node
         assert len(await check_pages(node, limit=5)) == len(fleet.read_stream("runs/a")) > 60
+
+
+@virtual
+async def test_rows_that_lie_behind_many_late_ones_are_listed():
+    async with Fleet(*(job(name, "* * * * * * *") for name in "ab"), state="shared").running() as fleet:
+        node = await fleet.start(wait=100.5)
+        stream = fleet.get_contents().streams["runs/a"]
+        rows = list(stream.values())
+        stream.update(zip(list(stream), [*rows[60:], *rows[:60]], strict=True))
+        assert len(await check_pages(node, limit=15)) == 2 * len(rows)
 
 
 @pytest.mark.slow
