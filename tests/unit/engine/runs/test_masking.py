@@ -33,6 +33,12 @@ def test_the_variables_in_a_runners_section_are_masked_by_their_names(section):
     assert open_mask(job).apply("abcdef 1000 None") == "[redacted] 1000 None"
 
 
+def test_a_proxy_variable_is_masked_if_it_has_a_login():
+    variables = {"HTTPS_PROXY": "http://ann:hunter22@proxy:3128", "http_proxy": "http://open:3128"}
+    text = open_mask(make_job(environment=tuple(variables.items()))).apply(" ".join(variables.values()))
+    assert ("hunter22" in text, text.endswith(" http://open:3128")) == (False, True)
+
+
 @pytest.mark.anyio
 @pytest.mark.parametrize("size", [1, 3, 7, 50, 999])
 @pytest.mark.parametrize("end", ["\n", "\r", ""])
