@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import redirect_stderr, suppress
 from dataclasses import replace
 from datetime import datetime
 
@@ -17,6 +18,7 @@ from cronstable.cli.loading import load_plugins_and_warn, warn
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.terminal import format_duration, sanitize
+from cronstable.model.definition import definitions
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.errors import PluginError
@@ -25,7 +27,12 @@ from cronstable.process.spawn import SpawnFailed, clean_signal_state
 from cronstable.system.console import hold_standard_descriptors
 from cronstable_builtin.remote.param_options import param_options, read_values
 from cronstable_builtin.trial.attempt import Trial
-from cronstable_builtin.trial.environment import build_environment, parse_variables, swap_environment
+from cronstable_builtin.trial.environment import (
+    build_environment,
+    override_variables,
+    parse_variables,
+    swap_environment,
+)
 from cronstable_builtin.trial.inputs import check_params, check_user, choose_time, load_job
 from cronstable_builtin.trial.output import open_log
 
@@ -41,7 +48,7 @@ from cronstable_builtin.trial.output import open_log
     metavar="NAME[=VALUE]",
     multiple=True,
     callback=parse_variables,
-    help="Pass on one of your variables, or set one. May be repeated.",
+    help="Pass on one of your variables, or set one. It wins over the job's own. May be repeated.",
 )
 @param_options
 @click.option("--as-me", is_flag=True, help="Ignore the job's `user` and `group`.")
@@ -66,8 +73,9 @@ def try_command(
     child is started. A terminal asks first. Ctrl-C ends the run, also on another machine.
 
     The job gets a service's environment and not yours: PATH, LANG, HOME, USER, LOGNAME and SHELL. -e adds to that,
-    also for ${VAR} in the configuration. Only this job's secrets and variables must exist. The run has its own
-    CRONSTABLE_OCCURRENCE_ID, and no fence. A job without `workingDirectory` runs in the current directory.
+    also for ${VAR} in the configuration and for SSH_AUTH_SOCK. A remote run gets only the variables that its job sets.
+    Only this job's secrets and variables must exist. The run has its own CRONSTABLE_OCCURRENCE_ID, and no fence. A job
+    without `workingDirectory` runs in the current directory.
 
     T is a time such as 2026-11-30T02:30, or a date. Without an offset it is in the job's time zone.
 
@@ -83,6 +91,7 @@ def try_command(
     plugins, environ, now = load_plugins_and_warn(warn), build_environment(passed), read_clock(context)
     callers = swap_environment(environ)
     config, job = load_job(path, name, plugins, environ, now)
+    job = override_variables(job, passed)
     if as_me:
         job = replace(job, options=replace(job.options, user=None, group=None))
     at, account = choose_time(job, when, now), check_user(job, must_switch=not dry_run)
@@ -96,12 +105,21 @@ def try_command(
         return anyio.run(_describe, trial, job, time, account)
     subject = name if at is None else f"{name}, for {time}"
     click.echo(f"This really runs {sanitize(subject)}. The run is not recorded.", err=True)
-    if not yes and os.isatty(0) and os.isatty(2) and not click.confirm("Start it?", err=True):
+    if not yes and os.isatty(0) and not _confirm():
         raise click.ClickException("not started")
     record = anyio.run(_run, trial)
     with suppress(OSError):  # The terminal may have been closed.
         _show_verdict(job, record)
     return OK if record.outcome is Outcome.SUCCESS else FAILED
+
+
+def _confirm() -> bool:
+    """Ask on the terminal, also if the output goes to a pipe or a file."""
+    try:
+        with open(0, "w", closefd=False) as terminal, redirect_stderr(sys.stderr if os.isatty(2) else terminal):
+            return click.confirm("Start it?", err=True)
+    except OSError:
+        raise click.ClickException("the terminal cannot be asked; add --yes") from None
 
 
 async def _run(trial: Trial) -> RunRecord:
@@ -128,7 +146,9 @@ def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
     options = job.options
     command = mask(job.command) if isinstance(job.command, str) else shlex.join(map(mask, job.command))
     if job.runner is not None:
-        return {"runner": job.runner, "command": command}
+        ((_, definition),) = definitions([job])
+        section = json.dumps(definition.keys.get(job.runner), indent=2, ensure_ascii=False)
+        return {"runner": job.runner, "command": command, "settings": mask(section)}
     user = os.environ.get("USER", os.geteuid()) if options.user is None else options.user
     return {
         "command": command,

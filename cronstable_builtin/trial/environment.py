@@ -6,9 +6,12 @@ import os
 import pwd
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 import click
+
+from cronstable.model.job import Job
 
 _SERVICE: Final = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 
@@ -32,6 +35,23 @@ def build_environment(passed: Mapping[str, str]) -> dict[str, str]:
         entry = pwd.getpwuid(os.geteuid())
         account = {"HOME": entry.pw_dir, "LOGNAME": entry.pw_name, "USER": entry.pw_name, "SHELL": entry.pw_shell}
     return {**_SERVICE, **account, **passed}
+
+
+def override_variables(job: Job, passed: Mapping[str, str]) -> Job:
+    """Let the ``passed`` variables win over the job's own, so that a test database replaces the real one.
+
+    A runner gets only those that its job sets, because it never passes the daemon's environment on.
+    """
+    options = job.options
+    own = dict(options.environment) | dict.fromkeys(dict(options.secret_files))
+    given = {name: value for name, value in passed.items() if job.runner is None or name in own}
+    if replaced := [name for name, value in given.items() if own.get(name, value) != value]:
+        click.echo(f"cronstable: -e replaces the job's own {', '.join(replaced)}", err=True)
+    if kept_here := [name for name in passed if name not in given]:
+        click.echo(f"cronstable: not in the job's `environment`, so not sent along: {', '.join(kept_here)}", err=True)
+    files = tuple(pair for pair in options.secret_files if pair[0] not in given)
+    environment = tuple((dict(options.environment) | given).items())
+    return replace(job, options=replace(options, environment=environment, secret_files=files))
 
 
 def swap_environment(environ: Mapping[str, str]) -> dict[str, str]:

@@ -174,6 +174,15 @@ def test_a_dry_run_shows_the_masked_work_and_starts_nothing(tmp_path):
     assert (code, (tmp_path / "ran").exists()) == (0, False)
 
 
+def test_a_passed_variable_wins_over_the_jobs_own(tmp_path):
+    (tmp_path / "vars").write_text("PORT=5432\n")
+    variables = [{"key": "HOST", "value": "production"}, {"key": "LOGIN", "fromFile": "absent"}]
+    write_jobs(tmp_path, {"command": "echo $HOST $PORT $LOGIN", "environment": variables, "env_file": "vars"})
+    code, output = run_try(tmp_path, "job", "-eHOST=test", "-ePORT=1", "-eLOGIN=me")
+    assert (code, "test 1 me" in output.splitlines()) == (0, True)
+    assert "-e replaces the job's own HOST, LOGIN" in output
+
+
 @pytest.mark.parametrize(
     ("keys", "arguments", "message"),
     [
@@ -212,7 +221,7 @@ def test_a_terminal_asks_first(tmp_path, typed, arguments, code):
     ours, theirs = pty.openpty()
     with open(ours, "wb", buffering=0) as keyboard, open(theirs, "rb") as terminal:
         keyboard.write(typed.encode())
-        assert run_try(tmp_path, "job", *arguments, stdin=terminal, stderr=terminal)[0] == code
+        assert run_try(tmp_path, "job", *arguments, stdin=terminal)[0] == code
     assert (tmp_path / "ran").exists() == (code == 0)
 
 
@@ -238,6 +247,9 @@ def test_a_request_has_the_date_and_an_identity_of_its_own(tmp_path, receiver):
     assert [run_try(tmp_path, "job", "--scheduled-at", AT, "-e", "MINE=x")[0] for _ in range(2)] == [0, 0]
     assert {body[:13] for body in receiver.bodies} == {"2025-03-31 x "}
     assert len(set(receiver.bodies)) == 2
+    shown = run_try(tmp_path, "job", "--dry-run", "-e", "MINE=x")[1]
+    assert '"contentType": "text/plain"' in shown
+    assert "not sent along: MINE" in shown
 
 
 def test_a_run_over_ssh_is_new_each_time_and_ends_with_an_interrupt(tmp_path):
@@ -259,11 +271,11 @@ def test_a_run_over_ssh_is_new_each_time_and_ends_with_an_interrupt(tmp_path):
 def test_the_export_recipe_loads_each_hour_once_across_both_clock_changes(tmp_path, free_ports):
     page = (REPO / "docs/recipes/daily-export.md").read_text(encoding="utf-8")
     recipe = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]
-    (tmp_path / "cronstable.yaml").write_text(recipe.replace("/mnt/exports", str(tmp_path)))
+    (tmp_path / "cronstable.yaml").write_text(recipe)
     (tmp_path / "_common.yaml").write_text((REPO / "example/production/cronstable.d/_common.yaml").read_text())
     with create_postgres(free_ports) as server:
         server.start()
-        variables = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": "postgres"}
+        variables = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": "postgres", "EXPORTS": str(tmp_path)}
         variables["PATH"] = f"{os.path.dirname(server.find('psql'))}:/usr/bin:/bin"
 
         def ask(database, statement):
