@@ -119,6 +119,15 @@ class RepairAdvisor:
     def _parents(self) -> set[str]:
         return {name for child in self._facts.scopes for name in self._facts.list_parents(child)}
 
+    @cached_property
+    def _across_teams(self) -> set[str]:
+        """The jobs of each chain that has a hidden job. ``backfill`` would have to start or check that job."""
+        found, facts = set(self._facts.hidden), self._facts
+        groups = [{child, *facts.list_parents(child)} for child in facts.scopes] if found else []
+        while joined := [group for group in groups if not group.isdisjoint(found) and not group <= found]:
+            found.update(*joined)
+        return found
+
     def _choose(self, history: JobHistory, series: Series) -> Repair:
         if (root := series.blocked_by) is not None and (ancestor := self._find_ancestor(history, root.job)):
             history, series = ancestor, root
@@ -233,7 +242,7 @@ class RepairAdvisor:
             return None
         kept, rows = self._facts.rows_kept, history.rows
         is_at_the_end = kept and len(rows) >= kept - kept // 10 and series.first <= rows[-kept:][0].finished_at
-        if is_at_the_end or _list_new_parents(history, series):
+        if is_at_the_end or _list_new_parents(history, series) or history.job.name in self._across_teams:
             return None
         job, last = history.job, series.last
         if series.count > MAX_BACKFILL:

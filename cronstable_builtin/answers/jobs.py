@@ -140,6 +140,7 @@ class JobExtrasJson(_Except, total=False):
     runs_note: str
     nodes: list[NodeRunsJson]
     parents: list[str]
+    hidden_descendants: list[str]
     pools: list[str]
     waiting: list[WaitingAttemptJson]
     retry: RetryJson
@@ -221,3 +222,4 @@ class DefinitionsJson(TypedDict):
     nonce: str | None
     jobs: list[DefinitionJson]
     calendars: NotRequired[JsonObject]
+    limited_to: NotRequired[Annotated[list[str], Meta(description="The `jobs` of the caller's token.")]]

@@ -278,7 +278,10 @@ class NodeClient:
         if status == http.HTTPStatus.UNAUTHORIZED and self.token is not None and self.token_source:
             raise ErrorResponse(f"{self.label}: the token in {self.token_source} was refused", status, document)
         if status != http.HTTPStatus.OK:
-            hint = f"; {self.token_hint}" if status == http.HTTPStatus.UNAUTHORIZED else ""
+            remedy = (
+                f"the proxy has sent none that is valid; {self.token_hint}" if self.proxy_login else self.token_hint
+            )
+            hint = f"; {remedy}" if status == http.HTTPStatus.UNAUTHORIZED else ""
             raise ErrorResponse(f"{self.label}: {document.get('error', f'status {status}')}{hint}", status, document)
         return cast("_Answer", document)
 

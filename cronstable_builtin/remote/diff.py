@@ -37,6 +37,7 @@ from cronstable_builtin.remote.diff_renames import (
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, node_options
 from cronstable_builtin.remote.start_options import read_node_time
+from cronstable_builtin.web.limits.job_limit import JobLimit
 
 if TYPE_CHECKING:
     from cronstable.config import Config
@@ -120,7 +121,10 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     config = require_config(path, offline=True)
     refuse_gaps(path, list_time_gaps(config, (job.name for job in config.jobs if job.options.enabled)))
     running, configured = node.get(DefinitionsJson, "/definitions"), config.job_set_id
-    difference = compare(running, config.jobs, configured, node.token, config.calendars, config.gaps)
+    if patterns := running.get("limited_to"):
+        difference = _compare_own(running, config, tuple(patterns), node.token)
+    else:
+        difference = compare(running, config.jobs, configured, node.token, config.calendars, config.gaps)
     locator = KeyLocator(config.section_files)
     losses = (
         [*_list_losses(difference, node.get_rows(JobJson, "/jobs"))] if difference.removed or difference.changed else []
@@ -136,6 +140,16 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
         for text in losses:
             click.echo(f"cronstable: warning: {sanitize(text)}", err=True)
     return DIFFERENT if difference else 0
+
+
+def _compare_own(running: DefinitionsJson, config: Config, patterns: tuple[str, ...], token: str | None) -> Difference:
+    """Compare only the jobs of a limited token, and their calendars. The job-set ID covers the others too."""
+    limit = JobLimit(patterns)
+    jobs = tuple(job for job in config.jobs if job.name in limit)
+    used = {name for job in jobs for name in job.options.calendars}
+    calendars = [each for each in config.calendars if each.name in used]
+    click.echo(f"cronstable: only the jobs of your token are compared: {sanitize(', '.join(patterns))}", err=True)
+    return compare(running, jobs, running["job_set_id"], token, calendars, config.gaps)
 
 
 def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator[str]:

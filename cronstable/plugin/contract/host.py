@@ -181,8 +181,8 @@ class HostSnapshot:
     """The value of ``notify.minNodes``, or 0."""
     actions: Actions | None = None
     """Access to the record of actions of all nodes."""
-    hidden_parents: Mapping[str, Job] = field(default_factory=lambda: MappingProxyType({}))
-    """The parents that ``jobs`` lacks, in a snapshot that is limited to some jobs. Show only their names."""
+    hidden_jobs: Mapping[str, Job] = field(default_factory=lambda: MappingProxyType({}))
+    """The parents and children that ``jobs`` lacks, in a snapshot of only some jobs. Show only their names."""
 
 
 class Host(Protocol):

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from fnmatch import fnmatchcase
 from functools import cache
+from itertools import chain
 from typing import Final
 
 from cronstable.engine.state.rules.records import make_stream_name
@@ -39,7 +40,10 @@ def fit(action: Action) -> list[Action]:
 def make_filter(
     selections: Sequence[Sequence[str]], jobs: Collection[str], get_present: Callable[[str], str]
 ) -> Callable[[Action], bool]:
-    """Return the test of ``Actions.read``. An action under a job's former name concerns that job."""
+    """Return the test of ``Actions.read``. An action under a job's former name concerns that job.
+
+    An action's pattern is matched with the configured ``jobs``, and with the selections, which may name a removed job.
+    """
 
     @cache
     def is_selected(job: str) -> bool:
@@ -48,7 +52,7 @@ def make_filter(
 
     @cache
     def reaches(pattern: str) -> bool:
-        return any(fnmatchcase(name, pattern) and is_selected(name) for name in jobs)
+        return any(fnmatchcase(name, pattern) and is_selected(name) for name in chain(jobs, *selections))
 
     return lambda action: not selections or any(map(is_selected, action.jobs)) or any(map(reaches, action.patterns))
 

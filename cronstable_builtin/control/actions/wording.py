@@ -5,6 +5,7 @@ Parameters and idempotency keys are left out, because they may be secret.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, assert_never
 
@@ -21,6 +22,7 @@ from cronstable.plugin.contract.commands import (
     Pause,
     PauseJobs,
     Refused,
+    Rerun,
     RerunJobs,
     RerunOccurrence,
     Resume,
@@ -38,12 +40,15 @@ def add_command(blank: Action, command: Command) -> Action:
     """Return the action of a command. ``blank`` has its time, its node and its sender."""
     match command:
         case StartRun():
-            detail = "" if command.scheduled_at is None else f"for {_format_time(command.scheduled_at)}"
+            detail = _name_times([command.scheduled_at])
             return replace(blank, kind="start", jobs=(command.job,), forced=command.force, detail=detail)
         case RerunOccurrence():
-            return replace(blank, kind="rerun", jobs=(command.job,), forced=command.force, detail=_place(command.node))
+            detail = f"{_name_times([command.scheduled_at])} {_place(command.node)}".strip()
+            return replace(blank, kind="rerun", jobs=(command.job,), forced=command.force, detail=detail)
         case RerunJobs():
-            return replace(blank, kind="rerun", jobs=tuple(dict.fromkeys(each.job for each in command.occurrences)))
+            jobs = tuple(dict.fromkeys(each.job for each in command.occurrences))
+            detail = _name_times(each.scheduled_at for each in command.occurrences)
+            return replace(blank, kind="rerun", jobs=jobs, detail=detail)
         case DismissOccurrences():
             kind, by = "confirm" if command.succeeded else "dismiss", replace(blank.by, reason=command.reason)
             return replace(blank, kind=kind, by=by, jobs=(command.job,), detail=_place(command.node))
@@ -68,6 +73,11 @@ def _add_jobs(action: Action, command: Pause | PauseJobs | Resume | ResumeJobs) 
     if isinstance(command, Pause | Resume):
         return replace(action, jobs=(command.job,))
     return replace(action, jobs=command.jobs, patterns=command.patterns)
+
+
+def _name_times(times: Iterable[int | None]) -> str:
+    known = sorted(set(filter(None, times)))
+    return f"for {' to '.join(map(_format_time, dict.fromkeys(known[:1] + known[-1:])))}" if known else ""
 
 
 def _place(node: str | None) -> str:
@@ -102,10 +112,10 @@ def _describe_done(command: Command, done: Done) -> str | None:
         detail = f"run {done.detail}" if isinstance(command, StartRun) else count
     if done.cancelled is not None and (waiting := sum(each.waiting for each in done.cancelled.nodes)):
         detail = f"{detail} and {format_count(waiting, 'waiting attempt')}"
-    if done.reruns:
-        detail = f"{format_count(len(done.reruns), 'occurrence')} from {_format_time(done.reruns[0].scheduled_at)}"
+    if reruns := _list_reruns(done):
+        detail = f"{format_count(len(reruns), 'occurrence')} from {_format_time(reruns[0].scheduled_at)}"
     if left_out := sum(isinstance(each, Refused) for each in done.outcomes):
-        detail = f"{left_out} left out"
+        detail = ", ".join(filter(None, (detail, f"{left_out} left out")))
     if done.dismissed:
         count = format_count(sum(each.count for each in done.dismissed), "occurrence")
         detail = f"{count} from {_format_time(done.dismissed[0].first)}"
@@ -114,10 +124,11 @@ def _describe_done(command: Command, done: Done) -> str | None:
 
 def list_affected(outcome: CommandOutcome | None) -> list[str]:
     """Return the jobs that a command has rerun or given up, including the descendants."""
-    if not isinstance(outcome, Done):
-        return []
-    parts = (name for each in outcome.outcomes for name in list_affected(each))
-    return [*(each.job for each in outcome.reruns), *outcome.blocked, *parts]
+    return [*(each.job for each in _list_reruns(outcome)), *outcome.blocked] if isinstance(outcome, Done) else []
+
+
+def _list_reruns(done: Done) -> list[Rerun]:
+    return [each for part in (done, *done.outcomes) if isinstance(part, Done) for each in part.reruns]
 
 
 def format_log_line(action: Action, *, is_group: bool) -> str:

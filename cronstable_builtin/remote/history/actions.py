@@ -16,7 +16,7 @@ from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 DEFAULT_COUNT: Final = 20
 COUNT_IN_PERIOD: Final = 1000
 NAMES_SHOWN: Final = 5
-_HEADINGS: Final = ("TIME", "WHO", "ACTION", "JOBS", "NODE", "RESULT", "REASON")
+_HEADINGS: Final = ("TIME", "WHO", "ACTION", "JOBS", "NODE", "REASON", "RESULT")
 
 
 @click.command("actions", epilog=EPILOG)
@@ -75,6 +75,6 @@ def _format_action(row: ActionJson) -> list[Cell]:
         Cell(sanitize(what)),
         Cell(sanitize(", ".join(names[:NAMES_SHOWN]) + more)),
         Cell(sanitize(row.get("node"))),
-        Cell(sanitize(": ".join(filter(None, (outcome, row.get("result"))))), "" if outcome == "done" else WARNING),
         Cell(sanitize(row.get("reason"))),
+        Cell(sanitize(": ".join(filter(None, (outcome, row.get("result"))))), "" if outcome == "done" else WARNING),
     ]

@@ -104,6 +104,13 @@ def backfill_command(
     has_own_params = bool(check_params(node, entry, params))
     if with_children and has_own_params:
         raise click.UsageError("no job follows a run with parameters of its own; leave out -p or --with-children")
+    if hidden := ", ".join(map(sanitize, entry.get("hidden_descendants", ()))):
+        text = (
+            f"your token does not reach {hidden}, which must run after {job}; `cronstable rerun --to-repair` runs all"
+        )
+        if with_children:
+            raise click.ClickException(text)
+        _warn(text)
     span = _parse_range(entry, (first, last), timer.now())
     planner, options = Planner(node, timer.now(), force=force), _Options(parallel, dry_run, keep_going, force)
     times = _list_times(account := planner.open_account(job), span, choose_shown_zone(entry))

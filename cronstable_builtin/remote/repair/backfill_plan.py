@@ -156,7 +156,13 @@ class Planner:
         """Return why a time must not run yet, ``NEEDLESS`` if it never has to, or None."""
         unmet = None
         for name, when, account in parents:
-            due, judged = account.find_newest(at) or (None, None)
+            try:
+                due, judged = account.find_newest(at) or (None, None)
+            except ErrorResponse as error:
+                if error.status != HTTPStatus.NOT_FOUND:
+                    raise
+                remedy = "`cronstable rerun --to-repair` leaves that check to the node"
+                raise NodeError(f"the parent {name} is not among your token's jobs; {remedy}") from None
             has_succeeded = (judged is not None and judged.standing is Standing.DONE) or due in self.planned.get(
                 name, ()
             )

@@ -83,6 +83,15 @@ def describe_admission(scopes: Sequence[RuleScope], waiting: Waiting) -> JobExtr
     return fields
 
 
+def list_hidden_descendants(snapshot: HostSnapshot, job: str) -> list[str]:
+    """Return the jobs that come after ``job``, and that a limited token does not reach."""
+    reached = [job] if snapshot.hidden_jobs else []
+    for parent in reached:
+        children = (name for name, own in snapshot.scopes.items() if any(parent in each.parents for each in own))
+        reached += [name for name in children if name not in reached]
+    return [name for name in reached if name in snapshot.hidden_jobs]
+
+
 def _describe_attempt(node: str, waiting: WaitingAttempt) -> WaitingAttemptJson:
     return {
         "node": node,

@@ -54,6 +54,8 @@ class DefinitionEndpoints:
         nonce = self._context.host.ids.token(NONCE_BYTES) if caller.authenticated and CONTROL in caller.scopes else None
         key = None if nonce is None else sealing_key(caller.secret, nonce)
         head = DefinitionsJson(node_name=snapshot.node_name, job_set_id=snapshot.job_set_id, nonce=nonce, jobs=[])
+        if caller.jobs:
+            head["limited_to"] = [*caller.jobs]
         body = await self._context.host.threads.run(
             lambda: _encode_definitions(head, jobs, calendars, key), timeout=RENDER_TIMEOUT, lane=lane
         )

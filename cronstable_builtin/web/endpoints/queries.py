@@ -121,6 +121,8 @@ class QueryEndpoints:
         waiting = admission.find_waiting(snapshot, node).get(job.name, ())
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
         entry |= describe_health(make_judge(snapshot, node), job, snapshot.node_name)
+        if hidden := admission.list_hidden_descendants(snapshot, job.name):
+            entry["hidden_descendants"] = hidden
         cluster_runs.add_job_runs(entry, job, runs, coverage)
         admission.add_retries(entry, admission.find_retries(snapshot, node).get(job.name, ()))
         return respond_json(entry)

@@ -32,6 +32,7 @@ from cronstable.api import (
     StartRun,
     Undrain,
 )
+from cronstable_builtin.web.documents.admission import list_hidden_descendants
 from cronstable_builtin.web.documents.cluster_runs import get_job_runs
 from cronstable_builtin.web.limits.job_limit import JobLimit
 from cronstable_builtin.web.limits.services import Limited
@@ -111,12 +112,8 @@ class LimitedHost(Limited):
 
     def _refuse_force(self, command: RerunOccurrence) -> Refused | None:
         """A forced rerun repeats the descendants that have succeeded, so all of them must be the token's."""
-        scopes, reached = self.snapshot().scopes, [command.job] if command.force else []
-        for parent in reached:
-            children = (name for name, own in scopes.items() if any(parent in each.parents for each in own))
-            reached += [name for name in children if name not in reached]
-        if other := next((name for name in reached if name not in self._limit), None):
-            return Refused(f"a forced rerun can repeat the work of {other}, so it needs a token for that job too")
+        if command.force and (others := list_hidden_descendants(self.snapshot(), command.job)):
+            return Refused(f"a forced rerun can repeat the work of {others[0]}, so it needs a token for that job too")
         return None
 
     def _limit_outcome(self, outcome: CommandOutcome) -> CommandOutcome:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from itertools import chain
 from typing import Any, ClassVar
 
 from cronstable.api import Action, Actions, ClusterRuns, Histories, JobHistory, Member
@@ -71,10 +72,12 @@ class LimitedActions(Limited):
     ) -> tuple[Sequence[Action], Sequence[str]]:
         """Return the actions that concern the token's jobs, whoever has sent them."""
         found, problems = await self._whole.read(since, before, limit, *selections, self._limit.patterns)
-        return [*map(self._narrow, found)], problems
+        # A selection may name a removed job.
+        known = dict.fromkeys(self._limit.select(chain(self._jobs, *selections, self._limit.patterns)))
+        return [self._narrow(each, known) for each in found], problems
 
-    def _narrow(self, action: Action) -> Action:
-        names, patterns = self._limit.narrow(action.patterns, self._jobs if action.patterns else ())
+    def _narrow(self, action: Action, known: Collection[str]) -> Action:
+        names, patterns = self._limit.narrow(action.patterns, known if action.patterns else ())
         jobs = tuple(dict.fromkeys((*self._limit.select(action.jobs), *names)))
         # The result may count or name other jobs.
         result = action.result if (jobs, patterns) == (action.jobs, action.patterns) else ""

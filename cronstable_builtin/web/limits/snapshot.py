@@ -30,7 +30,7 @@ class SnapshotLimiter:
         self._limit = limit
         self._inputs: tuple[object, object] = None, None
         self._jobs: Mapping[str, Job] = {}
-        self._parents: Mapping[str, Job] = {}
+        self._hidden: Mapping[str, Job] = {}
         self._scopes: Mapping[str, tuple[RuleScope, ...]] = {}
 
     def limit(self, whole: HostSnapshot) -> HostSnapshot:
@@ -50,7 +50,7 @@ class SnapshotLimiter:
         return HostSnapshot(
             **fields,
             jobs=self._jobs,
-            hidden_parents=self._parents,
+            hidden_jobs=self._hidden,
             scopes=self._scopes,
             paused=paused | limit.keep(whole.paused),
             calendars=tuple(each for each in whole.calendars if each.name in used),
@@ -72,8 +72,8 @@ class SnapshotLimiter:
             for name, scopes in whole.scopes.items()
             if any(each.parents for each in scopes)
         }
-        parents = {parent for scopes in links.values() for each in scopes for parent in each.parents}
-        self._parents = {name: whole.jobs[name] for name in parents - self._jobs.keys() if name in whole.jobs}
+        linked = {parent for scopes in links.values() for each in scopes for parent in each.parents} | links.keys()
+        self._hidden = {name: whole.jobs[name] for name in linked - self._jobs.keys() if name in whole.jobs}
         self._scopes = links | self._limit.keep(whole.scopes)
 
     def _limit_fleet(self, fleet: FleetReport) -> FleetReport:

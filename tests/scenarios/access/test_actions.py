@@ -131,6 +131,17 @@ async def test_a_renamed_job_keeps_its_actions():
 
 
 @virtual
+async def test_a_removed_job_keeps_the_actions_of_a_pattern():
+    async with StoreSite(*JOBS, tokens=TOKENS).running() as site:
+        node = await site.start(wait=10)
+        await site.ask(node, "ops", "/pause", {"patterns": ["*-cache"]})
+        await node.reload(JOBS[1])
+        for token, shown in (("ops", "*-cache"), ("web", "web-cache")):
+            actions = (await site.ask(node, token, "/actions?job=web-cache", headers=ANN)).json["actions"]
+            assert ("pause", "ops", shown, "") in summarize(actions)
+
+
+@virtual
 async def test_frequent_starts_push_out_only_the_same_tokens_starts(monkeypatch):
     monkeypatch.setattr(records, "KEPT", 5)
     async with StoreSite(*JOBS, tokens=TOKENS).running() as site:

@@ -1,10 +1,18 @@
 """What a limited token may do, also where a chain or a pool connects two teams."""
 
+from types import SimpleNamespace
+
 import anyio
 import pytest
 
+from cronstable_builtin.web.limits.host import limit_host
+from cronstable_builtin.web.limits.job_limit import JobLimit
+from cronstable_builtin.web.server.app import Api
+from cronstable_builtin.web.server.auth import Caller
+from cronstable_builtin.web.settings import ALL_SCOPES, WebSettings
 from tests.daemons import DUE, virtual
 from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, job
+from tests.terminal import type_in
 
 TOKENS = {
     "admin": CONTROL,
@@ -88,6 +96,47 @@ async def test_a_child_of_another_team_is_blocked_alike_and_follows_the_parents_
         await anyio.sleep(20)
         assert (forced.status, len(site.starts)) == (409, 3)
         assert "web-report" in forced.json["error"]
+
+
+async def type_as(team, node, line):
+    """Run a command with the token of a team."""
+    patterns = tuple(TOKENS[team]["jobs"])
+    guard = SimpleNamespace(find_caller=lambda _: Caller(team, ALL_SCOPES, True, jobs=patterns))
+    node.api = Api(limit_host(node.host, JobLimit(patterns)), WebSettings(listen=()), guard, None)
+    return await type_in(node, line)
+
+
+@virtual
+async def test_the_printed_repair_of_a_chain_across_teams_runs_all_of_it():
+    first = job("billing-invoice", "* * * * *", onMissed="run-all")
+    async with StoreSite(
+        first, CHAIN[1], job("billing-mail", None, after="web-report"), tokens=TOKENS
+    ).running() as site:
+        site.failing, node = {"billing-invoice"}, await site.start()
+        await site.wait_until(125)
+        await site.ask(node, "billing", "/jobs/billing-invoice/pause", {})
+        site.failing, span = set(), "--from 2027-01-15T08:00Z --to 2027-01-15T08:02Z"
+        refused = await type_as("billing", node, f"backfill billing-invoice {span} --with-children")
+        assert (refused.code, "does not reach web-report" in refused.text, len(site.starts)) == (1, True, 3)
+        refused = await type_as("web", node, f"backfill web-report {span}")
+        assert (refused.code, "billing-invoice is not among your token's jobs" in refused.text) == (1, True)
+        await site.ask(node, "billing", "/jobs/billing-invoice/resume", {})
+        assert (await type_as("billing", node, "audit --to-repair")).commands[0].startswith("rerun billing-invoice")
+        assert (await type_as("billing", node, "rerun --to-repair --yes")).code == 0
+        assert [start.at - DUE for start in site.starts if start.job == "billing-mail"] == [0, 60, 120]
+        actions, _ = await site.list_actions(node, "web")
+        assert [each["detail"] for each in actions] == [f"for 2027-01-15T08:0{minute}:00Z" for minute in range(3)]
+
+
+@virtual
+async def test_diff_compares_only_the_tokens_jobs():
+    async with StoreSite(*({**each, "workingDirectory": "/"} for each in CHAIN), tokens=TOKENS).running() as site:
+        node, path = await site.start(), site.directory / "a.yaml"
+        same = await type_as("web", node, f"diff {path}")
+        assert (same.code, "only the jobs of your token are compared: web-*, sitemap" in same.text) == (0, True)
+        path.write_text(path.read_text().replace("run ", "other "))
+        changed = await type_as("web", node, f"diff {path}")
+        assert (changed.code, "~ web-report" in changed.text, "billing" in changed.text) == (3, True, False)
 
 
 @virtual
