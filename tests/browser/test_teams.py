@@ -63,6 +63,7 @@ def test_a_team_sees_its_jobs_and_only_the_names_of_others(open_as):
     blocked = page.locator('[data-name="web-report"]')
     expect(blocked).to_contain_text("Your token does not reach db-dump")
     expect(blocked.get_by_role("button", name=CONTROLS)).to_have_text(["Dismiss…"])
+    expect(page.get_by_role("button", name="Rerun all…")).to_be_hidden()
     blocked.get_by_role("button", name="web-report", exact=True).click()
     page.get_by_role("tab", name="Flow").click()
     drawer = page.locator("#drawer")

@@ -11,6 +11,7 @@ from cronstable.api import (
     ConcurrencyPolicy,
     Decided,
     Done,
+    HostSnapshot,
     Job,
     OccurrenceStatus,
     Refused,
@@ -35,6 +36,7 @@ from cronstable_builtin.answers.actions import (
     StartWarningJson,
 )
 from cronstable_builtin.answers.requests import DismissJson, ReasonJson, RerunJobsJson, RerunJson, StartJson
+from cronstable_builtin.web.documents.admission import list_hidden_descendants
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
 from cronstable_builtin.web.endpoints.start_request import (
@@ -120,18 +122,19 @@ class ActionEndpoints:
     async def _rerun(self, request: web.Request) -> web.Response:
         command = await parse_rerun(request)
         done = await self._context.run_command(request, command)
-        return respond_json(_describe_plan(command, done, dry_run=command.dry_run))
+        return respond_json(_describe_plan(self._context.host.snapshot(), command, done, dry_run=command.dry_run))
 
     @post("/rerun", "Repeat the failed occurrences of several jobs", RerunBatchJson, 400, 404, body=RerunJobsJson)
     async def _rerun_jobs(self, request: web.Request) -> web.Response:
         batch = await parse_reruns(request)
         done = await self._context.run_command(request, batch)
+        snapshot = self._context.host.snapshot()
         reruns, left_out = list[RerunsJson](), list[RefusedRerunJson]()
         for command, outcome in zip(batch.occurrences, done.outcomes, strict=True):
             if isinstance(outcome, Refused):
                 left_out.append({**_name_job(command), "reason": outcome.reason, "temporary": outcome.temporary})
             elif isinstance(outcome, Done) and outcome.reruns:
-                reruns.append(_describe_plan(command, outcome, dry_run=batch.dry_run))
+                reruns.append(_describe_plan(snapshot, command, outcome, dry_run=batch.dry_run))
         return respond_json(RerunBatchJson(dry_run=batch.dry_run, reruns=reruns, left_out=left_out))
 
     @post("/jobs/{name}/dismiss", "Give up or confirm occurrences", DismissedJson, 400, 404, 409, 503, body=DismissJson)
@@ -169,7 +172,7 @@ def _name_job(command: RerunOccurrence) -> RerunTargetJson:
     return {"job": command.job, "node": command.node} if command.node else {"job": command.job}
 
 
-def _describe_plan(command: RerunOccurrence, done: Done, *, dry_run: bool) -> RerunsJson:
+def _describe_plan(snapshot: HostSnapshot, command: RerunOccurrence, done: Done, *, dry_run: bool) -> RerunsJson:
     plan: RerunsJson = {**_name_job(command), "dry_run": dry_run, "occurrences": [*map(_describe_rerun, done.reruns)]}
     if done.spared:
         plan["spared"] = [*map(_describe_rerun, done.spared)]
@@ -177,7 +180,9 @@ def _describe_plan(command: RerunOccurrence, done: Done, *, dry_run: bool) -> Re
         plan["refusal"] = done.message
     if done.repeats:
         plan["repeats"] = True
-    if warning := _warn_of_repeats(done):
+    hidden = ", ".join(list_hidden_descendants(snapshot, command.job))
+    notes = _warn_of_repeats(done), hidden and f"it may also start {hidden}, which your token does not reach"
+    if warning := "; ".join(filter(None, notes)):
         plan["warning"] = warning
     return plan
 

@@ -39,7 +39,7 @@ const LEASE_LABELS = {
 };
 
 /** Return the label, colour tone and icon for this node's role. */
-export function describeRole({ cluster, contact }) {
+export function describeRole({ cluster, contact, isBalanced }) {
   if (!cluster) return { text: "", tone: "dim", icon: "waiting" };
   if (!contact.ok && cluster.enabled) return { text: "leader not known", tone: "dim", icon: "unknown" };
   if (cluster.conditions?.some(({ reason }) => reason === "stopping")) {
@@ -57,7 +57,7 @@ export function describeRole({ cluster, contact }) {
   if (cluster.conditions?.some(({ reason }) => reason === "drained") && cluster.leader && !cluster.is_leader) {
     return { text: `drained, ${cluster.leader} leads`, tone: "warn", icon: "paused" };
   }
-  if (cluster.is_leader) return { text: "this node leads", tone: "good", icon: "star" };
+  if (cluster.is_leader && !isBalanced) return { text: "this node leads", tone: "good", icon: "star" };
   return cluster.leader
     ? { text: `${cluster.leader} leads`, tone: "run", icon: "star" }
     : { text: "no leader", tone: "bad", icon: "warn" };

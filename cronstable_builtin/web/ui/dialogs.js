@@ -157,7 +157,7 @@ export function askRerun(name, { node, occurrences, spared = [], warning, repeat
   const reason = createReasonField();
   const body = [
     h("p", {}, first.status === "pending" ? "The retry starts now: " : "This runs again: ", describe(first)),
-    h("p", {}, later.length ? "These follow in order:" : "No other job follows it."),
+    h("p", {}, later.length ? "These follow in order:" : warning ? "" : "No other job follows it."),
     later.length
       ? h(
           "ul",

@@ -49,12 +49,12 @@ export class Model extends EventTarget {
   rights = new Rights(); // replaced whenever the caller changes
   reasons = null; // explanations by reason code; null until loaded
   handover = null; // occurrences started late or skipped during handovers, newest first; null until loaded
-  isBalanced = false; // true once a second node has answered at the page's address
   showsHandover = false; // true while a view shows them
   transitions = []; // changes of leadership and quorum since the page was opened, newest first
   contact = { ok: true, since: now(), streaming: false, reason: "", isDenied: false };
   version = 0; // incremented whenever a job changes
   #api;
+  #sawOtherNode = false; // true once a second node has answered at the page's address
   #stale = new Set();
   #locked = false;
   #hasAsked = false; // the first GET /whoami has ended
@@ -125,6 +125,12 @@ export class Model extends EventTarget {
   /** Return true for a job of which the token gets only the name, such as a parent that another team owns. */
   isForeign(name) {
     return this.rights.limit !== null && !this.jobs.has(name);
+  }
+
+  /** Whether the next request may reach another node than the last, as behind a sign-in proxy. */
+  get isBalanced() {
+    const names = new Set([this.cluster?.node_name, this.summary?.node_name].filter(Boolean));
+    return this.#sawOtherNode || names.size > 1 || Boolean(this.cluster?.enabled && this.rights.caller?.user);
   }
 
   /** Return true if an undone series needs the rerun of an ancestor that is not the token's. */
@@ -308,7 +314,7 @@ export class Model extends EventTarget {
     const current = await this.#api.get("cluster");
     const before = this.cluster;
     this.cluster = current;
-    this.isBalanced ||= Boolean(before?.node_name && current.node_name) && before.node_name !== current.node_name;
+    this.#sawOtherNode ||= Boolean(before?.node_name && current.node_name) && before.node_name !== current.node_name;
     if (before) this.#recordTransitions(before, current);
     this.#notify("cluster");
   }

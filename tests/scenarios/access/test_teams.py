@@ -87,6 +87,7 @@ async def test_a_child_of_another_team_is_blocked_alike_and_follows_the_parents_
         site.failing, site.script = set(), lambda process: None
         rerun = await site.ask(node, "billing", "/jobs/billing-invoice/rerun", NIGHT)
         assert [each["job"] for each in rerun.json["occurrences"]] == ["billing-invoice"]
+        assert rerun.json["warning"] == "it may also start web-report, which your token does not reach"
         await anyio.sleep(20)
         assert [(start.job, start.at) for start in site.starts[1:]] == [("billing-invoice", DUE), ("web-report", DUE)]
         ((action,), _) = await site.list_actions(node, "web")

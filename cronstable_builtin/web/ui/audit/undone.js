@@ -60,7 +60,7 @@ export function renderSeries(series, model, actions, { withName = false, withCom
       {},
       h("p", {}, heading),
       h("p", { class: "dim" }, facts.filter(Boolean).join(" ")),
-      withCommand && h("code", { class: "block" }, repair.command),
+      withCommand && !model.needsOtherTeam(series) && h("code", { class: "block" }, repair.command),
     ),
     h(
       "div",

@@ -51,7 +51,8 @@ export class IncidentList {
   }
 
   #canRerunTogether(incidents) {
-    return this.#model.rights.mayControl && incidents.reduce((sum, { job }) => sum + (job.to_repair ?? 0), 0) > 1;
+    const own = incidents.filter(({ job }) => !job.next_repair || this.#model.mayRepair(job.next_repair));
+    return this.#model.rights.mayControl && own.reduce((sum, { job }) => sum + (job.to_repair ?? 0), 0) > 1;
   }
 
   #drawCards() {
