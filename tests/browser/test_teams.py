@@ -123,7 +123,7 @@ def test_a_job_lists_who_has_done_what_and_why(teams, open_as):
     page.locator("#drawer").get_by_role("button", name="Rerun…").click()
     page.get_by_label("Reason (optional)").fill("disk replaced")
     confirm(page, "Rerun")
-    expect(newest).to_contain_text("Rerun by webReason: disk replaced")
+    expect(newest).to_contain_text(re.compile(r"Rerun by web · for \S+ZReason: disk replaced"))
 
 
 def test_an_incomplete_list_of_actions_says_so(open_as, mock_response):

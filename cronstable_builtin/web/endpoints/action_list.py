@@ -10,7 +10,7 @@ from aiohttp import web
 from cronstable.api import Action
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_builtin.web.documents.as_json import format_time
-from cronstable_builtin.web.endpoints.periods import _ANY_SINCE, _PERIOD, _parse_period
+from cronstable_builtin.web.endpoints.periods import ANY_SINCE, PERIOD, parse_period
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import fail, mark_truncated, parse_limit
 from cronstable_builtin.web.server.routes import Query, get
@@ -27,11 +27,9 @@ class ActionListEndpoint:
     def __init__(self, context: ApiContext) -> None:
         self._context = context
 
-    @get(
-        "/actions", "List who has done what, when and why", ActionsJson, 400, 404, query=(*_PERIOD, _ANY_SINCE, _LIMIT)
-    )
+    @get("/actions", "List who has done what, when and why", ActionsJson, 400, 404, query=(*PERIOD, ANY_SINCE, _LIMIT))
     async def _get_actions(self, request: web.Request) -> web.Response:
-        first, last = _parse_period(request, self._context.wall, None)
+        first, last = parse_period(request, self._context.wall, None)
         limit, jobs = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT), request.query.getall("job", [])
         if (record := (await self._context.refresh_runs()).actions) is None:
             fail(404, "this host keeps no record of actions")

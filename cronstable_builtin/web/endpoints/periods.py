@@ -48,7 +48,7 @@ MAX_ERROR_LENGTH: Final = 300
 
 _TEXT: Final = {"type": "string"}
 _SINCE: Final = "Begin so many seconds before now"
-_PERIOD: Final = (
+PERIOD: Final = (
     Query("job", "A job's name or a glob pattern; may be repeated", _TEXT),
     Query("from", "Begin at this time, in RFC 3339 or Unix seconds", _TEXT),
     Query("to", "End with this time, in RFC 3339 or Unix seconds", _TEXT),
@@ -61,10 +61,10 @@ _OF_AUDIT: Final = (
         "each", "List up to N single occurrences of each job", {"type": "integer", "minimum": 1, "maximum": MAX_EACH}
     ),
 )
-_ANY_SINCE: Final = Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999})
-_OF_REPAIRS: Final = (_ANY_SINCE, *(each for each in (*_PERIOD, *_OF_AUDIT) if each.name in ("job", "without", "from")))
+ANY_SINCE: Final = Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999})
+_OF_REPAIRS: Final = (ANY_SINCE, *(each for each in (*PERIOD, *_OF_AUDIT) if each.name in ("job", "without", "from")))
 _FILTERS: Final = (
-    _ANY_SINCE,
+    ANY_SINCE,
     Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
     Query("run", "Only the run with this ID", _TEXT),
     Query("before", "The `next` of the previous page", _TEXT),
@@ -80,9 +80,9 @@ class PeriodEndpoints:
         self._context = context
         self._reads = anyio.Semaphore(READS_AT_ONCE)
 
-    @get("/audit", "Say which occurrences of a period are done", AuditJson, 400, 404, 504, query=(*_PERIOD, *_OF_AUDIT))
+    @get("/audit", "Say which occurrences of a period are done", AuditJson, 400, 404, 504, query=(*PERIOD, *_OF_AUDIT))
     async def _get_audit(self, request: web.Request) -> web.Response:
-        first, last = _parse_period(request, self._context.wall, DAY)
+        first, last = parse_period(request, self._context.wall, DAY)
         cuts, each = _parse_cuts(request), parse_number(request, "each", 1, MAX_EACH)
         if last - first >= MAX_DAYS * DAY and each is None:
             fail(400, f"an audit covers at most {MAX_DAYS} days; choose a shorter period")
@@ -107,13 +107,13 @@ class PeriodEndpoints:
             document.undone.errors = await _read_errors(logs, document.undone.list_failures())
         return await self._context.respond_from_thread(lambda: ToRepairJson(**document.describe(), **unmatched))
 
-    @get("/audit/repair-plan", "Plan the reruns of what is to repair", RepairPlanJson, 400, 404, 504, query=_PERIOD[:1])
+    @get("/audit/repair-plan", "Plan the reruns of what is to repair", RepairPlanJson, 400, 404, 504, query=PERIOD[:1])
     async def _get_repair_plan(self, request: web.Request) -> web.Response:
         document, _ = await self._read_to_repair(request, PLANNED_PER_JOB)
         return await self._context.respond_from_thread(document.describe_plan)
 
     async def _read_to_repair(self, request: web.Request, each: int | None) -> tuple[ToRepairDocument, UnmatchedJson]:
-        first, last = _parse_period(request, self._context.wall, DAY)
+        first, last = parse_period(request, self._context.wall, DAY)
         snapshot = await self._context.refresh_runs()
         names, unmatched = await self._select_with_removed(request, add_removed(snapshot))
         document = ToRepairDocument(snapshot, names, first, each)
@@ -137,9 +137,9 @@ class PeriodEndpoints:
         names = [name for name in _select_jobs(request, jobs) if name not in without]
         return names, {"unmatched": unmatched} if unmatched else {}
 
-    @get("/runs", "List the runs and skips of all jobs", RunListJson, 400, 404, 504, query=(*_PERIOD, *_FILTERS))
+    @get("/runs", "List the runs and skips of all jobs", RunListJson, 400, 404, 504, query=(*PERIOD, *_FILTERS))
     async def _get_runs(self, request: web.Request) -> web.Response:
-        first, last = _parse_period(request, self._context.wall, None)
+        first, last = parse_period(request, self._context.wall, None)
         wanted = RunFilter(
             first,
             last + 1 if "to" in request.query else math.inf,
@@ -206,7 +206,7 @@ def _select_jobs(request: web.Request, jobs: Collection[str]) -> list[str]:
     return [name for name in jobs if name in chosen or not patterns]
 
 
-def _parse_period(request: web.Request, now: float, default_length: int | None) -> tuple[int, int]:
+def parse_period(request: web.Request, now: float, default_length: int | None) -> tuple[int, int]:
     """Return the first and the last second of the period, which ends now at the latest. Fail with 400."""
     since = parse_number(request, "since", 1, 999_999_999)
     first, last = parse_time(request, "from"), parse_time(request, "to")
