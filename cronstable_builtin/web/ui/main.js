@@ -156,7 +156,7 @@ function renderDenial({ version, contact: { reason, since } }) {
   return [
     h("b", {}, "Access is refused: "),
     `${reason}. `,
-    version > 0 && ["The grey data is from ", renderTime(since, formatClock(since)), ". "],
+    version > 0 && ["The grey data was fetched at ", renderTime(since, formatClock(since)), ". "],
     renderButton(null, "Reload and sign in", () => location.reload()),
   ];
 }
