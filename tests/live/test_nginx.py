@@ -15,6 +15,7 @@ import pytest
 from tests.integration.daemon import wait_until
 from tests.live.fleet import get
 from tests.live.mesh import Certificates, Mesh
+from tests.packaging.pages import read_blocks
 
 pytestmark = pytest.mark.integration
 
@@ -103,6 +104,7 @@ def site(request, make_fleet, tmp_path, free_ports):
 def test_people_and_pipelines_use_the_cluster_at_one_address(site):
     check_waiting(site)
     check_sign_in(site)
+    check_the_manual(site)
 
 
 def check_waiting(site):
@@ -134,3 +136,13 @@ def check_sign_in(site):
     assert [pause("https://other.example.com"), pause(PUBLIC_URL)] == [403, 200]
     wait_until(lambda: "bob via web" in site.ask("GET", "/actions", "alice").text, 30, "the record of the pause")
     assert "alice" not in site.ask("GET", "/actions", "alice").text
+
+
+def check_the_manual(site):
+    (block,) = read_blocks("docs/install/proxy.md")["Using it"]
+    script = block.replace("cron.example.com", f"127.0.0.1:{site.port}").replace("PASSWORD", "pw")
+    (site.directory / "ci-token").write_text("token-of-ci")
+    site.fleet.stamps.touch()
+    environ = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "SSL_CERT_FILE": site.ca}
+    subprocess.run(["sh", "-ec", script], cwd=site.directory, env=environ, check=True, timeout=120)
+    wait_until(lambda: "alice via ops" in site.ask("GET", "/actions", "alice").text, 30, "the record of the pause")

@@ -28,6 +28,7 @@ TESTED = {
     "packages.md": {*SOURCES, "Building packages", "Checking the installation"},
     "one-machine.md": {"Install", "Configure"},  # the second in test_image.py
     "once.md": set(),
+    "proxy.md": {"Using it"},  # test_nginx.py
     "kubernetes.md": {"Install", "See a run", "Changing jobs", "Token"},  # test_chart.py, test_on_kubernetes.py
     "production.md": set(read_blocks("docs/install/production.md")),  # test_production.py checks that it runs them all
     "by-hand.md": set(read_blocks("docs/install/by-hand.md")),  # and these

@@ -15,6 +15,7 @@ from cronstable.model.redaction import MASK, Mask, find_secret_sources, is_secre
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger, merge_rows
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import DUE, Fleet, Node, make_job
+from tests.masks import delete_after_load
 
 pytestmark = pytest.mark.smoke
 
@@ -277,8 +278,8 @@ def test_output_whose_secrets_cannot_be_looked_up_is_not_kept(tmp_path):
 
     async def scenario(fleet):
         fleet.stdout = "hunter22"
+        delete_after_load(fleet, tmp_path / "gone")
         node = await fleet.start()
-        (tmp_path / "gone").unlink()
         await node.once()
         assert fleet.read_stream("logs/job") == []
         assert node.logged(f"job job: only this log gets the output: {tmp_path / 'gone'} cannot be read")
@@ -306,8 +307,8 @@ def test_secrets_rotated_during_a_run_are_still_masked(tmp_path, readable):
         env_file.write_text("APP_PASSWORD=swordfish\n")
         await anyio.sleep(2)
         texts = [record["stdout"] for record in fleet.read_stream("logs/job")]
-        assert texts == ([f"{MASK} then {MASK}\n"] if readable else [])
-        assert bool(node.logged("only this log gets the output")) is not readable
+        assert texts == [f"{MASK} then {MASK}\n"]
+        assert not node.logged("only this log gets the output")
 
     Rotating(archived_job(env_file=str(env_file))).play(scenario)
 
