@@ -287,7 +287,7 @@ def test_the_export_recipe_loads_each_hour_once_across_both_clock_changes(tmp_pa
         ask("shop", "INSERT INTO orders SELECT generate_series(timestamptz '2025-03-01Z', '2025-11-01Z', '1 hour')")
         ask("warehouse", "CREATE TABLE " + re.search(r"`(loaded_days \(.*?)`", page)[1])
         for night in ("2025-03-31", "2025-10-27", "2025-03-31"):
-            for step in ("export-orders", "load-orders"):
+            for step in ("extract-orders", "load-orders"):
                 passed = (f"-e{name}={value}" for name, value in variables.items())
                 code, output = run_try(tmp_path, step, "--scheduled-at", night, *passed)
                 assert code == 0, output
