@@ -33,8 +33,7 @@ def test_all_distributions_share_one_version_and_name_no_licence(metadata: Mappi
 def test_a_plugin_pins_the_host_and_no_other_plugin(metadata: Mapping[str, Message]) -> None:
     for name, data in metadata.items():
         ours = [text.replace(" ", "") for text in data.get_all("Requires-Dist", []) if text.startswith("cronstable")]
-        lowest = "2.2" if name == "cronstable-notify-webhook" else "2.7"
-        assert ours == ([] if name == "cronstable" else [f"cronstable<3,>={lowest}"]), name
+        assert ours == ([] if name == "cronstable" else ["cronstable<3,>=2.7"]), name
 
 
 def test_no_extra_of_the_host_names_a_plugin(metadata: Mapping[str, Message]) -> None:

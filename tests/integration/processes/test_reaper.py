@@ -25,6 +25,8 @@ PROGRAM = """
 import ctypes, json, logging, os, subprocess, sys
 import anyio
 from pathlib import Path
+from datetime import UTC
+from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
 from cronstable.process.reaper import Reaper, must_reap
@@ -72,7 +74,8 @@ async def main():
     codes = []
 
     async def one(command):
-        job = Job("j", command, None, JobOptions())
+        schedule = Schedule.parse("@yearly", job_name="j", zone=UTC)
+        job = Job("j", command, schedule, JobOptions())
         async with gate:
             record = await run_command(RunRequest(RunKey("r", "j", 60), job), tools)
         if command == COUNTED:

@@ -191,6 +191,8 @@ async def test_a_helper_that_hangs_is_given_up(
 PROGRAM = """
 import json, logging, os, sys
 import anyio
+from datetime import UTC
+from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
 from cronstable.engine.runs.command import RunTools
@@ -212,7 +214,8 @@ async def main():
     if uid:
         os.setgid(uid)
         os.setuid(uid)
-    job = Job("j", "id -un; id -G", None, JobOptions(user="nobody", capture_stdout=True))
+    schedule = Schedule.parse("@yearly", job_name="j", zone=UTC)
+    job = Job("j", "id -un; id -G", schedule, JobOptions(user="nobody", capture_stdout=True))
     environ = {"PATH": "/bin:/usr/bin"}
     clock, threads = SystemClock(), ThreadLanes()
     spawner = PosixSpawner(create_scanner(threads, clock))

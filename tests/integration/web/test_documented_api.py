@@ -30,6 +30,9 @@ def daemon(tmp_path_factory, free_ports):
     with Daemon(directory, *free_ports(1)) as daemon:
         daemon.start(config)
         daemon.wait_until(lambda: daemon.fetch_job("refresh-cache")["last_run"], "a run")
+        for action in "pause", "resume":
+            daemon.request("POST", f"/jobs/charge-cards/{action}")
+        daemon.wait_until(lambda: daemon.request("GET", "/actions")[1]["actions"], "an action")
         yield daemon
 
 

@@ -1,4 +1,4 @@
-"""Nine days of the production example with the four recipes, as their pages have them, and a job for every minute.
+"""Nine days of the production example with the recipes, as their pages have them, and a job for every minute.
 
 One daemon with a store stands in for the cluster, whose idle timers would cost a CPU minute for each day.
 """
@@ -52,7 +52,8 @@ class Site(Fleet):
             (folder / name).write_text(reduce(lambda old, edit: old.replace(*edit), edits.items(), text))
 
     def load(self, hostname):
-        result = load(str(self.folder), plugins=self.plugins, environ={}, hostname=hostname, now=self.clock.now().wall)
+        environ, now = {"EXPORTS": str(self.folder.parent)}, self.clock.now().wall
+        result = load(str(self.folder), plugins=self.plugins, environ=environ, hostname=hostname, now=now)
         result.watched = ()
         return result
 
