@@ -10,9 +10,10 @@ def make_secrets(clock, threads):
 
 def delete_after_load(fleet, file):
     """Delete a secret's file between the validation and the daemon's start, so that the daemon never reads it."""
-    load = fleet.load
+    load, content = fleet.load, file.read_bytes()
 
     def load_and_delete(hostname):
+        file.write_bytes(content)
         result = load(hostname)
         file.unlink()
         return result

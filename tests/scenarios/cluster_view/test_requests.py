@@ -14,6 +14,7 @@ from cronstable_builtin.cluster_view.requests import store_requests
 from cronstable_builtin.cluster_view.runs import store_feed
 from cronstable_builtin.control.cancelling import NOT_CONNECTED
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
+from tests.masks import delete_after_load
 from tests.scenarios.cluster_view.cluster import SOURCES, Cluster, Member
 
 RETRY = {"retry": {"maximumRetries": 3, "initialDelay": 60, "maximumDelay": 60, "backoffMultiplier": 1}}
@@ -36,10 +37,12 @@ def define(name="j0", **keys):
     return {"name": name, "command": "true", "schedule": "0 0 29 2 *", **keys}
 
 
-def play(scenario, source="store", **keys):
+def play(scenario, source="store", unread_file=None, **keys):
     """Run ``scenario`` with the daemons a, b and c, whose runs do not end by themselves."""
     fleet = Cluster(define(**keys), election="scripted", state="shared" if source == "store" else None, at=DUE - 40)
     fleet.node_class, fleet.behavior = GuardedMember, {"lasts": math.inf}
+    if unread_file:
+        delete_after_load(fleet, unread_file)
 
     async def main():
         async with fleet.running():
@@ -342,7 +345,6 @@ def test_an_idle_node_sends_a_finished_run_masked_with_the_secrets_of_its_time()
 def test_no_output_is_sent_if_the_secrets_cannot_be_read(tmp_path):
     async def scenario(fleet, a, b, c):
         fleet.behavior = {"stdout": b"hunter22\nmore\n", "lasts": 2}
-        (tmp_path / "url").unlink()
         run_id = await a.start()
         await anyio.sleep(1)
         await b.show()
@@ -352,7 +354,7 @@ def test_no_output_is_sent_if_the_secrets_cannot_be_read(tmp_path):
 
     (tmp_path / "url").write_text("https://example.org/hunter22\n")
     report = {"report": {"webhook": {"url": {"fromFile": str(tmp_path / "url")}}}}
-    play(scenario, captureStdout=True, archiveOutput=True, onFailure=report)
+    play(scenario, unread_file=tmp_path / "url", captureStdout=True, archiveOutput=True, onFailure=report)
 
 
 # -- cost
