@@ -147,3 +147,20 @@ def test_a_revoked_token_is_forgotten_with_all_that_it_has_shown(teams, open_as,
     page.get_by_label("Token for").fill("web")
     page.keyboard.press("Enter")
     expect(page.locator("[data-job]")).to_have_count(3)
+
+
+def test_the_header_names_the_leader_if_two_nodes_answer(daemons, open_page, mock_response, tmp_path):
+    def start(name):
+        cluster = {"backend": "filesystem", "filesystem": {"path": str(tmp_path), "ttl": 60}, "nodeName": name}
+        node = daemons({"name": "a", "clusterPolicy": "Leader"}, name=name, cluster=cluster)
+        node.wait_until_ready()
+        return node
+
+    leader = start("first")
+    leader.wait_for("cluster", lambda view: view["is_leader"])
+    page = open_page(start("second").url)
+    expect(page.locator("#lead")).to_have_text("first leads")
+    # As behind a load balancer, the leader answers this route, and the follower all others.
+    mock_response(page, "cluster", leader.request("GET", "cluster"))
+    page.reload()
+    expect(page.locator("#lead")).to_have_text("first leads")

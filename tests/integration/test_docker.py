@@ -56,3 +56,17 @@ def test_a_restarted_daemon_records_the_runs_and_leaves_nothing_behind(docker, d
     daemon.stop()
     written = [tmp_path / "log", *(path for path in (tmp_path / "state").rglob("*") if path.is_file())]
     assert [path for path in written if b"hunter2" in path.read_bytes()] == []
+
+
+def test_a_new_and_a_running_container_get_the_date(docker, daemon):
+    command = 'echo "$CRONSTABLE_JOB_NAME: $CRONSTABLE_SCHEDULED_DATE $CRONSTABLE_TIMEZONE" >&2'
+    sections = {
+        "new": {"image": docker.image, "network_mode": "none", "pull_policy": "never"},
+        "running": {"container": "app"},
+    }
+    common = {"schedule": "@yearly", "timezone": "Europe/Berlin"}
+    jobs = [common | {"name": name, "docker": keys | {"command": command}} for name, keys in sections.items()]
+    daemon.start({"jobs": jobs}, environ=docker.environ)
+    for name in sections:
+        daemon.request("POST", f"/jobs/{name}/start", {"scheduledAt": "2025-12-31T23:00:00Z"})
+        daemon.wait_for_log(f"{name}: 2026-01-01 Europe/Berlin")

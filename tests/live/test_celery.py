@@ -150,3 +150,11 @@ def test_the_result_of_a_draining_worker_corrects_the_lost_run(tmp_path, free_po
         assert (row["outcome"], "draining" in row["fail_reason"]) == ("failure", True)
         server.call("RPUSH", f"end:{row['handle']}", json.dumps([0, ""]))
         wait_until(lambda: list_outcomes(call, run_id) == ["success"], 60, "the correction")
+
+
+def test_a_task_gets_its_date(broker, make_fleet):
+    call = start_daemon(make_fleet, broker.url, "@yearly", task="shop.stamp", args=[0.01])
+    call("POST", "/start", {"scheduledAt": "2026-01-01T00:00:00Z"})
+    wait_until(lambda: broker.call("LLEN", "stamps"), 60, "the task")
+    headers = json.loads(broker.call("LINDEX", "stamps", 0))
+    assert (headers["cronstable_scheduled_date"], headers["cronstable_timezone"]) == ("2026-01-01", "UTC")

@@ -81,6 +81,7 @@ def test_a_second_start_for_a_scheduled_time_gets_a_job_of_its_own(plane, make_f
     wait_until(lambda: plane.kubelet.list_pods("default"), 60, "a scheduled run")
     first = plane.kubelet.list_pods("default")[0]
     variables = read_variables(first)
+    assert (variables["SCHEDULED_DATE"], variables["TIMEZONE"]) == (variables["SCHEDULED_AT"][:10], "UTC")
     at = int(datetime.fromisoformat(variables["SCHEDULED_AT"]).timestamp())
     assert first["metadata"]["labels"]["job-name"] == name_job(Occurrence("job", variables["OCCURRENCE_ID"], 0, at), "")
 

@@ -34,7 +34,7 @@ def format_scheduled_at(scheduled_at: EpochSeconds | None) -> str:
 
 
 def build_date_env(schedule: Schedule, scheduled_at: EpochSeconds | None) -> dict[str, str]:
-    """Return the variables with a run's date and zone. Unlike the others, they yield to the user's of the same name."""
+    """Return the variables for a run's date and time zone. The date is empty if the run has no scheduled time."""
     day = ""
     if scheduled_at is not None:
         local = datetime.fromtimestamp(scheduled_at, schedule.zone)

@@ -31,7 +31,7 @@ def needs_lookups(options: JobOptions) -> bool:
 
 
 def add_date(environ: Mapping[str, str], request: RunRequest) -> dict[str, str]:
-    """Return ``environ`` with the run's date and zone. Its own values stay, unless it has them from another run."""
+    """Add the run's date and time zone to ``environ``. Values that the user has set there are kept."""
     dated = build_date_env(request.job.schedule, request.key.nominal_time)
     # A job may have started this daemon. All runs would then keep that job's date.
     return {**environ, **dated} if "CRONSTABLE_RUN_ID" in environ else {**dated, **environ}

@@ -300,7 +300,8 @@ class Actions(Protocol):
     async def read(
         self, since: float, before: float, limit: int, *selections: Sequence[str]
     ) -> tuple[Sequence[Action], Sequence[str]]:
-        """Return the newest actions between two Unix times, newest first, and the reasons why some may be missing.
+        """Return up to ``limit`` actions, newest first, and the reasons why some may be missing.
 
-        A selection has names or shell patterns. With selections, an action must concern a job that is in all of them.
+        ``since`` and ``before`` are Unix times. Each selection is a list of job names or shell patterns. If any are
+        given, only actions on a job that matches every selection are returned.
         """

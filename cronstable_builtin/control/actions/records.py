@@ -63,7 +63,7 @@ def take_newest(actions: Iterable[Action], limit: int) -> list[Action]:
 
 
 def list_job_changes(old: Mapping[str, Job], new: Mapping[str, Job]) -> dict[str, list[str]]:
-    """Return the jobs that were added, changed and removed. A job that has only moved in its file is the same."""
+    """Return the jobs that were added, changed and removed. Moving a job within its file is no change."""
     pairs = ((old[name], job) for name, job in new.items() if name in old)
     suspects = [job.name for before, job in pairs if replace(before, source=job.source) != job]
     defined = zip(definitions(old[name] for name in suspects), definitions(new[name] for name in suspects), strict=True)

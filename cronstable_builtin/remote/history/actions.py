@@ -10,6 +10,7 @@ import click
 from cronstable.cli.terminal import WARNING, Cell, format_time, sanitize, show_json, show_table
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 
@@ -35,14 +36,14 @@ def actions_command(
 ) -> None:
     """List who has started, rerun, cancelled, dismissed, paused or resumed jobs, or drained a node, newest first.
 
-    The list covers all nodes, and also has each reload that has changed a job or a token. JOB is a name, or a pattern
-    with * and ?. WHO is the label of the caller's token. A name after "as" is the caller's own word.
+    The list covers all nodes. It includes each reload that has changed a job or a token. JOB is a name, or a pattern
+    with * and ?. WHO is the label of the caller's token. A name after "as" comes from the caller, and is not verified.
 
     \b
     cronstable actions charge-cards
     cronstable actions --since 7d --json
 
-    Exit code: 0 on success, even if a warning calls the list incomplete, 1 if the request fails, 2 for wrong usage.
+    Exit code: 0 on success, 1 if the request fails, 2 for wrong usage, 3 if some actions may be missing.
     """
     query = build_period_query(node, patterns, first, last)
     query.append(("limit", count or (DEFAULT_COUNT if first is None else COUNT_IN_PERIOD)))
@@ -62,6 +63,8 @@ def actions_command(
         click.echo("cronstable: there are older actions; -n shows more", err=True)
     for problem in document.get("problems") or ():
         click.echo(f"cronstable: the list is incomplete: {sanitize(problem)}", err=True)
+    if document.get("problems"):
+        click.get_current_context().exit(INCOMPLETE)
 
 
 def _format_action(row: ActionJson) -> list[Cell]:

@@ -295,7 +295,10 @@ def describe_history(records: Sequence[RunRecord]) -> list[PastOutcomeJson]:
 
 
 def join_names(caller: str, alias: str) -> str:
-    """Return the ``by`` of a pause. It has both names, because the history and older nodes know only that field."""
+    """Return the ``by`` of a pause, such as ``ops (as ann)``.
+
+    The history and older nodes have only this one field for the token's label and the name that the caller gave.
+    """
     return caller if alias in ("", caller) else f"{caller} (as {alias})"
 
 

@@ -11,7 +11,7 @@ from typing import Final
 from cronstable.api import RunRecord
 
 ROWS_IN_MEMORY: Final = 20
-"""A job that has fewer in memory has no others."""
+"""If a job has fewer rows in memory than this, they are its whole history."""
 
 
 def estimate_reach(
@@ -28,7 +28,10 @@ def estimate_reach(
 def _iter_times(
     rows: Sequence[RunRecord], is_wanted: Callable[[RunRecord], bool], until: float, kept: float
 ) -> Iterator[float]:
-    """Yield the end times of a job's wanted rows, newest first. Assume that the older ones are as frequent."""
+    """Yield the end times of a job's wanted rows, newest first.
+
+    Rows that are not in memory get estimated times, at the same rate as the rows that are.
+    """
     times = sorted((row.finished_at for row in rows if is_wanted(row)), reverse=True)
     yield from (at for at in times if at < until)
     if times and len(rows) >= ROWS_IN_MEMORY and (length := rows[-1].order - rows[0].order) > 0:

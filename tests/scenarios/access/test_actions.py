@@ -59,9 +59,9 @@ async def test_each_node_says_who_did_what_even_after_a_restart(kind):
         own = (await site.ask(nodes[0], "web", "/actions", headers=ANN)).json["actions"]
         assert summarize(own)[0] == ("resume", "ops", "web-*", "done")
         assert len(own) == 2
-        table = (await type_in(nodes[0], "actions web-cache")).text
+        code, table = await type_in(nodes[0], "actions web-cache")
         assert "ann@example.org via web (as billing)" in table
-        assert len(table.splitlines()) == 3
+        assert (code, len(table.splitlines())) == (0, 3)
 
 
 @virtual
@@ -186,6 +186,7 @@ async def test_a_peer_sends_a_long_list_in_pages_and_is_missed_while_it_is_down(
         await anyio.sleep(30)
         result = await type_in(a, "actions")
         assert "the list is incomplete: c cannot be asked for its actions" in result.text
+        assert (result.code, (await type_in(a, "actions --json")).code) == (3, 3)
 
 
 @virtual
