@@ -69,9 +69,6 @@ from cronstable.model.health import JobHealth as JobHealth
 from cronstable.model.hooks import Alert as Alert
 from cronstable.model.hooks import JobEvent as JobEvent
 from cronstable.model.hooks import Lateness as Lateness
-from cronstable.model.job import ClusterPolicy as ClusterPolicy
-from cronstable.model.job import ConcurrencyPolicy as ConcurrencyPolicy
-from cronstable.model.job import FailsWhen as FailsWhen
 from cronstable.model.job import Job as Job
 from cronstable.model.job import JobOptions as JobOptions
 from cronstable.model.job import Json as Json
@@ -103,6 +100,9 @@ from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 from cronstable.model.metrics import NotifierTally as NotifierTally
 from cronstable.model.metrics import Tally as Tally
 from cronstable.model.policies import AlertPolicy as AlertPolicy
+from cronstable.model.policies import ClusterPolicy as ClusterPolicy
+from cronstable.model.policies import ConcurrencyPolicy as ConcurrencyPolicy
+from cronstable.model.policies import FailsWhen as FailsWhen
 from cronstable.model.policies import RetryPolicy as RetryPolicy
 from cronstable.model.printable import is_printable as is_printable
 from cronstable.model.printable import strip_controls as strip_controls

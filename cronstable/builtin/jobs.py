@@ -1,6 +1,6 @@
 """Provides the schema of jobs and of the top-level keys ``include``, ``calendars`` and ``logging``.
 
-Job keys are declared in ``model/job.py``. This module adds the schemas of ``params``, ``sla`` and ``alert``.
+Job keys are declared in ``model/job_keys.py``. This module adds the schemas of ``params``, ``sla`` and ``alert``.
 """
 
 from __future__ import annotations

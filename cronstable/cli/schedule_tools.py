@@ -28,7 +28,8 @@ from cronstable.cron.moments import to_iso
 from cronstable.model.admission import RuleScope
 from cronstable.model.clock import Clock
 from cronstable.model.finding import Severity
-from cronstable.model.job import ClusterPolicy, Job, Json
+from cronstable.model.job import Job, Json
+from cronstable.model.policies import ClusterPolicy
 
 if TYPE_CHECKING:
     from cronstable.config import Config

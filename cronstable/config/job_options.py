@@ -22,16 +22,9 @@ from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secret_file
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.model.finding import Problem, Severity
-from cronstable.model.job import (
-    FAILS_WHEN_FIELDS,
-    JOB_KEYS,
-    ClusterPolicy,
-    ConcurrencyPolicy,
-    FailsWhen,
-    JobOptions,
-    Json,
-    OnMissed,
-)
+from cronstable.model.job import JobOptions, Json
+from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhen, OnMissed
 from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.manager import Plugins
 from cronstable.plugin.text_files import read_leniently

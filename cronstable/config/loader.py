@@ -47,8 +47,10 @@ from cronstable.config.validation.variables import VariableChecks
 from cronstable.config.zones import LOCALTIME, list_zone_files
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import compute_job_set_id
-from cronstable.model.job import JOB_KEYS, ClusterPolicy, Job, Json
+from cronstable.model.job import Job, Json, read_key
+from cronstable.model.job_keys import JOB_KEYS
 from cronstable.model.job_rules import NO_RULES, JobRules
+from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.descriptors import Capability, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, YIELDING_KEYS
@@ -233,7 +235,11 @@ class _Loader(Struct):
         has_claims = self.cluster is not None and Capability.OCCURRENCE_CLAIMS in self.cluster.backend.capabilities
         has_peers = self.cluster is not None and self.cluster.elect_leader and peers.has_peers(self.cluster)
         for name, key in sorted(JOB_KEYS.items(), reverse=True):
-            jobs = [job for job in self.job_set.jobs if key.read(job.options) != key.default] if key.needs_state else []
+            jobs = (
+                [job for job in self.job_set.jobs if read_key(job.options, key) != key.default]
+                if key.needs_state
+                else []
+            )
             if name == "onMissed" and (has_claims or has_peers):
                 # The claim log or the peers remember what the other jobs have missed.
                 jobs = [job for job in jobs if job.options.cluster_policy is ClusterPolicy.EVERY_NODE]

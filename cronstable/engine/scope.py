@@ -8,7 +8,8 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 
 
 class OtherRetry(Enum):

@@ -14,7 +14,8 @@ from typing import Final, Literal
 from cronstable.cron.counting import count_occurrences
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import NEW_CLUSTER, Reason, because
-from cronstable.model.job import Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import OnMissed
 from cronstable.model.results import find_interrupted, find_result, is_done
 from cronstable.model.runs import INTERRUPTED, Outcome, Params, RowKind, RunRecord
 

@@ -11,7 +11,8 @@ from cronstable.model.account import Series
 from cronstable.model.admission import RuleScope
 from cronstable.model.cluster_runs import JobRuns, Member
 from cronstable.model.cluster_view import ClusterView
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 
 SeriesByJob: TypeAlias = Mapping[str, Mapping[str | None, Sequence[Series]]]
 """Series by job and node. The node is None unless each node runs the job for itself."""

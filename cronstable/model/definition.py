@@ -18,16 +18,9 @@ from typing import Final
 
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.fingerprint import REDACTED, REPORTER_DEFAULTS, drop_defaults, dump_canonical
-from cronstable.model.job import (
-    FAILS_WHEN_FIELDS,
-    JOB_KEYS,
-    SECRET_SOURCES,
-    FailsWhen,
-    Job,
-    JobOptions,
-    Json,
-)
-from cronstable.model.policies import RETRY_DEFAULTS
+from cronstable.model.job import SECRET_SOURCES, Job, JobOptions, Json
+from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS
+from cronstable.model.policies import RETRY_DEFAULTS, FailsWhen
 from cronstable.model.redaction import contains_secret, is_secret_path, looks_secret
 
 KEY_OF_FIELD: Final[Mapping[str, str]] = MappingProxyType(

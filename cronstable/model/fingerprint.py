@@ -18,15 +18,8 @@ from typing import TypeAlias
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule_text
 from cronstable.cron.lint import get_zone_name
-from cronstable.model.job import (
-    FAILS_WHEN_FIELDS,
-    JOB_KEYS,
-    SECRET_SOURCES,
-    InId,
-    Job,
-    JobOptions,
-    Json,
-)
+from cronstable.model.job import SECRET_SOURCES, Job, JobOptions, Json, read_key
+from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS, InId
 from cronstable.model.policies import RETRY_DEFAULTS
 
 SCHEME = "v1"
@@ -135,8 +128,8 @@ def _list_env_names(job: Job, env_names: EnvNames | None) -> list[str]:
 
 
 def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, Json]) -> str:
-    document: dict[str, Json] = {key.name: key.read(options) for key in _ALWAYS}
-    document |= {key.name: value for key in _UNLESS_DEFAULT if (value := key.read(options)) != key.default}
+    document: dict[str, Json] = {key.name: read_key(options, key) for key in _ALWAYS}
+    document |= {key.name: value for key in _UNLESS_DEFAULT if (value := read_key(options, key)) != key.default}
     if options.is_stdout_implied:
         # Nodes agree on their jobs while a log store is added to one after the other, and stored retries stay valid.
         document["captureStdout"] = False

@@ -1,9 +1,10 @@
-"""A job's retry and alert settings, and the number and the delay of each retry."""
+"""A job's policies: where and when it runs, what fails, its alerts, and the number and the delay of each retry."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from hashlib import sha256
 from types import MappingProxyType
 from typing import Any, Final
@@ -16,6 +17,49 @@ RETRY_DEFAULTS: Final[Mapping[str, int]] = MappingProxyType(
 """The values of the keys that ``onFailure.retry`` leaves out."""
 MIN_DEFERRAL: Seconds = 1.0
 """The shortest wait before a deferred attempt is checked again."""
+
+
+class ClusterPolicy(StrEnum):
+    """Selects the nodes that run a job when an election is configured."""
+
+    LEADER = "Leader"
+    PREFER_LEADER = "PreferLeader"
+    EVERY_NODE = "EveryNode"
+
+
+class ConcurrencyPolicy(StrEnum):
+    """Selects what happens when a job is due while it is still running."""
+
+    ALLOW = "Allow"
+    FORBID = "Forbid"
+    REPLACE = "Replace"
+    QUEUE = "Queue"
+
+
+class OnMissed(StrEnum):
+    """The values of the key ``onMissed``."""
+
+    SKIP = "skip"
+    RUN_ONCE = "run-once"
+    RUN_ALL = "run-all"
+
+
+class OnLeaseLost(StrEnum):
+    """The values of the key ``onLeaseLost``."""
+
+    CONTINUE = "continue"
+    TERM = "term"
+    KILL = "kill"
+
+
+@dataclass(frozen=True, slots=True)
+class FailsWhen:
+    """The conditions under which a finished run counts as a failure."""
+
+    produces_stdout: bool = False
+    produces_stderr: bool = True
+    nonzero_return: bool = True
+    always: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.model.job import JOB_KEYS
+from cronstable.model.job_keys import JOB_KEYS
 
 ELECTION_BACKEND: Final = "election backend"
 STATE_STORE: Final = "state store"

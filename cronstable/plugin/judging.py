@@ -8,7 +8,8 @@ from functools import partial
 from cronstable.model.cluster_facts import ClusterFacts
 from cronstable.model.cluster_runs import JobRuns, Member
 from cronstable.model.health import HealthJudge
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.host import HostSnapshot
 from cronstable.plugin.contract.state_store import Topology
 

@@ -11,9 +11,9 @@ from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.cluster_runs import UNENDED
 from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.hooks import Alert
-from cronstable.model.job import ClusterPolicy
 from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.printable import format_count, strip_controls
 from cronstable.model.repairs import Repair, RepairEntry, advise_alone
 from cronstable.model.runs import INTERRUPTED, MISSING_OUTPUT, Outcome, RowKind, RunRecord, Trigger

@@ -26,7 +26,8 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
 from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 from cronstable.model.results import is_done
 from cronstable.model.runs import RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange

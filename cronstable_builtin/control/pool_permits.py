@@ -13,7 +13,7 @@ from cronstable.engine.claims.local import LocalClaims
 from cronstable.model.admission import ActiveAttempt
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.job import ClusterPolicy
+from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.commands import Refused
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange

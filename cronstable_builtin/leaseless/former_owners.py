@@ -9,8 +9,9 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.advisers import OverlapAdviser
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.rules.messages import Update
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed

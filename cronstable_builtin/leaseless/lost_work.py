@@ -26,7 +26,8 @@ from cronstable.engine.state.run_lists import DEAD_AFTER
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import ClusterView, PeerStatus
 from cronstable.model.decision import Verdict
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.renames import restore_name
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, PeerExchange

@@ -24,7 +24,8 @@ from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import SPREAD, PeerStatus
 from cronstable.model.decision import REASON_KINDS, SILENT_SKIPS, Decision, DecisionRecord, Reason, ReasonKind, Verdict
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.leaseless.rules.rollout import (

@@ -22,7 +22,8 @@ from cronstable.engine.schedule.scheduler import LAUNCH_BATCH_SIZE, Scheduler
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Verdict
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable_builtin.cluster_view.rules.messages import decode, encode
 from cronstable_builtin.leaseless.rollout import OpenOccurrence, Rollout

@@ -17,7 +17,8 @@ from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason
-from cronstable.model.job import Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import OnMissed
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 

@@ -19,7 +19,8 @@ from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.decoding import decode_as
 from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
-from cronstable.model.job import JOB_KEYS, InId, Job, Json
+from cronstable.model.job import Job, Json
+from cronstable.model.job_keys import JOB_KEYS, InId
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.audit import AuditJson
 from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
-from cronstable.model.job import OnMissed
+from cronstable.model.policies import OnMissed
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.jobs import DefinitionsJson, JobJson, PauseStateJson
 from cronstable_builtin.answers.schedules import PreviewJson

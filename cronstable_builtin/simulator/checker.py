@@ -18,8 +18,9 @@ from cronstable.engine.claims.rules.sweep import is_claimable
 from cronstable.engine.claims.rules.types import Head, Record
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.lease import Grant, Holder
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunKey, Trigger
 from cronstable_builtin.simulator.node import DaemonProcess, Node
 from cronstable_builtin.simulator.order import OrderChecker

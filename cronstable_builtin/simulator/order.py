@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunKey
 from cronstable_builtin.simulator.node import DaemonProcess
 from cronstable_builtin.simulator.world import World

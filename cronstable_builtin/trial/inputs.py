@@ -21,7 +21,8 @@ from cronstable.config.model import Gap
 from cronstable.config.shares import load_in_time
 from cronstable.config.validation.params import InvalidParams, accept_values
 from cronstable.model.finding import Severity
-from cronstable.model.job import JOB_KEYS, Job
+from cronstable.model.job import Job
+from cronstable.model.job_keys import JOB_KEYS
 from cronstable.model.runs import Params
 from cronstable.plugin.manager import Plugins
 from cronstable.plugin.share_reads import ShareReads

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping
 from cronstable.cli.state.items import Item
 from cronstable.engine.state.rules.records import decode, make_stream_name
 from cronstable.engine.state.rules.retention import find_latest_time
-from cronstable.model.job import Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import OnMissed
 
 
 def list_repeated_jobs(newest: Mapping[str, float], jobs: Iterable[Job], now: float) -> list[str]:

@@ -12,15 +12,8 @@ from cronstable.config.jobs import JobCollector
 from cronstable.config.merge import Layer
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.model.finding import KeyPath, Problem, Severity
-from cronstable.model.job import (
-    ClusterPolicy,
-    ConcurrencyPolicy,
-    Job,
-    JobOptions,
-    Json,
-    OnLeaseLost,
-    OnMissed,
-)
+from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, OnLeaseLost, OnMissed
 from cronstable.plugin.manager import Plugins
 
 _HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")

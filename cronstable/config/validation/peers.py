@@ -9,7 +9,8 @@ from msgspec import Struct
 
 from cronstable.config.model import ClusterConfig, StateConfig
 from cronstable.model.finding import Problem, Severity
-from cronstable.model.job import ClusterPolicy, Job, Json, OnLeaseLost, OnMissed
+from cronstable.model.job import Job, Json
+from cronstable.model.policies import ClusterPolicy, OnLeaseLost, OnMissed
 from cronstable.plugin.descriptors import Capability
 
 _SHARED_STORE: Final = "give all nodes the same `state` store, such as PostgreSQL"

@@ -9,8 +9,9 @@ from typing import Final
 
 from cronstable.model.admission import GROUP_SHARE, WAIT_BYTES, WAIT_BYTES_IN_LARGE_LOG
 from cronstable.model.finding import Problem, Severity
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.descriptors import Capability
 
 _BYTES_BESIDE_NAME: Final = 31

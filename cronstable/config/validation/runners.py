@@ -14,7 +14,8 @@ from cronstable.config.schema import fill_defaults
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import Problem, Severity
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, JobOptions, Json
+from cronstable.model.job import JobOptions, Json
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy
 from cronstable.plugin.descriptors import RunnerBackend
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.text_files import read_leniently

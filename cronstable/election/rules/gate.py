@@ -7,7 +7,7 @@ from typing import Final, TypeAlias, assert_never
 
 from cronstable.model.cluster_view import SPREAD, ClusterView, hrw_owner
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy
+from cronstable.model.policies import ClusterPolicy
 
 NO_ELECTION: Final = Decision(Verdict.RUN, Reason.NO_ELECTION)
 """The decision for every job when no election is configured."""

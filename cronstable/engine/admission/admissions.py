@@ -30,7 +30,8 @@ from cronstable.model.admission import ActiveAttempt, Admission, AdmissionReques
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import REASON_KINDS, SILENT_SKIPS, Decision, Reason, ReasonKind, Verdict
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import MAX_LABEL, LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import Wakeup
 

@@ -18,7 +18,7 @@ from cronstable.model.admission import ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import OnMissed
+from cronstable.model.policies import OnMissed
 from cronstable.model.runs import Outcome, Trigger
 
 RECENT: Final[Seconds] = 60.0

@@ -33,7 +33,8 @@ from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, subt
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
-from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 from cronstable.model.runs import RunKey, Trigger
 from cronstable.system.wakeup import Wakeup
 

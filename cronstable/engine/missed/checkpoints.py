@@ -22,7 +22,8 @@ from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import OnMissed
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 CHECKPOINTS_KEPT: Final = RECORDS_KEPT[WriteKind.CHECKPOINT]

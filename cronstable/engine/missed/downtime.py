@@ -40,7 +40,8 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import ROLLED_BACK, SILENT_SKIPS, Reason, Verdict
-from cronstable.model.job import Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import OnMissed
 from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import Wakeup
 

@@ -29,7 +29,8 @@ from cronstable.engine.occurrences.ranges import TimeRange, span
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import NEW_CLUSTER, ROLLED_BACK, Reason
-from cronstable.model.job import Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import OnMissed
 from cronstable.model.printable import format_count
 from cronstable.model.runs import RunRecord
 from cronstable.system.background_tasks import BackgroundTasks

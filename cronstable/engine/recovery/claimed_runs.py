@@ -19,8 +19,9 @@ from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import LiveRun
 from cronstable.system.shared_read import SharedRead
 

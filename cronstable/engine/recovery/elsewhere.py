@@ -24,8 +24,9 @@ from cronstable.engine.state import slots
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.system.shared_read import SharedRead
 
 TAKEOVER_WAIT: Final[Seconds] = 3 * DEAD_AFTER

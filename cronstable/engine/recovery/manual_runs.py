@@ -22,8 +22,9 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import ConcurrencyPolicy, Job, Json
+from cronstable.model.job import Job, Json
 from cronstable.model.open_run import OpenRun
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import RunKey, RunRecord
 
 PREFIX: Final = "run/"

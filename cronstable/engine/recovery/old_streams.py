@@ -17,8 +17,9 @@ from cronstable.engine.state.run_lists import RunLists
 from cronstable.engine.state.winners import Winners, make_repeat_key
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import ConcurrencyPolicy, Job, Json
+from cronstable.model.job import Job, Json
 from cronstable.model.open_run import DaemonId, OpenRun
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import RunKey, Trigger
 from cronstable.system.concurrency import for_each
 

@@ -19,7 +19,8 @@ from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules.result_entries import ROW, is_row_of, unpack
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunRecord
 
 SHORTEST_PAUSE: Final[Seconds] = 0.01

@@ -11,7 +11,8 @@ from cronstable.engine.retry.rules.sequence import EndReason, GateAnswer
 from cronstable.engine.scope import JobScopes
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.fingerprint import hash_job
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

@@ -23,7 +23,8 @@ from cronstable.engine.state.client import StateClient
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Verdict
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.results import stands_for
 from cronstable.model.runs import RunKey
 

@@ -15,7 +15,8 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.runs.rules.lease_loss import TerminationTimes, plan_termination, read_on_lease_lost
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason, Verdict
-from cronstable.model.job import ClusterPolicy, Job, OnLeaseLost
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy, OnLeaseLost
 from cronstable.model.runs import INTERRUPTED, LiveRun, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import EventWakeup
 

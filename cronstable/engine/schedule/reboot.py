@@ -21,7 +21,8 @@ from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.election import RebootLedger
 from cronstable.system.wakeup import EventWakeup
 

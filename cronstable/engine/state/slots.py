@@ -53,8 +53,9 @@ from cronstable.engine.state.rules.slots import (
 from cronstable.engine.state.run_lists import RunLists, StoredList
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.lease import Grant, Observation, Seen
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.renames import restore_name
 from cronstable.model.runs import RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import SlotView

@@ -13,8 +13,9 @@ from cronstable.engine.journal.rules.row_order import TOLERANCE
 from cronstable.model.account import NO_HISTORY, RULED_OUT, JobHistory, Series, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
-from cronstable.model.job import Job, OnMissed
+from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.policies import OnMissed
 from cronstable.model.results import is_done
 from cronstable.model.runs import RowKind, RunRecord
 

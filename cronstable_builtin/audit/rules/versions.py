@@ -19,8 +19,9 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.fingerprint import identify_schedule, read_schedule
-from cronstable.model.job import ClusterPolicy, Job, JobOptions
+from cronstable.model.job import Job, JobOptions
 from cronstable.model.job_rules import JobRules
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunRecord
 
 KEPT_SECONDS: Final = 366 * 86_400

@@ -10,8 +10,9 @@ from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.admission import ParentOccurrence
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.results import is_done
 from cronstable.model.runs import RunRecord
 

@@ -1,1 +1,1 @@
-"""Builds the response bodies of the HTTP API from host snapshots. Start at ``as_json.py``."""
+"""Builds the response bodies of the HTTP API from host snapshots. Start at ``jobs.py``, then ``runs.py``."""

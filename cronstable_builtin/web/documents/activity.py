@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cronstable.api import Day, HostSnapshot, Instant, LastRun, Outcome, RunRecord
 from cronstable_builtin.answers.trends import ActivityRunJson
-from cronstable_builtin.web.documents.as_json import dumps, format_time
+from cronstable_builtin.web.documents.encoding import dumps, format_time
 
 _Facts = tuple[int | None, tuple[int, ...], tuple[RunRecord, ...], LastRun | None, Day | None]
 

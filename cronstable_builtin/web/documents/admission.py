@@ -9,7 +9,7 @@ from typing import TypeAlias
 from cronstable.api import ClusterPolicy, HostSnapshot, Member, PendingRetry, PoolUse, RuleScope, WaitingAttempt
 from cronstable_builtin.answers.jobs import JobExtrasJson, WaitingAttemptJson
 from cronstable_builtin.answers.summary import PoolUseJson, SummaryJson
-from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.documents.encoding import format_time
 
 Waiting: TypeAlias = Sequence[tuple[str, WaitingAttempt]]
 """A job's waiting attempts with their nodes, oldest first."""

@@ -12,9 +12,10 @@ from msgspec import Struct
 
 from cronstable.api import HealthJudge, HostSnapshot, Job, Seconds, make_judge
 from cronstable_builtin.web.documents.admission import add_retries, describe_admission, find_retries, find_waiting
-from cronstable_builtin.web.documents.as_json import describe_job_parts, dumps
 from cronstable_builtin.web.documents.cluster_runs import add_job_runs, get_coverage, get_job_runs, list_members
+from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.health import describe_health
+from cronstable_builtin.web.documents.jobs import describe_job_parts
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.server.responses import CachedBody, compute_etag
 from cronstable_builtin.web.server.routes import JSON

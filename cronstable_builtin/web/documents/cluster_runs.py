@@ -11,18 +11,12 @@ from cronstable_builtin.answers.cluster import MemberJson, MembersJson
 from cronstable_builtin.answers.jobs import JobTailJson, ProgressJson, RecentRunsJson
 from cronstable_builtin.answers.runs import ActiveRunJson
 from cronstable_builtin.answers.summary import RunCountsJson, SummaryJson
-from cronstable_builtin.web.documents.as_json import (
-    SPREAD,
-    count_running,
-    describe_failure,
-    describe_history,
-    describe_key,
-    describe_run,
-    find_last_row,
-    format_time,
-    summarize,
-)
+from cronstable_builtin.web.documents.cluster import SPREAD
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.jobs import describe_history, find_last_row
 from cronstable_builtin.web.documents.removed_jobs import add_removed, is_stand_in
+from cronstable_builtin.web.documents.runs import describe_failure, describe_key, describe_run
+from cronstable_builtin.web.documents.summary import count_running, summarize
 
 SLOW_FACTOR: Final = 2
 MIN_SLOW_SECONDS: Final = 1.0

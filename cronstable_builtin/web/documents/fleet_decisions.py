@@ -9,7 +9,8 @@ import anyio
 
 from cronstable.api import DecisionRecord, FleetReport, Json, NodeDecisions, Seconds, Verdict, is_missed
 from cronstable_builtin.answers.runs import DecisionJson, DecisionsJson, NodeAskedJson
-from cronstable_builtin.web.documents.as_json import describe_decision, describe_miss, dumps_with
+from cronstable_builtin.web.documents.encoding import dumps_with
+from cronstable_builtin.web.documents.runs import describe_decision, describe_miss
 
 CHANNEL_TIMEOUT: Final[Seconds] = 3.0
 """Seconds to wait for the peers' decisions. The gossip plugin itself gives up after 2 seconds."""

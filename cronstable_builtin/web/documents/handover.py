@@ -8,8 +8,9 @@ from typing import Final
 
 from cronstable.api import HostSnapshot, Reason, RunKey, Trigger, is_missed
 from cronstable_builtin.answers.cluster import HandoverItemJson, HandoverJson
-from cronstable_builtin.web.documents.as_json import describe_miss, format_time
 from cronstable_builtin.web.documents.cluster_runs import get_job_runs
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.runs import describe_miss
 
 MAX_OCCURRENCES: Final = 100
 SKIP_REASONS: Final = frozenset(

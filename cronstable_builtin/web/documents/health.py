@@ -17,9 +17,10 @@ from cronstable.api import (
 from cronstable_builtin.answers.jobs import JobExtrasJson
 from cronstable_builtin.answers.summary import NodeCountsJson, SummaryExtrasJson, SummaryJson
 from cronstable_builtin.web.documents.account.undone import describe_undone
-from cronstable_builtin.web.documents.as_json import describe_run, format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
+from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.documents.removed_jobs import add_removed
+from cronstable_builtin.web.documents.runs import describe_run
 
 LISTED_SERIES: Final = 10
 MIN_LATE_JOBS: Final = 20

@@ -21,7 +21,7 @@ from cronstable.api import (
     RunRecord,
 )
 from cronstable_builtin.web.documents import metric_families as f
-from cronstable_builtin.web.documents.as_json import SPREAD
+from cronstable_builtin.web.documents.cluster import SPREAD
 from cronstable_builtin.web.documents.metric_families import Family
 
 Sample: TypeAlias = tuple[Family, tuple[str, ...], float | Histogram]

@@ -24,7 +24,7 @@ from cronstable_builtin.answers.schedules import (
     SuggestionsJson,
     WhyJson,
 )
-from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.documents.encoding import format_time
 
 DAY: Final = 86_400
 MINUTES_PER_DAY: Final = 1_440

@@ -8,7 +8,8 @@ from typing import Final
 from cronstable.api import HostSnapshot, Job, Resources, RunRecord
 from cronstable_builtin.answers.runs import RunJson
 from cronstable_builtin.answers.trends import ResourcesJson
-from cronstable_builtin.web.documents.as_json import describe_run, format_time, sum_resources
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.runs import describe_run, sum_resources
 
 _DEFAULT_SAMPLE_INTERVAL: Final = 1.0
 

@@ -14,9 +14,11 @@ from msgspec.structs import replace
 
 from cronstable.api import HostSnapshot, Job, JobHistory, Outcome, Reason, RowKind, RunRecord, drop_outranked
 from cronstable_builtin.answers.runs import ListedActiveRunJson, RunListJson
-from cronstable_builtin.web.documents.as_json import describe_key, describe_row, format_time, name_zone
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.jobs import name_zone
 from cronstable_builtin.web.documents.run_list_reach import estimate_reach
+from cronstable_builtin.web.documents.runs import describe_key, describe_row
 
 OUTCOMES: Final = ("success", "failure", "cancelled", "interrupted", "skipped", "missed", "running")
 MAX_ESTIMATED_ROWS: Final = 10_000

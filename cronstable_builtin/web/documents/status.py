@@ -6,7 +6,7 @@ import json
 
 from cronstable.api import HostSnapshot, Job
 from cronstable_builtin.answers.jobs import JobStatusJson
-from cronstable_builtin.web.documents.as_json import compute_countdown, has_no_future_run
+from cronstable_builtin.web.documents.jobs import compute_countdown, has_no_future_run
 
 
 def describe_status(snapshot: HostSnapshot, wall: float) -> list[JobStatusJson]:

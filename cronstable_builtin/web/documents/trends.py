@@ -8,7 +8,8 @@ from typing import Final
 from cronstable.api import HostSnapshot, RunRecord
 from cronstable_builtin.answers.runs import StatsJson
 from cronstable_builtin.answers.trends import TrendsJson
-from cronstable_builtin.web.documents.as_json import compute_stats, format_time
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.runs import compute_stats
 
 WINDOWS: Final = {"1h": 3_600, "24h": 86_400, "7d": 604_800, "30d": 2_592_000}
 """The name of each time window and its length in seconds."""

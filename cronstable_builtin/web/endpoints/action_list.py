@@ -9,7 +9,7 @@ from aiohttp import web
 
 from cronstable.api import Action
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
-from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.endpoints.periods import ANY_SINCE, PERIOD, parse_period
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import fail, mark_truncated, parse_limit

@@ -37,7 +37,7 @@ from cronstable_builtin.answers.actions import (
 )
 from cronstable_builtin.answers.requests import DismissJson, ReasonJson, RerunJobsJson, RerunJson, StartJson
 from cronstable_builtin.web.documents.admission import list_hidden_descendants
-from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
 from cronstable_builtin.web.endpoints.start_request import (
     FORCE,

@@ -12,7 +12,7 @@ from aiohttp import web
 from cronstable.api import Done, Drain, Json, Pause, PauseJobs, Resume, ResumeJobs, Undrain
 from cronstable_builtin.answers.actions import DrainedJson, PausedJson
 from cronstable_builtin.answers.requests import DrainJson, PauseJobsJson, PauseJson, ReasonJson, ResumeJobsJson
-from cronstable_builtin.web.documents import as_json
+from cronstable_builtin.web.documents.jobs import describe_pause, join_names
 from cronstable_builtin.web.server.context import ApiContext, get_count
 from cronstable_builtin.web.server.responses import fail, respond_json
 from cronstable_builtin.web.server.routes import get, post
@@ -36,7 +36,7 @@ class ControlEndpoints:
         _, job = self._context.find_job(request)
         pause, alias = self._parse_pause(request, job.name, await _read_body(request, _PAUSE_KEYS))
         done = await self._context.run_command(request, pause, alias)
-        return _respond_paused({"paused": as_json.describe_pause(pause)}, done)
+        return _respond_paused({"paused": describe_pause(pause)}, done)
 
     @post("/jobs/{name}/resume", "End the pause of a job, if it has one", PausedJson, 404, body=ReasonJson)
     async def _resume(self, request: web.Request) -> web.Response:
@@ -49,7 +49,7 @@ class ControlEndpoints:
         (jobs, patterns), (pause, alias) = _parse_selection(body), self._parse_pause(request, "", body)
         command = PauseJobs(jobs, patterns, pause.until, pause.note, pause.since, pause.by, pause.channel)
         done = await self._context.run_command(request, command, alias)
-        return _respond_paused({"paused": as_json.describe_pause(pause), "count": get_count(done)}, done)
+        return _respond_paused({"paused": describe_pause(pause), "count": get_count(done)}, done)
 
     @post("/resume", "Resume several jobs, or all", PausedJson, 400, 404, 409, body=ResumeJobsJson)
     async def _resume_jobs(self, request: web.Request) -> web.Response:
@@ -86,7 +86,7 @@ class ControlEndpoints:
             fail(400, "durationSeconds and until cannot be used together")
         until = now + _parse_duration(duration) if moment is None else _parse_until(moment, now)
         caller, alias = self._context.identify_caller(request), _parse_text(body, "by", MAX_NAME_LENGTH)
-        by = as_json.join_names(caller.name, alias) if caller.authenticated else alias or caller.name
+        by = join_names(caller.name, alias) if caller.authenticated else alias or caller.name
         note = _parse_text(body, "note", MAX_NOTE_LENGTH) or _parse_text(body, "reason", MAX_NOTE_LENGTH)
         return Pause(job, until, note, since=now, by=by, channel="api"), alias
 

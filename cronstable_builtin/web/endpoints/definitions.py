@@ -9,7 +9,7 @@ from aiohttp import web
 
 from cronstable.api import HostSnapshot, Job, NamedCalendar, define_calendars, definitions, seal, sealing_key
 from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson
-from cronstable_builtin.web.documents import as_json
+from cronstable_builtin.web.documents.encoding import dumps_with
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import respond_encoded
 from cronstable_builtin.web.server.routes import get
@@ -67,7 +67,7 @@ def _encode_definitions(
 ) -> bytes:
     if dates := define_calendars(calendars):
         head = {**head, "calendars": dates}
-    return as_json.dumps_with(head, "jobs", _describe_jobs(jobs, key))
+    return dumps_with(head, "jobs", _describe_jobs(jobs, key))
 
 
 def _describe_jobs(jobs: Iterable[Job], key: bytes | None) -> Iterator[DefinitionJson]:

@@ -9,7 +9,8 @@ from aiohttp import web
 
 from cronstable.api import Host, Seconds
 from cronstable_builtin.answers.cluster import LeaderChangeJson, LeadershipJson
-from cronstable_builtin.web.documents.as_json import SPREAD, format_time
+from cronstable_builtin.web.documents.cluster import SPREAD
+from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.server.responses import respond_json
 from cronstable_builtin.web.server.routes import get
 

@@ -14,8 +14,8 @@ from msgspec import Struct, field
 
 from cronstable.api import Clock, HostSnapshot, Job, Json, Line, LiveRun, RunLog, RunLogs, RunRecord, strip_controls
 from cronstable_builtin.answers.logs import LogOriginJson, LogPageJson, LogSearchJson, UnsearchedJson
-from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs
+from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.endpoints.log_parts import LineGap, list_unfinished, read_parts
 from cronstable_builtin.web.endpoints.run_lookup import (
     MAX_ID_LENGTH,

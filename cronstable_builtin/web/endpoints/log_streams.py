@@ -14,8 +14,8 @@ from msgspec import Struct, to_builtins
 from cronstable.api import ClusterRuns, Coverage, Host, HostSnapshot, Job, Line, RunLog, RunLogs, RunRecord
 from cronstable_builtin.answers.events import HintJson, LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
 from cronstable_builtin.answers.logs import LineTextJson, OutputPageJson
-from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage
+from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.endpoints.log_parts import LineGap, read_parts
 from cronstable_builtin.web.endpoints.run_lookup import (
     MAX_ID_LENGTH,

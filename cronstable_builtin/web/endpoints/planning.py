@@ -20,7 +20,8 @@ from cronstable_builtin.answers.schedules import (
     WhyJson,
 )
 from cronstable_builtin.web.documents import ical, planning
-from cronstable_builtin.web.documents.as_json import describe_decision, describe_job_schedule
+from cronstable_builtin.web.documents.jobs import describe_job_schedule
+from cronstable_builtin.web.documents.runs import describe_decision
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import TIME_FORMAT, fail, parse_number, parse_time
 from cronstable_builtin.web.server.routes import CALENDAR, Query, get

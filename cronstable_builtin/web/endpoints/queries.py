@@ -22,9 +22,11 @@ from cronstable_builtin.answers.node import (
 from cronstable_builtin.answers.runs import DecisionsJson, RunsJson
 from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.answers.trends import ActivityJson, ResourcesJson, TrendsJson
-from cronstable_builtin.web.documents import admission, as_json, cluster_runs, fleet_decisions, status
+from cronstable_builtin.web.documents import admission, cluster_runs, fleet_decisions, status
 from cronstable_builtin.web.documents.activity import ActivityDocument
 from cronstable_builtin.web.documents.cached import JobsDocument, StatusDocument
+from cronstable_builtin.web.documents.cluster import describe_cluster, describe_fleet
+from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.handover import describe_handover
 from cronstable_builtin.web.documents.health import (
     add_delay,
@@ -33,10 +35,13 @@ from cronstable_builtin.web.documents.health import (
     list_problems,
     summarize_health,
 )
+from cronstable_builtin.web.documents.jobs import describe_job
 from cronstable_builtin.web.documents.node_load import NodeLoad
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.resources import describe_resources
+from cronstable_builtin.web.documents.runs import describe_runs, encode_decisions
 from cronstable_builtin.web.documents.state_store import describe_state
+from cronstable_builtin.web.documents.summary import explain_not_ready
 from cronstable_builtin.web.documents.trends import describe_trends
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, ApiContext
 from cronstable_builtin.web.server.responses import (
@@ -76,7 +81,7 @@ class QueryEndpoints:
         self._load = load
         self._jobs = {words: JobsDocument(words=words) for words in (False, True)}
         self._activity = ActivityDocument()
-        self._status_json = StatusDocument(lambda snapshot, wall: as_json.dumps(status.describe_status(snapshot, wall)))
+        self._status_json = StatusDocument(lambda snapshot, wall: dumps(status.describe_status(snapshot, wall)))
         self._status_text = StatusDocument(lambda snapshot, wall: status.format_status(snapshot, wall).encode())
 
     @get("/version", "Get the daemon's version", None, media=(TEXT,))
@@ -117,7 +122,7 @@ class QueryEndpoints:
             _, job = self._context.find_job(request)
         snapshot, node = await self._context.read_cluster(request, job)
         runs, coverage = cluster_runs.get_job_runs(snapshot, job, node), cluster_runs.get_coverage(snapshot)
-        entry = as_json.describe_job(snapshot, job, self._context.wall)
+        entry = describe_job(snapshot, job, self._context.wall)
         waiting = admission.find_waiting(snapshot, node).get(job.name, ())
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
         entry |= describe_health(make_judge(snapshot, node), job, snapshot.node_name)
@@ -134,7 +139,7 @@ class QueryEndpoints:
         snapshot, node = await self._context.read_cluster(request)
         runs = await self._context.list_runs(snapshot, job, node, limit + 1)
         response = await self._context.respond_from_thread(
-            lambda: as_json.describe_runs(job.name, runs[-limit:], snapshot.node_name)
+            lambda: describe_runs(job.name, runs[-limit:], snapshot.node_name)
         )
         return mark_truncated(response, len(runs) > limit)
 
@@ -157,7 +162,7 @@ class QueryEndpoints:
         def render() -> bytes:
             if all_nodes:
                 return fleet_decisions.encode(job.name, snapshot.node_name, records, snapshot.fleet, others)
-            return as_json.encode_decisions(job.name, records)
+            return encode_decisions(job.name, records)
 
         return mark_truncated(respond_encoded(await self._context.render_in_thread(render)), truncated)
 
@@ -230,7 +235,7 @@ class QueryEndpoints:
 
     @get("/cluster", "Get this node's view of the cluster", ClusterJson)
     async def _get_cluster(self, request: web.Request) -> web.Response:
-        return respond_json(as_json.describe_cluster(self._host.snapshot()))
+        return respond_json(describe_cluster(self._host.snapshot()))
 
     @get("/members", "List the nodes of the cluster", MembersJson)
     async def _get_members(self, request: web.Request) -> web.Response:
@@ -244,7 +249,7 @@ class QueryEndpoints:
 
     @get("/fleet", "Get the job status of every node", FleetJson, 304)
     async def _get_fleet(self, request: web.Request) -> web.Response:
-        return respond_with_etag(request, as_json.dumps(as_json.describe_fleet(self._host.snapshot())))
+        return respond_with_etag(request, dumps(describe_fleet(self._host.snapshot())))
 
     @get("/job-set-id", "Get the ID of the job set", JobSetIdJson, media=(TEXT, JSON))
     async def _get_job_set_id(self, request: web.Request) -> web.Response:
@@ -273,7 +278,7 @@ class QueryEndpoints:
     @get("/readyz", "Check that the daemon is ready to run jobs", HealthJson, 400, 503, query=(_PROBLEMS,), public=True)
     async def _get_readiness(self, request: web.Request) -> web.Response:
         snapshot = self._host.snapshot()
-        if (reason := as_json.explain_not_ready(snapshot)) is not None:
+        if (reason := explain_not_ready(snapshot)) is not None:
             return respond_error(503, reason)
         problems = list_problems(snapshot) if parse_flag(request, "problems") else []
         return respond_json(HealthJson(status="ready", problems=problems) if problems else HealthJson(status="ready"))

@@ -9,8 +9,8 @@ from aiohttp import web
 
 from cronstable.api import Host, HostSnapshot, Job, JobRuns, Line, LiveRun, RunRecord
 from cronstable_builtin.answers.logs import LogLineJson
-from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_job_runs, list_members
+from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.server.context import MAX_RUNS, ApiContext
 from cronstable_builtin.web.server.responses import fail
 from cronstable_builtin.web.server.routes import Query

@@ -11,7 +11,8 @@ from aiohttp.typedefs import Handler
 
 from cronstable.api import Host
 from cronstable_builtin.answers.node import OpenApiJson
-from cronstable_builtin.web.documents import as_json, openapi
+from cronstable_builtin.web.documents import openapi
+from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.node_load import NodeLoad
 from cronstable_builtin.web.endpoints.action_list import ActionListEndpoint
 from cronstable_builtin.web.endpoints.actions import ActionEndpoints
@@ -110,7 +111,7 @@ class Api:
         version, tokens = self._host.snapshot().version, bool(self._settings.tokens)
         if self._openapi is None:
             self._openapi = await self._context.render_in_thread(
-                lambda: as_json.dumps(openapi.build_document(self.routes, version, tokens=tokens))
+                lambda: dumps(openapi.build_document(self.routes, version, tokens=tokens))
             )
         return respond_with_etag(request, self._openapi)
 

@@ -28,8 +28,8 @@ from cronstable.api import (
     merge_rows,
 )
 from cronstable_builtin.answers.common import Answer, RefusalJson
-from cronstable_builtin.web.documents.as_json import dumps
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
+from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.removed_jobs import make_stand_in
 from cronstable_builtin.web.server.auth import AccessControl, Caller
 from cronstable_builtin.web.server.responses import ApiError, CachedBody, accepts_gzip, fail, respond_encoded

@@ -26,7 +26,8 @@ from cronstable.api import (
 )
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.events import ClusterEventJson, HelloJson, RemoteEventJson, ResetJson
-from cronstable_builtin.web.documents.as_json import SPREAD, describe_event
+from cronstable_builtin.web.documents.cluster import SPREAD
+from cronstable_builtin.web.documents.events import describe_event
 from cronstable_builtin.web.limits.job_limit import HIDDEN_ERROR, JobLimit
 from cronstable_builtin.web.server.streams import encode_event
 

@@ -11,7 +11,7 @@ from aiohttp import web
 from msgspec import Struct
 
 from cronstable_builtin.answers.common import Answer, ErrorJson, RefusalJson
-from cronstable_builtin.web.documents import as_json
+from cronstable_builtin.web.documents.encoding import dumps
 
 LAST_TIME: Final = 4_102_444_799
 """The end of 2099."""
@@ -43,7 +43,7 @@ def fail(status: int, reason: str) -> NoReturn:
 
 def respond_json(value: Answer) -> web.Response:
     """Return a 200 response with ``value`` as JSON."""
-    return web.Response(body=as_json.dumps(value), content_type="application/json")
+    return web.Response(body=dumps(value), content_type="application/json")
 
 
 def mark_truncated(response: web.Response, truncated: bool) -> web.Response:
@@ -61,7 +61,7 @@ def respond_encoded(body: bytes) -> web.Response:
 def respond_error(status: int, reason: str, fields: RefusalJson | None = None) -> web.Response:
     """Return an error response with the body ``{"error": reason}``, followed by ``fields``."""
     headers = {"WWW-Authenticate": 'Bearer realm="cronstable"'} if status == 401 else None
-    body = as_json.dumps(ErrorJson(error=reason, **(fields or RefusalJson())))
+    body = dumps(ErrorJson(error=reason, **(fields or RefusalJson())))
     return web.Response(status=status, body=body, content_type="application/json", headers=headers)
 
 

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.command import RunTools
-from cronstable.model.job import FailsWhen, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import FailsWhen
 from cronstable.model.runs import RunKey, RunRecord
 from tests.commands import run_command
 

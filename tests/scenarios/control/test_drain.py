@@ -11,7 +11,7 @@ import pytest
 
 from cronstable.api import ClusterPolicy, Done, Drain, Refused, StartRun, StoreUnavailable, Undrain
 from cronstable.leadership import LeaseTiming
-from cronstable.model.job import ConcurrencyPolicy
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.testing.clock import until
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
 

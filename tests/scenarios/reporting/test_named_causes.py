@@ -8,8 +8,8 @@ from cronstable.election.quorum_loss import explain_quorum_loss
 from cronstable.engine.reporting.rules.undelivered import LIMIT, SHOWN_FOR, ReportRoute, Undelivered
 from cronstable.model.cluster_view import ClusterView, PeerStatus, PeerView
 from cronstable.model.runs import explain_failure
-from cronstable_builtin.web.documents.as_json import describe_run
 from cronstable_builtin.web.documents.conditions import describe_conditions
+from cronstable_builtin.web.documents.runs import describe_run
 from tests.daemons import Fleet, Node, virtual
 
 SHELL = {"report": {"shell": {"command": "tell"}}}

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from cronstable.config import format_findings
-from cronstable.model.job import FailsWhen
+from cronstable.model.policies import FailsWhen
 
 
 def write_job(*lines):

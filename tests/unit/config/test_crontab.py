@@ -9,7 +9,8 @@ import pytest
 from cronstable.config import format_findings
 from cronstable.config.crontabs.reader import looks_like_crontab
 from cronstable.config.files import is_crontab
-from cronstable.model.job import FailsWhen, JobOptions
+from cronstable.model.job import JobOptions
+from cronstable.model.policies import FailsWhen
 
 
 def test_entries_variables_and_nicknames(load_files: Any) -> None:

@@ -9,8 +9,16 @@ import pytest
 from cronstable.config import compose_schema
 from cronstable.model.definition import definitions
 from cronstable.model.fingerprint import hash_job
-from cronstable.model.job import JOB_KEYS, InId, JobOptions, OnLeaseLost, OnMissed
-from cronstable.model.policies import NO_RETRIES, RETRY_DEFAULTS, read_alert_policy, read_retry_policy
+from cronstable.model.job import JobOptions
+from cronstable.model.job_keys import JOB_KEYS, InId
+from cronstable.model.policies import (
+    NO_RETRIES,
+    RETRY_DEFAULTS,
+    OnLeaseLost,
+    OnMissed,
+    read_alert_policy,
+    read_retry_policy,
+)
 
 REPORT = {"report": {"shell": {"command": "true"}}}
 OTHER_VALUES = {
@@ -80,7 +88,7 @@ def write_other_value(name, schema):
 
 
 def test_every_built_in_key_has_a_row_and_every_row_a_key(schemas):
-    assert sorted(schemas) == sorted(JOB_KEYS), "add a row to JOB_KEYS in cronstable/model/job.py"
+    assert sorted(schemas) == sorted(JOB_KEYS), "add a row to JOB_KEYS in cronstable/model/job_keys.py"
 
 
 @pytest.mark.parametrize("name", JOB_KEYS)

@@ -11,7 +11,8 @@ import pytest
 from cronstable.config import Config, LoadResult, format_findings, load
 from cronstable.config.merge import deep_merge
 from cronstable.model.finding import Severity
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhen
 from cronstable.plugin.manager import Plugins, load_plugins
 
 JOB = "  - name: {0}\n    command: echo\n    schedule: '* * * * *'\n"

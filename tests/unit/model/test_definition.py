@@ -11,7 +11,9 @@ import pytest
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.definition import KEY_OF_FIELD, definitions, get_default, seal, sealing_key
-from cronstable.model.job import JOB_KEYS, ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job, JobOptions
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.job_keys import JOB_KEYS
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhen
 
 SCHEDULE = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)
 

@@ -10,7 +10,8 @@ from cronstable.config import compose_schema
 from cronstable.cron.expression import Schedule
 from cronstable.model.definition import KEY_OF_FIELD, definitions
 from cronstable.model.fingerprint import REDACTED
-from cronstable.model.job import FailsWhen, Job, JobOptions, Json
+from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.policies import FailsWhen
 from cronstable.plugin.manager import load_plugins
 
 SCHEDULE: Final = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)

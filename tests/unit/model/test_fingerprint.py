@@ -14,7 +14,8 @@ from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.fingerprint import compute_job_set_id, hash_job
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, FailsWhen, Job, JobOptions
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhen
 
 GOLDEN_EMPTY = "v1:3bfc269594ef649228e9a74bab00f042efc91d5acc6fbee31a382e80d42388fe"
 GOLDEN_PLAIN = "v1:2e36e8e165f9137f0f7b0b9e369c14bc9d342f00cea7580e58abbd560f81e32c"

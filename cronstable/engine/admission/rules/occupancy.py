@@ -6,8 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import NO_PERMIT, ActiveAttempt
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.renames import Renames
 from cronstable.model.runs import RunKey
 

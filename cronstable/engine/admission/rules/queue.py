@@ -32,9 +32,10 @@ from cronstable.model.admission import (
 )
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.model.open_run import OpenRun
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.renames import Renames
 from cronstable.model.runs import Trigger
 

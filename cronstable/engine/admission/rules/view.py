@@ -16,7 +16,8 @@ from cronstable.model.admission import (
     ParentOccurrence,
 )
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import Trigger
 
 

@@ -12,7 +12,7 @@ from cronstable.engine.admission.rules.elsewhere import Sighting
 from cronstable.model.admission import ActiveAttempt, Admission, AdmissionRequest, ParentOccurrence
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Reason
-from cronstable.model.job import ConcurrencyPolicy
+from cronstable.model.policies import ConcurrencyPolicy
 
 Topic: TypeAlias = "tuple[str, EpochSeconds | None] | str"
 """What a rule can read: the status of an occurrence, the runs of a job (without a time), or a pool."""

@@ -8,7 +8,8 @@ from typing import Final
 from cronstable.engine.claims.rules import handover_notes
 from cronstable.engine.claims.rules.handover_notes import HandoverNote, NotesByToken, RunResult, observe
 from cronstable.model.clock import Seconds
-from cronstable.model.job import ConcurrencyPolicy, Job, Json
+from cronstable.model.job import Job, Json
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.renames import Renames
 
 NOTE_POLL_INTERVAL: Final[Seconds] = 5.0

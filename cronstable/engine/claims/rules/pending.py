@@ -36,7 +36,8 @@ from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy
 
 LAUNCH_BATCH_SIZE: Final = 16
 """Maximum number of claims that are launched at the same time."""

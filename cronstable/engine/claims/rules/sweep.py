@@ -19,7 +19,8 @@ from cronstable.engine.claims.rules.types import KnownSince, Ledger, Skip, Start
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
-from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import ConcurrencyPolicy, OnMissed
 
 SHORTEST_WINDOW: Final = 60.0
 HANDOVERS_PER_WINDOW: Final = 3

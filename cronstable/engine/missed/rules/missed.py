@@ -14,7 +14,8 @@ from cronstable.engine.occurrences.ranges import Stretch, TimeRange, clip, list_
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job, Json, OnMissed
+from cronstable.model.job import Job, Json
+from cronstable.model.policies import OnMissed
 
 MAX_CLOCK_SKEW: Final[Seconds] = 60.0
 """A checkpoint that is further in the future comes from a wrong clock, and is ignored."""

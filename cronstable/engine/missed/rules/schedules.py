@@ -18,7 +18,8 @@ from cronstable.cron.lint import get_zone_name
 from cronstable.engine.occurrences.ranges import TimeRange, clip, subtract
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.fingerprint import identify_schedule, read_schedule
-from cronstable.model.job import Job, OnMissed
+from cronstable.model.job import Job
+from cronstable.model.policies import OnMissed
 
 NAME_DIGITS: Final = 8
 WEEK: Final = 7 * 86_400

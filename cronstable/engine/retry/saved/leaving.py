@@ -18,7 +18,7 @@ from cronstable.engine.retry.saved.saving import STORE_RETRY_DELAY, SavedRetries
 from cronstable.engine.retry.saved.states import PendingWrite, RetryState, SavedRetry
 from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.model.clock import Clock
-from cronstable.model.job import ClusterPolicy
+from cronstable.model.policies import ClusterPolicy
 from cronstable.system.background_tasks import BackgroundTasks
 
 

@@ -27,7 +27,8 @@ from cronstable.engine.retry.scan.agenda import RETRY_DELAY
 from cronstable.engine.retry.scan.found import FoundRetries
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Seconds
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunRecord
 
 LAUNCH_GRACE: Final[Seconds] = 10.0

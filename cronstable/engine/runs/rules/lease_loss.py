@@ -8,7 +8,8 @@ from msgspec import Struct
 
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Job, OnLeaseLost
+from cronstable.model.job import Job
+from cronstable.model.policies import OnLeaseLost
 
 KILL_MARGIN: Final[Seconds] = 0.5
 """Seconds between SIGKILL and the lease deadline. This allows for kernel and event loop delays."""

@@ -8,7 +8,7 @@ from typing import TypeAlias
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
-from cronstable.model.job import ConcurrencyPolicy
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import LiveRun
 
 REPLACE_GRACE: Seconds = 5.0

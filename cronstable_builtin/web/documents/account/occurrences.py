@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from cronstable.api import JobHistory, Series, Standing
 from cronstable_builtin.answers.audit import AuditOccurrenceJson
-from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.documents.encoding import format_time
 
 
 def describe_occurrences(history: JobHistory, first: int, last: int, limit: int) -> list[AuditOccurrenceJson]:

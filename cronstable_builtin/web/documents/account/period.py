@@ -28,7 +28,8 @@ from cronstable_builtin.web.documents.account.undone import (
     describe_cause,
     describe_span,
 )
-from cronstable_builtin.web.documents.as_json import format_time, name_zone
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.jobs import name_zone
 
 _CellCount: TypeAlias = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired"]
 _CELL_COUNTS: Final[tuple[_CellCount, ...]] = get_args(_CellCount)

@@ -14,7 +14,8 @@ from cronstable_builtin.answers.audit import (
 )
 from cronstable_builtin.web.documents.account.period import describe_beginning
 from cronstable_builtin.web.documents.account.undone import UndoneSeries, describe_command, describe_span
-from cronstable_builtin.web.documents.as_json import format_time, name_zone
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.jobs import name_zone
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 
 

@@ -26,8 +26,10 @@ from cronstable_builtin.answers.audit import (
     SpanJson,
     UndoneWorkJson,
 )
-from cronstable_builtin.web.documents.as_json import describe_miss, format_time, name_zone
 from cronstable_builtin.web.documents.cluster_runs import list_members
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.jobs import name_zone
+from cronstable_builtin.web.documents.runs import describe_miss
 
 SERIES_PER_JOB: Final = 20
 

@@ -11,7 +11,8 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable_builtin.remote.client import ConnectionLost, ErrorResponse
 from cronstable_builtin.web.documents import planning
 from cronstable_builtin.web.documents.account.occurrences import describe_occurrences
-from cronstable_builtin.web.documents.as_json import describe_key, describe_runs, format_time
+from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.runs import describe_key, describe_runs
 from tests.daemons import make_job
 
 HOUR = 3600

@@ -8,7 +8,7 @@ from msgspec.structs import asdict
 from cronstable.model.policies import read_retry_policy
 from cronstable_builtin.remote.repair.backfill_plan import PastRuns, Planner
 from cronstable_builtin.remote.repair.backfill_rules import SeenRuns
-from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.documents.encoding import format_time
 
 AT = 6000
 JOBS = [{"name": "parent"}, {"name": "child", "parents": ["parent"]}]

@@ -9,7 +9,8 @@ from datetime import UTC
 import pytest
 
 from cronstable.cron.expression import Schedule
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
+from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy
 from cronstable.testing.sim import ALL_KINDS, Setup
 
 RETRY: dict[str, Json] = {

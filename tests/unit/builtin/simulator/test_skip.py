@@ -29,8 +29,9 @@ from cronstable.election.rules.lease_state import (
     WatchCancelled,
 )
 from cronstable.model.clock import Instant
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
+from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Seen, Vacant
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy
 from cronstable.system.seeded_rng import SimRng
 from cronstable.testing.sim import ALL_KINDS, FLAVOURS, Moment, Result, Setup, simulate
 from cronstable_builtin.simulator.engine import Engine, Fiber, Sleep, Steps, StoreCall

@@ -9,7 +9,7 @@ import pytest
 from cronstable.election.rules.gate import decide
 from cronstable.model.cluster_view import SPREAD, ClusterView, LeaseView, hrw_owner
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy
+from cronstable.model.policies import ClusterPolicy
 
 LEADER, PREFER, EVERY = ClusterPolicy.LEADER, ClusterPolicy.PREFER_LEADER, ClusterPolicy.EVERY_NODE
 RUN, SKIP = Verdict.RUN, Verdict.SKIP

@@ -4,9 +4,8 @@ import pytest
 
 from cronstable.model.account import JobHistory
 from cronstable.model.admission import AppliedRule, RuleScope
-from cronstable.model.job import ConcurrencyPolicy
 from cronstable.model.job_rules import JobRules
-from cronstable.model.policies import RetryPolicy
+from cronstable.model.policies import ConcurrencyPolicy, RetryPolicy
 from cronstable_builtin.repairs.rules.reruns import MAX_RERUNS, list_descendants, list_occurrences
 from tests.daemons import DUE, make_job
 

@@ -27,7 +27,8 @@ from cronstable.api import (
 )
 from cronstable.cron.expression import Schedule
 from cronstable_builtin.web.documents.admission import add_retries
-from cronstable_builtin.web.documents.as_json import describe_job, describe_run, describe_runs
+from cronstable_builtin.web.documents.jobs import describe_job
+from cronstable_builtin.web.documents.runs import describe_run, describe_runs
 
 KEY = RunKey("r1", "a", 60)
 USED = Resources(1.25, 0.5, 4096, rss=2048, cpu_percent=12.5, taken=3)

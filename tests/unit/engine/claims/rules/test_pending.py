@@ -13,7 +13,8 @@ from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.types import Claim, Start, Term, TermPhase
 from cronstable.model.clock import Instant
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, Job, JobOptions
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.policies import ClusterPolicy
 
 WINDOW = 60.0
 AT = 1_800_000_000

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cronstable.engine.runs.rules.outcome import describe_timeout, find_fail_reason
-from cronstable.model.job import FailsWhen, JobOptions
+from cronstable.model.job import JobOptions
+from cronstable.model.policies import FailsWhen
 
 DEFAULT = FailsWhen()
 NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return=False)

@@ -12,7 +12,7 @@ from cronstable.engine.runs.rules.overlap import (
     StartAlongside,
     decide_overlap,
 )
-from cronstable.model.job import ConcurrencyPolicy
+from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import LiveRun, RunKey
 
 OLD = LiveRun(RunKey("old", "j", 60), 10, 60.0)
