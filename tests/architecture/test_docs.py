@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import inspect
 import os
 import re
@@ -28,7 +29,8 @@ from cronstable_builtin.web.settings import WebSettings
 
 REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"
-PAGES = sorted([REPO / "README.md", *DOCS.rglob("*.md"), *(REPO / "example").rglob("*.md")])
+README = REPO / "README.md"
+PAGES = sorted([README, *DOCS.rglob("*.md"), *(REPO / "example").rglob("*.md")])
 EXAMPLES = ("single", *(f"filesystem-cluster/node-{name}.yaml" for name in "abc"))
 
 
@@ -203,3 +205,31 @@ def test_the_yaml_of_the_pages_is_valid(
 def test_the_index_lists_every_page() -> None:
     index = read_page("README.md")
     assert [path for path in DOCS.rglob("*.md") if f"]({path.relative_to(DOCS)})" not in index] == [DOCS / "README.md"]
+
+
+# -- README and length ------------------------------------------------------------------------------------------------
+
+
+def test_the_readme_quotes_the_example_backend() -> None:
+    """The contract kit tests that example. The README may leave out whole definitions, and docstrings."""
+    example = REPO / "example/plugin-lease"
+    blocks = dict(re.findall(r"```(toml|python)\n(.*?)```", README.read_text(encoding="utf-8"), re.DOTALL))
+    assert blocks["toml"] in (example / "pyproject.toml").read_text(encoding="utf-8")
+
+    def list_functions(source: str) -> set[str]:
+        tree = ast.parse(re.sub(r'""".*?"""', "", source, flags=re.DOTALL))
+        return {
+            ast.unparse(node) for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        }
+
+    source = "".join(path.read_text(encoding="utf-8") for path in example.glob("src/*/*.py"))
+    quoted = list_functions(blocks["python"])
+    assert quoted
+    assert quoted - list_functions(source) == set()
+    assert re.findall(r"class .*", blocks["python"]) == re.findall(r"(?m)^class .*", source)
+
+
+@pytest.mark.parametrize(("pages", "limit"), [([README], 1_050)], ids=["README"])
+def test_the_text_stays_short(pages: list[Path], limit: int) -> None:
+    words = sum(len(page.read_text(encoding="utf-8").split()) for page in pages)
+    assert words < limit, "remove a second copy of a fact, or move details to docs/reference"
