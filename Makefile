@@ -33,14 +33,14 @@ unexport PYTHONDONTWRITEBYTECODE
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
 
-venv: $(READY) ## create .venv; it is rebuilt when a pyproject.toml changes
+venv: $(READY) ## create .venv, or complete it; it is updated when a pyproject.toml changes
 
+# A working environment is kept, because `uv sync` may have made it. One that uv has made may lack pip.
 # Older versions of pip cannot read [dependency-groups], so the list is extracted first.
 # Most installed modules are never imported, so pip does not compile them.
 $(READY): pyproject.toml $(PLUGINS)
-	rm -rf $(VENV)
-	$(CHECK_PYTHON)
-	$(PYTHON) -m venv $(VENV)
+	test -x $(BIN)/python || { $(CHECK_PYTHON) && $(PYTHON) -m venv --clear $(VENV); }
+	$(BIN)/python -m pip --version >/dev/null 2>&1 || $(BIN)/python -m ensurepip
 	$(BIN)/python -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["dependency-groups"]["dev"], sep="\n")' > $(VENV)/tools.txt
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile -r $(VENV)/tools.txt
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --no-build-isolation -e . $(addprefix -e ./,$(PLUGIN_DIRS))

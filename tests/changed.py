@@ -61,6 +61,8 @@ def find_tests(path):
     match path.with_suffix("").parts:
         case [*_, name] if name.startswith("test_") and path.suffix == ".py":
             return [path]
+        case ["packaging", "ansible", *_]:
+            return [Path("tests/packaging/test_role.py")]
         case [folder, *_] if folder in ("docs", "example") or path.suffix == ".md":
             return DOCS
         case ["plugins", plugin, *_]:
