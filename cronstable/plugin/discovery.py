@@ -16,6 +16,8 @@ from stevedore.extension import ExtensionManager
 from cronstable.cron.phrases import join_words
 from cronstable.plugin.hookspecs import ENTRY_POINT_GROUP
 
+DISABLED_VARIABLE = "CRONSTABLE_DISABLED_PLUGINS"
+
 
 class PluginInfo(Struct, frozen=True):
     """The origin of a plugin. ``name`` and ``module`` are the name and target of its entry point."""

@@ -187,6 +187,7 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
     """Yield the problems in one configuration file that JSON Schema cannot detect, such as conflicting keys.
 
     ``config`` is a file's document after includes, defaults and interpolation; problem paths are relative to it.
+    Do not modify it. This is the only hook that follows ``tryfirst`` and ``trylast``, and that can be wrapped.
 
     A whole plugin::
 

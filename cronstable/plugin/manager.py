@@ -9,7 +9,7 @@ from __future__ import annotations
 import importlib
 import inspect
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from importlib.metadata import distributions
 from types import MappingProxyType, ModuleType
@@ -39,16 +39,16 @@ from cronstable.plugin.descriptors import (
     ServiceProvider,
     StateStoreBackend,
 )
-from cronstable.plugin.discovery import DiscoveredPlugin, PluginInfo, discover, format_error
+from cronstable.plugin.discovery import DISABLED_VARIABLE, DiscoveredPlugin, PluginInfo, discover, format_error
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.validate import check, is_first_party, list_key_paths, validate_schemas
+from cronstable.plugin.validators import Validators, iterate_result
 
 __all__ = ["PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
 
 T = TypeVar("T")
 D = TypeVar("D", bound=Descriptor)
 
-DISABLED_VARIABLE = "CRONSTABLE_DISABLED_PLUGINS"
 TRACE_VARIABLE = "CRONSTABLE_TRACE_PLUGINS"
 
 _CHECK_CONFIG = "cronstable_check_config"
@@ -95,9 +95,6 @@ class PluginHealth(Struct, frozen=True):
     provides: tuple[str, ...] = ()
 
 
-_CheckConfig = Callable[..., object]
-
-
 class Plugins(Struct, frozen=True):
     """The features of all usable plugins: built-in plugins first, then third-party plugins by name.
 
@@ -113,7 +110,7 @@ class Plugins(Struct, frozen=True):
     fragments: tuple[Provided[ConfigFragment], ...]
     health: tuple[PluginHealth, ...]
     unknown_disabled: tuple[str, ...] = ()
-    _checks: tuple[tuple[PluginInfo, _CheckConfig], ...] = ()
+    validators: Validators = msgspec.field(default_factory=Validators)
     runners: Mapping[str, Provided[RunnerBackend]] = msgspec.field(default_factory=dict)
     observers: Mapping[str, Provided[ObserverProvider]] = msgspec.field(default_factory=dict)
     calendar_sources: Mapping[str, Provided[CalendarSource]] = msgspec.field(default_factory=dict)
@@ -122,20 +119,8 @@ class Plugins(Struct, frozen=True):
     log_stores: Mapping[str, Provided[LogStoreBackend]] = msgspec.field(default_factory=dict)
 
     def check_config(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
-        """Run every plugin's check on one configuration file and yield the problems. Checks must not modify it.
-
-        A check that fails is itself a problem, because the configuration would otherwise go unchecked.
-        """
-        for plugin, hook in self._checks:
-            try:
-                for problem in _iterate(hook(config=config)):
-                    if not isinstance(problem, Problem):
-                        raise PluginError(f"it yielded a {type(problem).__name__}, not a Problem")
-                    yield plugin, problem
-            except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
-                failed = f"the check of plugin {plugin} failed: {format_error(error)}"
-                hint = f"report it to the authors of {plugin.distribution}, or set {DISABLED_VARIABLE}={plugin.name}"
-                yield plugin, Problem(path=(), message=failed, hint=hint)
+        """Run the validators on one configuration file, and yield each problem with its plugin."""
+        return self.validators.run(config)
 
     def find_section_owner(self, section: str) -> Provided[ServiceProvider] | Provided[LogStoreBackend] | None:
         """Return the service or log store that ``section`` configures, or None."""
@@ -238,7 +223,7 @@ class _LoadedPlugin(Struct):
     error: str | None = None
     hooks: tuple[str, ...] = ()
     descriptors: list[Descriptor] = msgspec.field(default_factory=list)
-    check_config: list[_CheckConfig] = msgspec.field(default_factory=list)
+    validators: list[pluggy.HookImpl] = msgspec.field(default_factory=list)
 
     @property
     def plugin(self) -> PluginInfo:
@@ -303,7 +288,7 @@ def _refuse_second_registration(catalogue: pluggy.PluginManager, found: Discover
         raise PluginError(f"{found.plugin.module} is already loaded as {other}; remove one of the two entry points")
 
 
-def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[Callable[..., object]]]:
+def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[pluggy.HookImpl]]:
     """Return a registered plugin's hook implementations, in specification order. Skip unknown optional hooks."""
     plugin = catalogue.get_plugin(name)
     implemented = {
@@ -316,30 +301,26 @@ def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[Ca
             raise PluginError(f"it implements an unknown hook {hook}; the hooks are {join_words(known)}")
     if not implemented:
         raise PluginError("it implements no hook; mark its functions with cronstable.api.hookimpl")
-    return {
-        hook: [_require_plain_function(hook, each) for each in implemented[hook]]
-        for hook in known
-        if hook in implemented
-    }
+    return {hook: [_require_usable(hook, each) for each in implemented[hook]] for hook in known if hook in implemented}
 
 
-def _require_plain_function(hook: str, implementation: pluggy.HookImpl) -> Callable[..., object]:
-    function = implementation.function
-    if implementation.wrapper or implementation.hookwrapper:
-        raise PluginError(f"{hook} is a hook wrapper; wrappers are not supported")
+def _require_usable(hook: str, implementation: pluggy.HookImpl) -> pluggy.HookImpl:
+    function, is_wrapper = implementation.function, implementation.wrapper or implementation.hookwrapper
+    if is_wrapper and hook != _CHECK_CONFIG:
+        raise PluginError(f"{hook} is a hook wrapper; only {_CHECK_CONFIG} can be wrapped")
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise PluginError(f"{hook} is async; hooks are plain functions, called before there is an event loop")
-    if hook == _CHECK_CONFIG and "config" not in implementation.argnames:
+    if hook == _CHECK_CONFIG and not is_wrapper and "config" not in implementation.argnames:
         raise PluginError(f"{hook} takes no argument; its signature is {hook}(config)")
-    return function
+    return implementation
 
 
-def _call_hook(hook: str, function: Callable[..., object], loaded: _LoadedPlugin) -> None:
+def _call_hook(hook: str, implementation: pluggy.HookImpl, loaded: _LoadedPlugin) -> None:
     if hook == _CHECK_CONFIG:
-        loaded.check_config.append(function)
+        loaded.validators.append(implementation)
         return
     kind, expected = _YIELDS[hook]
-    for descriptor in _iterate(function()):
+    for descriptor in iterate_result(implementation.function()):
         if not isinstance(descriptor, expected):
             raise PluginError(f"{hook} yielded a {type(descriptor).__name__}, not a {expected.__name__}")
         loaded.descriptors.append(descriptor)
@@ -349,15 +330,6 @@ def _call_hook(hook: str, function: Callable[..., object], loaded: _LoadedPlugin
                 validate_schemas(descriptor)
         except PluginError as error:
             raise PluginError(f"{kind} {_identify(descriptor)[1]}: {error}") from error
-
-
-def _iterate(result: object) -> Iterable[object]:
-    """Return a hook's result as an iterable, treating None as empty."""
-    if result is None:
-        return ()
-    if isinstance(result, Iterable) and not isinstance(result, str | bytes | Mapping):
-        return result
-    raise PluginError(f"a hook returned a {type(result).__name__}; it must yield, or return a list")
 
 
 def _identify(descriptor: Descriptor) -> tuple[str, str]:
@@ -483,7 +455,7 @@ def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> P
             for entry in loaded
         ),
         unknown_disabled=tuple(sorted(disabled - {entry.plugin.name for entry in loaded})),
-        _checks=tuple((entry.plugin, hook) for entry in usable for hook in entry.check_config),
+        validators=Validators([(entry.plugin, each) for entry in usable for each in entry.validators]),
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from cronstable.config import format_findings, load
 from cronstable.model.finding import Problem, Severity, format_key_path
 from cronstable.model.job import Json
 from cronstable.plugin.manager import PluginInfo, Plugins
+from cronstable.plugin.validators import Validators
 
 _KEYS = st.sampled_from(
     sorted(
@@ -66,6 +68,12 @@ def _load_is_consistent(path: Path, plugins: Plugins) -> None:
     assert all(finding.file and finding.message for finding in result.findings)
 
 
+def with_validator(plugins, function):
+    info = PluginInfo("acme", "acme-rules", "1.0", "acme", builtin=False)
+    validator = SimpleNamespace(function=function, wrapper=False, hookwrapper=False, tryfirst=False, trylast=False)
+    return structs.replace(plugins, validators=Validators([(info, validator)]))
+
+
 def test_a_plugin_checks_jobs_with_their_defaults_and_its_problems_are_placed(tmp_path: Path, plugins: Plugins) -> None:
     seen: list[Mapping[str, Json]] = []
 
@@ -76,7 +84,6 @@ def test_a_plugin_checks_jobs_with_their_defaults_and_its_problems_are_placed(tm
             if job["killTimeout"] != 5:
                 yield Problem(("jobs", i, "name"), "wants 5")
 
-    info = PluginInfo("acme", "acme-rules", "1.0", "acme", builtin=False)
     path = tmp_path / "c.yaml"
     path.write_text(
         "defaults: {killTimeout: 5}\n"
@@ -84,7 +91,7 @@ def test_a_plugin_checks_jobs_with_their_defaults_and_its_problems_are_placed(tm
         "  - {name: a, command: echo, schedule: '@daily'}\n"
         "  - {name: b, command: echo, schedule: '@daily', killTimeout: 6}\n"
     )
-    checked = structs.replace(plugins, _checks=((info, every_job_has_a_limit),))
+    checked = with_validator(plugins, every_job_has_a_limit)
     result = load(str(path), plugins=checked, environ={}, hostname="h", now=0)
     assert [(f.line, format_key_path(f.path), f.owner) for f in result.findings] == [(4, "jobs[1].name", "acme-rules")]
     assert [(job["name"], job["killTimeout"]) for job in seen] == [("a", 5), ("b", 6)]
@@ -96,10 +103,7 @@ def test_a_crashing_plugin_check_is_a_finding(tmp_path: Path, plugins: Plugins) 
 
     path = tmp_path / "c.yaml"
     path.write_text("jobs: []\n")
-    info = PluginInfo("acme", "acme-rules", "1.0", "acme", builtin=False)
-    result = load(
-        str(path), plugins=structs.replace(plugins, _checks=((info, raise_error),)), environ={}, hostname="h", now=0
-    )
+    result = load(str(path), plugins=with_validator(plugins, raise_error), environ={}, hostname="h", now=0)
     assert result.config is None
     assert "acme" in format_findings(result.findings)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cronstable import __version__, config
-from cronstable.api import PluginError, Problem
+from cronstable.api import PluginError
 from cronstable.plugin import hints
 from cronstable.plugin.manager import KEY, PluginHealth, PluginInfo, Plugins, Provided, load_factory, load_plugins
 
@@ -290,37 +290,6 @@ def test_nothing_is_printed_without_the_trace(install, capsys: pytest.CaptureFix
     install("acme-bad", "import acme_absent")
     load({} if value is None else {"CRONSTABLE_TRACE_PLUGINS": value})
     assert capsys.readouterr() == ("", "")
-
-
-def check_plugin(body: str) -> str:
-    return HEADER + f"@hookimpl\ndef cronstable_check_config(config):\n    {body}"
-
-
-def test_problems_come_with_the_plugin_that_found_them(install) -> None:
-    install("acme-rule", check_plugin("yield Problem(path=('jobs', 0), message=config['why'])"))
-    ((plugin, problem),) = load().check_config({"why": "no team"})
-    assert plugin.distribution == "acme-rule"
-    assert problem == Problem(path=("jobs", 0), message="no team")
-
-
-@pytest.mark.parametrize(
-    ("body", "cause"),
-    [
-        ("yield config['absent']", "KeyError: 'absent'"),
-        ("raise SystemExit('bye')", "SystemExit: bye"),
-        ("yield 'a text'", "it yielded a str, not a Problem"),
-        ("return 5", "a hook returned a int"),
-    ],
-)
-def test_a_check_that_fails_is_a_problem_that_names_its_plugin(install, body: str, cause: str) -> None:
-    install("acme-rule", check_plugin(body))
-    install("acme-zeta", check_plugin("yield Problem(path=(), message='still asked')"))
-    (_, failed), (_, asked) = load().check_config({})
-    assert failed.message.startswith("the check of plugin acme-rule (acme-rule 1.0) failed: ")
-    assert cause in failed.message
-    assert failed.hint is not None
-    assert "CRONSTABLE_DISABLED_PLUGINS=acme-rule" in failed.hint
-    assert asked.message == "still asked"
 
 
 def test_a_missing_backend_is_explained_by_the_broken_plugin_that_yielded_it(install) -> None:

@@ -1,0 +1,135 @@
+"""Calls the validators, which implement ``cronstable_check_config``, through pluggy.
+
+pluggy ends a call at the first exception, and does not tell which plugin gave a result. So each validator is registered
+inside a guard, which notes the plugin of each problem and turns a failure into one more problem.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from copy import copy
+from types import SimpleNamespace
+from typing import TypeAlias, cast
+
+import pluggy
+
+from cronstable.model.finding import Problem
+from cronstable.model.job import Json
+from cronstable.plugin.discovery import DISABLED_VARIABLE, PluginInfo, format_error
+from cronstable.plugin.errors import PluginError
+from cronstable.plugin.hookspecs import PROJECT, hookimpl
+
+_Results: TypeAlias = list[list[Problem]]
+"""The result of a hook call: one list for each validator."""
+
+
+class Validators:
+    """The validators of the usable plugins. They run in the given order, unless they ask for another place."""
+
+    def __init__(self, validators: Sequence[tuple[PluginInfo, pluggy.HookImpl]] = ()) -> None:
+        manager = pluggy.PluginManager(PROJECT)
+        # pluggy calls the last registered first, except among those with ``trylast``.
+        last = [each for each in validators if each[1].trylast]
+        for plugin, validator in (*(each for each in reversed(validators) if each not in last), *last):
+            is_wrapper = validator.wrapper or validator.hookwrapper
+            guard = (_guard_wrapper if is_wrapper else _guard)(plugin, validator)
+            mark = hookimpl(wrapper=is_wrapper, tryfirst=validator.tryfirst, trylast=validator.trylast)
+            manager.register(SimpleNamespace(check=mark(guard)))
+        self._hook = manager.hook.check if validators else None
+
+    def run(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
+        """Yield the problems of one configuration file, each with its plugin."""
+        owners = _Owners()
+        results: _Results = self._hook(config=config, owners=owners) if self._hook else []
+        problems = [problem for result in results for problem in result]
+        # A wrapper cannot remove a failure, because the configuration would go unchecked.
+        problems += [failure for failure in owners.failures if failure not in problems]
+        return ((owners.get_plugin(problem), problem) for problem in problems)
+
+
+def iterate_result(result: object) -> Iterable[object]:
+    """Return a hook's result as an iterable, treating None as empty."""
+    if result is None:
+        return ()
+    if isinstance(result, Iterable) and not isinstance(result, str | bytes | Mapping):
+        return result
+    raise PluginError(f"a hook returned a {type(result).__name__}; it must yield, or return a list")
+
+
+class _Owners:
+    """The plugin of each problem of one hook call."""
+
+    def __init__(self) -> None:
+        self.failures: list[Problem] = []
+        # Holding the problem keeps its id from being used again.
+        self._by_id: dict[int, tuple[PluginInfo, Problem]] = {}
+
+    def get_plugin(self, problem: Problem) -> PluginInfo:
+        return self._by_id[id(problem)][0]
+
+    def assign(self, plugin: PluginInfo, problem: object) -> Problem:
+        """Assign a problem to ``plugin``, unless a wrapper only passes it on."""
+        if not isinstance(problem, Problem):
+            raise PluginError(f"it yielded a {type(problem).__name__}, not a Problem")
+        if id(problem) not in self._by_id:
+            problem = copy(problem)  # Two plugins may yield the same object.
+            self._by_id[id(problem)] = plugin, problem
+        return problem
+
+    @contextmanager
+    def catch_failure(self, plugin: PluginInfo, problems: list[Problem]) -> Iterator[None]:
+        """Append a problem that names ``plugin`` if the block raises."""
+        try:
+            yield
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
+            failed = f"the check of plugin {plugin} failed: {format_error(error)}"
+            hint = f"report it to the authors of {plugin.distribution}, or set {DISABLED_VARIABLE}={plugin.name}"
+            self.failures.append(self.assign(plugin, Problem(path=(), message=failed, hint=hint)))
+            problems.append(self.failures[-1])
+
+
+def _guard(plugin: PluginInfo, validator: pluggy.HookImpl) -> Callable[..., object]:
+    def check(config: Mapping[str, Json], owners: _Owners) -> list[Problem]:
+        problems: list[Problem] = []
+        with owners.catch_failure(plugin, problems):
+            for problem in iterate_result(validator.function(config=config)):
+                problems.append(owners.assign(plugin, problem))  # keeps those before a failure
+        return problems
+
+    return check
+
+
+def _guard_wrapper(plugin: PluginInfo, wrapper: pluggy.HookImpl) -> Callable[..., object]:
+    def check(config: Mapping[str, Json], owners: _Owners) -> Generator[None, _Results, _Results]:
+        failure: list[Problem] = []
+        with owners.catch_failure(plugin, failure):
+            arguments = {"config": config} if "config" in (*wrapper.argnames, *wrapper.kwargnames) else {}
+            steps = cast("Generator[object, object, object]", wrapper.function(**arguments))
+            if next(steps, steps) is steps:
+                raise PluginError("its wrapper did not yield")
+        results = yield
+        if not failure:
+            with owners.catch_failure(plugin, failure):
+                # The wrapper gets copies, because it may fail after it has changed them.
+                returned = _finish(steps, [list(result) for result in results], is_old_style=wrapper.hookwrapper)
+                lists = ([each] if isinstance(each, Problem) else each for each in iterate_result(returned))
+                return [[owners.assign(plugin, problem) for problem in iterate_result(each)] for each in lists]
+        return [*results, failure]
+
+    return check
+
+
+def _finish(steps: Generator[object, object, object], results: _Results, *, is_old_style: bool) -> object:
+    """Resume a wrapper at its ``yield``, and return the results that it passes on."""
+    outcome = pluggy.Result.from_call(lambda: results)
+    try:
+        steps.send(outcome if is_old_style else results)
+    except StopIteration as stop:
+        returned = stop.value
+    else:
+        steps.close()
+        raise PluginError("its wrapper has a second yield")
+    if (returned := outcome.get_result() if is_old_style else returned) is None:
+        raise PluginError("its wrapper gave None; it must pass the results on")
+    return returned
