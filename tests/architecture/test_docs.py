@@ -31,6 +31,7 @@ REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"
 README = REPO / "README.md"
 PAGES = sorted([README, *DOCS.rglob("*.md"), *(REPO / "example").rglob("*.md")])
+GUIDES = [path for path in DOCS.rglob("*.md") if path.parent != DOCS / "reference"]
 EXAMPLES = ("single", *(f"filesystem-cluster/node-{name}.yaml" for name in "abc"))
 
 
@@ -229,7 +230,7 @@ def test_the_readme_quotes_the_example_backend() -> None:
     assert re.findall(r"class .*", blocks["python"]) == re.findall(r"(?m)^class .*", source)
 
 
-@pytest.mark.parametrize(("pages", "limit"), [([README], 1_050)], ids=["README"])
+@pytest.mark.parametrize(("pages", "limit"), [([README], 1_050), (GUIDES, 28_000)], ids=["README", "guides"])
 def test_the_text_stays_short(pages: list[Path], limit: int) -> None:
     words = sum(len(page.read_text(encoding="utf-8").split()) for page in pages)
     assert words < limit, "remove a second copy of a fact, or move details to docs/reference"

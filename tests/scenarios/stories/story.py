@@ -16,7 +16,7 @@ from cronstable.model.events import Decided
 from tests.daemons import DUE, REPORT, Fleet
 from tests.gossip import Gossip
 
-SETUPS = ALONE, SHARED, LEASE, GOSSIP = "One daemon", "Lease, shared store", "Lease, no store", "Gossip"
+SETUPS = ALONE, SHARED, LEASE, GOSSIP = "One daemon", "Lease, shared state store", "Lease, no state store", "Gossip"
 POLICIES = ("Allow", "Forbid", "Queue", "Replace")
 BUSY, EVENT, FREE, RESUME, END = -10, 10, 25, 40, 65
 OWN_TIMES = {"schedule": 0, "manual": 3600, "rerun": -30, "retry": -30, "repeat": -45, "catch-up": -105}

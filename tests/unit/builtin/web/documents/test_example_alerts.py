@@ -106,7 +106,7 @@ def test_every_alert_has_a_severity_a_summary_and_a_description(repo: Path) -> N
 
 
 def test_the_documented_probes_name_existing_example_rules(repo: Path) -> None:
-    named = set(re.findall(r"`(Cronstable\w+)`", (repo / "docs/operations/monitoring.md").read_text("utf-8")))
+    named = set(re.findall(r"`(Cronstable\w+)`", (repo / "docs/reference/metrics.md").read_text("utf-8")))
     assert len(named) == 15
     assert named <= {rule["alert"] for rule in load_rules(repo)}
 
