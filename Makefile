@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot snapshot-excused clean
+.PHONY: help venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -216,10 +216,6 @@ test-image: $(READY) ## build the image on a private Docker engine, and run its 
 
 test-hosts: $(READY) ## run stories on separate hosts and on a kernel's NFS (needs root on Debian 12)
 	CRONSTABLE_HOST_TESTS=1 $(LONG_PYTEST) tests/hosts $(PYTEST_ARGS)
-
-snapshot: $(READY) ## update the snapshot of the public API after an addition; it fails if a release's surface is broken
-	$(BIN)/python -m pytest tests/architecture/test_released_surfaces.py
-	CRONSTABLE_WRITE_SNAPSHOTS=1 $(BIN)/python -m pytest tests/architecture/test_public_surface.py
 
 snapshot-excused: $(READY) ## count the excused findings of CI's seeds again, into tests/seeded/excused.yaml
 	$(BIN)/python -m tests.seeded --write-excused

@@ -99,11 +99,9 @@ from cronstable.model.metrics import Metrics as Metrics
 from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 from cronstable.model.metrics import NotifierTally as NotifierTally
 from cronstable.model.metrics import Tally as Tally
-from cronstable.model.policies import AlertPolicy as AlertPolicy
 from cronstable.model.policies import ClusterPolicy as ClusterPolicy
 from cronstable.model.policies import ConcurrencyPolicy as ConcurrencyPolicy
 from cronstable.model.policies import FailsWhen as FailsWhen
-from cronstable.model.policies import RetryPolicy as RetryPolicy
 from cronstable.model.printable import is_printable as is_printable
 from cronstable.model.printable import strip_controls as strip_controls
 from cronstable.model.redaction import is_secret_variable as is_secret_variable

@@ -33,6 +33,8 @@ RELATED = {
 """The tests that cover a part of the product, but are named after another."""
 STORIES = Path("tests/scenarios/stories")
 """The scenarios for a part of the engine that has none of its own."""
+SURFACE = Path("tests/architecture/test_released_surfaces.py")
+"""The check of the public names, for the folders that define most of them."""
 DOCS = [Path("tests/architecture/test_docs.py"), Path("tests/architecture/test_links.py")]
 
 
@@ -70,6 +72,8 @@ def find_tests(path):
         case ["cronstable", "engine", name, *_]:
             tests = find_named(name)
             return tests if any("scenarios" in test.parts for test in tests) else [*tests, STORIES]
+        case ["cronstable", "api" | "cluster" | "leadership" | "model" | "plugin" | "testing" as name, *_]:
+            return [*find_named(name), SURFACE]
         case ["cronstable" | "cronstable_builtin", name, *_]:
             return find_named(name)
         case ["tests", _, _, *_] if any(path.parent.glob("test_*.py")):

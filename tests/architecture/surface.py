@@ -1,4 +1,4 @@
-"""Lists the public Python names with their signatures, and finds the changes that break a program.
+"""Lists the public Python names with their signatures, and finds breaking changes and undocumented additions.
 
 As a script, it prints the surface of the ``cronstable`` on the import path, which can be that of any release:
 
@@ -28,12 +28,9 @@ def read_surface():
     kit = importlib.import_module("cronstable.testing")
     version = importlib.import_module("cronstable.api").API_VERSION
     plugins = [name for name, since in PLUGINS.items() if version >= since]
+    parts = [f"{kit.__name__}.{each.name}" for each in pkgutil.iter_modules(kit.__path__) if each.name[0] != "_"]
     surface = {}
-    for name in (
-        *FACADES,
-        *plugins,
-        *(each.name for each in pkgutil.iter_modules(kit.__path__, "cronstable.testing.")),
-    ):
+    for name in (*FACADES, *plugins, *parts):
         module = importlib.import_module(name)
         for member in getattr(module, "__all__", None) or _list_definitions(module):
             surface |= describe(f"{name.removeprefix('cronstable.')}.{member}", getattr(module, member))
@@ -142,6 +139,40 @@ def _parse_description(text):
     if call := re.fullmatch(r"(async |)\((.*)\)", text):
         return call[1], inspect.signature(eval(f"lambda {call[2]}: None")).parameters
     return text, {}
+
+
+def find_undocumented(old, new, reference):
+    """Yield a line for each name that is not in ``old`` and that the text of the plugin API's reference lacks.
+
+    A generated entry or a written sentence must describe the name. ``make docs`` extends the entries by itself, so the
+    written table of versions must list the name too. There a new class stands for its members.
+    """
+    text, _, versions = reference.partition("\n## Versions\n")
+    described = _list_mentions(re.sub(r"<!-- .*?<!-- end -->", "", text, flags=re.DOTALL))
+    described |= set(re.findall(r"<!-- hook: (\w+)", text))
+    for title, entry in re.findall(r"^### (\w+)\n(.*?)(?=^### |^<!-- end)", text, re.DOTALL | re.MULTILINE):
+        members = re.findall(r"^(?: {4}|\*\*`(?:async )?)(\w+)(?:[:(]| =)", entry, re.MULTILINE)
+        described |= {title, *(f"{title}.{member}" for member in members)}
+    listed = _list_mentions(versions)
+    for name in sorted(new.keys() - old.keys()):
+        owner, _, short = name.rpartition(".")
+        if owner == "api.Reason":  # reasons.md explains each code
+            continue
+        if owner in new:
+            short = f"{owner.rpartition('.')[2]}.{short}"
+        if short not in described:
+            yield f"{name}: not described"
+        elif short not in listed and (owner in old or owner not in new):
+            yield f"{name}: not listed under Versions"
+
+
+def _list_mentions(text):
+    """Return the names in code spans. `.b` after `A.a` stands for `A.b`."""
+    names, owner = set(), ""
+    for name in re.findall(r"`([\w.]+)`", text):
+        owner = name.partition(".")[0] or owner
+        names.add(owner + name if name[0] == "." else name)
+    return names
 
 
 def format_surface(surface):

@@ -1,19 +1,12 @@
-"""Snapshot of the plugin API. After an intended change, run ``make snapshot`` and commit the difference.
-
-``test_released_surfaces.py`` decides which changes are allowed.
-"""
+"""The stub of ``cronstable.api``, its aliases, and the example of each hook."""
 
 from __future__ import annotations
 
 import ast
-import dataclasses
 import inspect
-import os
 import textwrap
 from collections.abc import Callable
-from enum import Enum
 from pathlib import Path
-from typing import is_typeddict
 
 import pytest
 
@@ -26,39 +19,6 @@ HOOKS: dict[str, Callable[..., object]] = {
     for name, value in vars(hookspecs).items()
     if name.startswith("cronstable_") and inspect.isfunction(value)
 }
-
-
-def describe(value: object) -> str:
-    """Describe a public value for the snapshot."""
-    if inspect.isclass(value):
-        if issubclass(value, BaseException):
-            return "error"
-        if issubclass(value, Enum):
-            return "enum " + " ".join(member.name for member in value)
-        if getattr(value, "_is_protocol", False):
-            members = [name for name in vars(value) if not name.startswith("_")]
-            return "protocol " + " ".join(sorted(members))
-        if dataclasses.is_dataclass(value):
-            return "dataclass " + " ".join(field.name for field in dataclasses.fields(value))
-        return "typed dict" if is_typeddict(value) else "class"
-    if isinstance(value, tuple):
-        return f"constant {value}"
-    if inspect.isfunction(value):
-        return f"function {inspect.signature(value)}"
-    return "marker" if value is hookspecs.hookimpl else "type alias"
-
-
-def take_snapshot() -> str:
-    lines = [f"{name}: {describe(getattr(cronstable.api, name))}" for name in sorted(cronstable.api.__all__)]
-    lines += [f"{name}{inspect.signature(hook)}" for name, hook in sorted(HOOKS.items())]
-    return "\n".join(lines) + "\n"
-
-
-def test_the_public_surface_matches_the_snapshot() -> None:
-    record = Path(__file__).with_name("public_surface.txt")
-    if os.environ.get("CRONSTABLE_WRITE_SNAPSHOTS"):
-        record.write_text(take_snapshot())
-    assert take_snapshot().splitlines() == record.read_text().splitlines(), "intended? then: make snapshot"
 
 
 def test_the_stub_exports_every_name_to_type_checkers() -> None:

@@ -1,4 +1,7 @@
-"""Everything that a release made public still works. The files in ``surfaces/`` are never edited."""
+"""Everything that a release made public still works, and each newer public name is documented.
+
+``surfaces/`` has only the last release, which covers the older ones. Its file is never edited.
+"""
 
 import os
 import subprocess
@@ -8,34 +11,74 @@ from pathlib import Path
 import pytest
 
 from tests.architecture import surface
-from tests.architecture.surface import find_breaks, parse_surface, read_surface
-from tests.conftest import RELEASES
+from tests.architecture.surface import find_breaks, find_undocumented, parse_surface, read_surface
+from tests.conftest import LAST_RELEASE
 
 
-def read_frozen(version):
-    return parse_surface((Path(__file__).with_name("surfaces") / f"{version}.txt").read_text())
+@pytest.fixture(scope="module")
+def frozen():
+    (path,) = Path(__file__).with_name("surfaces").iterdir()
+    assert path.stem == LAST_RELEASE
+    return parse_surface(path.read_text())
 
 
-@pytest.mark.parametrize("version", RELEASES)
-def test_nothing_that_a_release_made_public_is_broken(version):
-    assert list(find_breaks(read_frozen(version), read_surface())) == []
+def test_nothing_that_a_release_made_public_is_broken(frozen):
+    assert list(find_breaks(frozen, read_surface())) == []
+
+
+def test_each_new_name_is_documented_or_private(frozen, repo):
+    reference = (repo / "docs/reference/plugin-api.md").read_text(encoding="utf-8")
+    found = list(find_undocumented(frozen, read_surface(), reference))
+    assert found == [], "make it private, or see 'Add a public name' in cronstable/plugin/README.md"
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("version", RELEASES)
-def test_a_frozen_surface_is_that_of_its_commit(version, export_release):
-    tree = export_release(version)
+def test_the_frozen_surface_is_that_of_its_commit(frozen, export_release):
+    tree = export_release(LAST_RELEASE)
     environ = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, [tree, *tree.glob("plugins/*/src")]))}
     printed = subprocess.check_output([sys.executable, surface.__file__], env=environ, text=True)
-    assert parse_surface(printed) == read_frozen(version)
+    assert parse_surface(printed) == frozen
 
 
-def test_the_check_finds_what_2_2_broke():
-    assert list(find_breaks(read_frozen("2.1.0"), read_frozen("2.2.0"))) == [
-        "cluster.ClusterManager: lost the argument job_set_id",
-        "cluster.ClusterManager: now requires the argument current",
-        "cluster.ClusterManager.wanted: removed",
-    ]
+REFERENCE = """
+Use `Fake.told`.
+<!-- names: cronstable.api Old New Unlisted -->
+### Old
+    listed: int
+    unlisted: int
+The word prose is no member.
+### New
+**`async method(a) -> None`**
+### Unlisted
+<!-- end -->
+<!-- other names -->
+| `Tabled` | A row that every name gets. |
+<!-- end -->
+## Versions
+`New`, `Old.listed`, `.prose`, `.method`, `Tabled`, `Fake.told`, `.silent`, `Other.unlisted`
+"""
+
+
+@pytest.mark.parametrize(
+    ("name", "finding"),
+    [
+        ("api.Old.listed", None),
+        ("api.New.method", None),
+        ("api.Reason.NEW_CODE", None),
+        ("testing.kit.Fake.told", None),
+        ("api.Unlisted", "not listed under Versions"),
+        ("api.Old.unlisted", "not listed under Versions"),
+        ("api.Old.prose", "not described"),
+        ("api.Old.method", "not described"),
+        ("api.New.helper", "not described"),
+        ("api.Tabled", "not described"),
+        ("testing.kit.Fake.silent", "not described"),
+    ],
+)
+def test_a_new_name_must_be_described_and_listed(name, finding):
+    old = dict.fromkeys(["api.Old", "api.Reason", "testing.kit.Fake"], "value")
+    new = old | {"api.New": "value", name: "value"}
+    assert list(find_undocumented(old, new, REFERENCE)) == ([f"{name}: {finding}"] if finding else [])
 
 
 @pytest.mark.parametrize(
