@@ -129,3 +129,11 @@ def test_the_validator_of_a_broken_plugin_is_not_called(add):
     plugins = load_plugins({}, builtins=())
     assert "generator" in plugins.health[0].error
     assert [plugin.name for plugin, _ in plugins.check_config({})] == ["vb"]
+
+
+def test_the_wrapper_of_the_reference_turns_advisories_into_errors(add, install, repo):
+    section = (repo / "docs/reference/plugin-api.md").read_text(encoding="utf-8").split("### Order and wrappers")[1]
+    install("strict", section.split("```")[1].removeprefix("python"))
+    add("va", body="return [Problem((), 'any', severity) for severity in Severity]")
+    found = [(plugin.name, problem.severity) for plugin, problem in load_plugins({}, builtins=()).check_config({})]
+    assert found == [("va", "error"), ("strict", "error"), ("va", "note")]
