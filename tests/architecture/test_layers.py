@@ -43,6 +43,7 @@ def test_only_the_modules_that_define_or_call_hooks_import_pluggy(
         "cronstable/daemon/features.py",
         "cronstable/plugin/hookspecs.py",
         "cronstable/plugin/manager.py",
+        "cronstable/plugin/validators.py",
     }
 
 
