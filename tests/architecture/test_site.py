@@ -1,11 +1,15 @@
 """The pages that ``make site`` passes to the generator."""
 
+import re
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
-from docs.stage_site import stage
+from docs.stage_site import INVISIBLE_WORDS, SEARCH_WORDS, main, rank_for_search, stage
+
+REPO = Path(__file__).parents[2]
 
 
 @pytest.fixture
@@ -41,3 +45,26 @@ def test_a_pipe_in_code_loses_its_backslash_only_in_a_table(stage_page):
 def test_a_broken_link_is_named(stage_page, target):
     with pytest.raises(SystemExit, match=f"README.md: the link to {target} is broken"):
         stage_page(f"[a]({target})")
+
+
+def test_each_picture_is_on_the_site_with_an_alt_text(tmp_path):
+    main(REPO, tmp_path)
+    pages = tmp_path / "pages"
+    shown = {
+        (page.parent / target).resolve().relative_to(pages): alt
+        for page in [pages / "README.md", *pages.glob("docs/**/*.md")]
+        for alt, target in re.findall(r"!\[([^\]]*)\]\(([^):]+)\)", page.read_text("utf-8"))
+    }
+    assert set(shown) == {path.relative_to(REPO) for kind in ("png", "svg") for path in REPO.glob(f"docs/**/*.{kind}")}
+    for path, alt in shown.items():
+        assert alt, path
+        assert (pages / path).read_bytes() == (REPO / path).read_bytes()
+        assert (REPO / path).stat().st_size < 80_000, path
+    for name, word in SEARCH_WORDS.items():
+        assert f"\n# <span hidden>{word}: " in (pages / name).read_text("utf-8")
+
+
+def test_only_the_headings_of_the_reference_are_ranked_down():
+    text = "## Pause\n\n```sh\n# a comment\n```\n"
+    assert rank_for_search("docs/reference/jobs.md", text) == text.replace("Pause", f"{INVISIBLE_WORDS}Pause")
+    assert rank_for_search("docs/jobs/order.md", text) == text
