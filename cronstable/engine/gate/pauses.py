@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from fnmatch import translate
+from fnmatch import fnmatchcase, translate
 from itertools import chain, zip_longest
 from types import MappingProxyType
 from typing import Final
@@ -198,6 +198,7 @@ class Pauses:
         self._matches = {pattern: self.match(pattern) for pattern in by_pattern}
         self._matched_jobs = self._current.jobs
         outdated = {*jobs, *chain(*map(self._list_owners, changed)), *chain(*map(self.match, patterns))}
+        outdated.update(self.active.keys() - self._current.jobs.keys() if patterns else ())
         stored, renamed = self._group_stored()
         if self._lines_version != self._current.lines.version:
             self._lines_version = self._current.lines.version
@@ -266,6 +267,9 @@ class Pauses:
         for pattern, matches in self._matches.items():
             for job in jobs.intersection(matches):
                 patterns[job] = (*patterns.get(job, ()), pattern)
+        # A pattern may have ended the pause of a job that is no longer loaded.
+        for job in (each for each in jobs if each not in self._current.jobs and (each in by_name or each in stored)):
+            patterns[job] = tuple(pattern for pattern in by_pattern if fnmatchcase(job, pattern))
         # The jobs that only patterns apply to share their result.
         results: dict[tuple[str | None, tuple[str, ...]], tuple[tuple[PauseInterval, ...], PauseInterval | None]] = {}
         active = dict(self.active)

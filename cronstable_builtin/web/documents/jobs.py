@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Sequence
 from typing import cast
@@ -132,18 +133,21 @@ def join_names(caller: str, alias: str) -> str:
     """Return the ``by`` of a pause, such as ``ops (as ann)``.
 
     The history and older nodes have only this one field for the token's label and the name that the caller gave.
+    A label that contains the separator gets a further space there.
     """
-    return caller if alias in ("", caller) else f"{caller} (as {alias})"
+    escaped = re.sub(r" \((?= *as )", " ( ", caller)
+    return escaped if alias in ("", caller) else f"{escaped} (as {alias})"
 
 
 def describe_pause(pause: Pause) -> PauseStateJson:
     """Return the JSON object for a job's pause."""
-    caller, _, alias = pause.by.partition(" (as ")
+    escaped, separator, alias = pause.by.partition(" (as ")
+    caller = re.sub(r" \( (?= *as )", " (", escaped)
     state: PauseStateJson = {
         "since": format_time(pause.since),
         "until": format_time(pause.until),
         "note": pause.note,
-        "by": pause.by,
+        "by": caller + separator + alias,
         "channel": pause.channel,
     }
     return state | {"by": alias[:-1], "caller": caller} if alias.endswith(")") else state

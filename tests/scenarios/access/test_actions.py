@@ -88,6 +88,36 @@ async def test_a_pause_keeps_the_callers_by_and_names_the_token_too():
         assert nodes[0].get_rows("billing")[-1].skip_detail == "paused by ops (as bob (as web))"
 
 
+@pytest.mark.parametrize("label", ["ops (as night)", "ops ( as night)"])
+@virtual
+async def test_a_pause_names_a_label_that_looks_like_an_alias_in_full(label):
+    async with StoreSite(*JOBS, tokens={"ops": {"scopes": ["control"], "label": label}}).running() as site:
+        node = await site.start()
+        for body, expected in ({}, (label, None)), ({"by": "bob"}, ("bob", label)):
+            await site.ask(node, "ops", "/jobs/billing/pause", body)
+            paused = (await site.ask(node, "ops", "/jobs/billing")).json["paused"]
+            assert (paused["by"], paused.get("caller")) == expected
+
+
+@pytest.mark.parametrize("steps", [("resume", "remove"), ("remove", "resume")])
+@pytest.mark.parametrize("kind", SITES)
+@virtual
+async def test_a_removed_job_shows_no_pause_that_a_pattern_has_ended(kind, steps):
+    async with SITES[kind](job("gone"), job("stays"), tokens=TOKENS, lasts=1000).running() as site:
+        nodes = await site.start_all()
+        await site.wait_until(5)
+        await site.ask(nodes[0], "ops", "/jobs/gone/pause", {})
+        for step in steps:
+            if step == "resume":
+                await site.ask(nodes[0], "ops", "/resume", {"all": True})
+            for node in nodes if step == "remove" else ():
+                await node.reload(job("stays"))
+            await anyio.sleep(6)
+        for node in nodes:
+            jobs = (await site.ask(node, "ops", "/jobs")).json
+            assert {each["name"]: each["paused"] for each in jobs} == {"gone": None, "stays": None}
+
+
 @virtual
 async def test_only_the_token_of_a_proxy_names_a_person_and_it_must():
     async with StoreSite(*JOBS, tokens=TOKENS).running() as site:
