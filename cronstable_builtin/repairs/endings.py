@@ -24,11 +24,15 @@ from cronstable.model.runs import RunRecord
 
 
 class OccurrenceEnd(Struct, frozen=True):
-    """The status and the last attempt of an occurrence. ``detail`` says why it waits or was skipped."""
+    """The status and the last attempt of an occurrence. ``detail`` says why it waits or was skipped.
+
+    ``manual_run`` is the last manual run for an occurrence that has no result of its own.
+    """
 
     status: OccurrenceStatus
     attempt: int
     detail: str | None
+    manual_run: RunRecord | None = None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -104,7 +108,10 @@ class Endings:
         if row is not None and row.key.scheduled_at is None:
             # A manual run has succeeded. The last attempt may have no row.
             return OccurrenceEnd(OccurrenceStatus.SUCCESS, last, None)
-        status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
+        if result is None:
+            manual_run = max(select_rows(rows, at), key=lambda each: each.finished_at, default=None)
+            return OccurrenceEnd(OccurrenceStatus.UNKNOWN, last, None, manual_run)
+        status = OccurrenceStatus.UNKNOWN if result.attempt < last else STATUSES[result.outcome]
         is_skip = status is OccurrenceStatus.SKIPPED
         return OccurrenceEnd(status, last, explain_skip(row) if row is not None and is_skip else None)
 

@@ -236,6 +236,8 @@ class Rerunning:
             detail = ending.detail or f"retry {retry.attempt} is due at {format_scheduled_at(int(retry.at))}"
             return Rerun(job.name, at, waiting, OccurrenceStatus.PENDING, detail)
         rerun = Rerun(job.name, at, attempt, choose_status(job, ending.status, series), ending.detail)
+        if series is None and ending.manual_run is not None and (failure := ending.manual_run.fail_text):
+            return replace(rerun, text=f"only a manual run is on record, which failed: {failure}")
         return rerun if series is None or ending.status is OccurrenceStatus.PENDING else add_standing(rerun, series)
 
     def _has_free_retry(self, rerun: Rerun) -> bool:

@@ -4,8 +4,9 @@ import anyio
 import pytest
 
 from cronstable.api import CancelRun, Done, OccurrenceStatus, Refused, RerunOccurrence, StartRun, template_variables
-from tests.daemons import DUE, REPORT, virtual
+from tests.daemons import DUE, REPORT, Fleet, virtual
 from tests.scenarios.flows import Flow, child, job
+from tests.terminal import type_in
 
 RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 60, "maximumDelay": 60, "backoffMultiplier": 1}}
 CUSTOMER = (("CUSTOMER", "7"),)
@@ -267,3 +268,17 @@ async def test_a_new_cluster_does_not_say_that_an_old_occurrence_still_runs():
             await anyio.sleep(0.25)
         assert [each for each in answers if not each.temporary] == []
         assert any("the leader is still finding out" in each.reason for each in answers)
+
+
+@pytest.mark.parametrize("election", [None, "claims"])
+@virtual
+async def test_a_rerun_tells_the_failure_of_a_manual_run_for_a_time_before_the_history(election):
+    fleet = Fleet({"name": "pay", "command": "pay", "schedule": "0 7 * * *", "onFailure": RETRY}, state="shared")
+    fleet.election, fleet.failing = election, {"pay"}
+    async with fleet.running():
+        node = await fleet.start(wait=20)
+        await node.do(StartRun("pay", scheduled_at=DUE - 3600))
+        await anyio.sleep(5)
+        result = await type_in(node, "rerun pay --wait")
+        assert "07:00:00Z: only a manual run is on record, which failed: exit 1" in result.text
+        assert "may have succeeded" in (await type_in(node, "rerun pay")).text
