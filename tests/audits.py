@@ -5,25 +5,25 @@ from datetime import datetime
 from functools import cache
 from types import SimpleNamespace
 
-from jsonschema import Draft202012Validator
 from multidict import MultiDict
 
 from cronstable_builtin.web.documents.openapi import build_schemas
 from cronstable_builtin.web.endpoints.periods import PeriodEndpoints
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.routes import collect_routes
+from tests.answer_schemas import close, make_validator
 
 COUNTS = ("done", "left_out", "not_done", "open", "unknown")
 
 
 @cache
 def _make_validator(kind):
-    name, schemas = kind.__name__.removesuffix("Json"), build_schemas([kind])
-    return Draft202012Validator({"$ref": f"#/components/schemas/{name}", "components": {"schemas": schemas}})
+    name = kind.__name__.removesuffix("Json")
+    return make_validator({"$ref": f"#/components/schemas/{name}"}, close(build_schemas([kind])))
 
 
 def check_document(kind, document):
-    """Raise an error unless a response fits the schema of that type."""
+    """Raise an error unless a response fits the closed schema of that type."""
     _make_validator(kind).validate(document)
 
 

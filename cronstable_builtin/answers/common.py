@@ -11,15 +11,15 @@ else:
 
 
 def one_of(*words: str) -> Meta:
-    """List the values of a text in its schema. Its type stays ``str``, because a newer node may send another."""
-    return Meta(extra_json_schema={"enum": [*words]})
+    """List all of today's values of a text. They are no ``enum``, because a client must accept a newer node's too."""
+    return Meta(examples=[*words])
 
 
 JsonObject = dict[str, Json]
 """An object whose keys a user or a plugin chooses."""
 Time = Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
-OnlyTrue = Annotated[bool, Meta(extra_json_schema={"const": True})]
-"""A flag that is left out instead of being false. msgspec 0.19 refuses ``Literal[True]``."""
+OnlyTrue = Annotated[bool, Meta(examples=[True])]
+"""A flag that is left out instead of being false."""
 RunsSource = Annotated[str, one_of("local", "store", "peers", "none")]
 
 

@@ -195,22 +195,12 @@ class JobStatusJson(TypedDict):
 
 JobsJson = NewType("JobsJson", list[JobJson])
 StatusJson = NewType("StatusJson", list[JobStatusJson])
-_KEYS = Meta(
-    description="The configuration keys whose values differ from the default.",
-    extra_json_schema={
-        "required": ["command", "schedule"],
-        "properties": {
-            "command": {"type": ["string", "array"], "items": {"type": "string"}},
-            "schedule": {"type": ["string", "object"]},
-        },
-    },
-)
 
 
 class DefinitionJson(TypedDict):
     name: str
     source: Annotated[str, Meta(description="The file and line that define the job.")]
-    keys: Annotated[JsonObject, _KEYS]
+    keys: Annotated[JsonObject, Meta(description="The configuration keys whose values differ from the default.")]
     hidden: Annotated[
         dict[str, str | None], Meta(description="A seal (HMAC) of the masked values under each top-level key.")
     ]

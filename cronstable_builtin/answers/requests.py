@@ -1,11 +1,14 @@
 """The bodies of POST requests, for the OpenAPI document. The handlers check them, and name the remedy of a mistake."""
 
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, Final, NotRequired, TypedDict
 
 from msgspec import Meta
 
 from cronstable_builtin.answers.common import Time
 
+MAX_PAUSE_SECONDS: Final = 2_592_000
+MAX_NOTE_LENGTH: Final = 500
+MAX_NAME_LENGTH: Final = 100
 _NodeName = Annotated[str, Meta(min_length=1)]
 _Range = TypedDict("_Range", {"from": Time, "to": Time}, total=False)
 
@@ -41,6 +44,8 @@ class RerunJobsJson(ReasonJson):
 
 
 class DismissJson(_Range, total=False):
+    """Give `scheduledAt`, or `from` and `to`, or `incident`. Only `dryRun` and `succeeded` need no `reason`."""
+
     scheduledAt: Time
     reason: Annotated[str, Meta(max_length=300)]
     dryRun: bool
@@ -50,21 +55,31 @@ class DismissJson(_Range, total=False):
 
 
 class PauseJson(ReasonJson, total=False):
-    durationSeconds: Annotated[float, Meta(ge=1, le=2_592_000, extra_json_schema={"default": 3600})]
+    """Give `durationSeconds` or `until`, but not both. Without them, the pause lasts an hour."""
+
+    durationSeconds: Annotated[float, Meta(ge=1, le=MAX_PAUSE_SECONDS)]
     until: Time
-    note: Annotated[str, Meta(max_length=500)]
-    by: Annotated[str, Meta(max_length=100)]
+    note: Annotated[str, Meta(max_length=MAX_NOTE_LENGTH)]
+    by: Annotated[str, Meta(max_length=MAX_NAME_LENGTH)]
 
 
 class ResumeJobsJson(ReasonJson, total=False):
+    """Give `jobs` and `patterns`, or else `all`."""
+
     jobs: list[str]
     patterns: list[str]
     all: bool
 
 
 class PauseJobsJson(ResumeJobsJson, PauseJson):
-    """A selection of jobs, and their pause."""
+    """Give `jobs` and `patterns`, or else `all`. Give `durationSeconds` or `until`, or neither for an hour."""
 
 
 class DrainJson(ReasonJson, total=False):
     force: bool
+
+
+LENIENT_BODIES: Final = (ReasonJson, StartJson)
+"""The bodies whose unknown fields are ignored, because webhooks send their own payloads."""
+REQUIRED_BODIES: Final = (RerunJobsJson, DismissJson, ResumeJobsJson, PauseJobsJson)
+"""The bodies that cannot be left out."""

@@ -1,9 +1,10 @@
 """GET /summary, and the conditions that keep a node from working normally."""
 
-from typing import NewType, NotRequired, TypedDict
+from typing import Annotated, NewType, NotRequired, TypedDict
+
+from msgspec import Meta
 
 from cronstable_builtin.answers.common import RunsSource, Time
-from cronstable_builtin.answers.jobs import HealthName
 
 
 class UndeliveredReportJson(TypedDict):
@@ -105,7 +106,7 @@ class NodeCountsJson(TypedDict):
 
 class SummaryExtrasJson(TypedDict, total=False):
     runs: RunCountsJson
-    health: dict[HealthName, int]
+    health: Annotated[dict[str, int], Meta(description="The number of jobs by their `health`.")]
     to_repair: int
     nodes: NodeCountsJson
     pools: list[PoolUseJson]

@@ -52,7 +52,7 @@ def summarize_health(snapshot: HostSnapshot, node: str | None) -> SummaryExtrasJ
     """Return the fields ``health`` and ``to_repair`` of GET /summary."""
     found = [*map(make_judge(snapshot, node).judge, add_removed(snapshot).jobs.values())]
     total = sum(each.to_repair for each in found)
-    health = dict(Counter(each.name for each in found))
+    health = dict(Counter[str](each.name for each in found))
     return {"health": health, "to_repair": total} if total else {"health": health}
 
 

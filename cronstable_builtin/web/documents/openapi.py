@@ -11,27 +11,25 @@ from typing import Final
 import msgspec
 
 from cronstable.api import Json
-from cronstable_builtin.answers.cluster import LeaseJson
+from cronstable_builtin.answers import requests
 from cronstable_builtin.answers.common import ErrorJson, JsonObject
 from cronstable_builtin.answers.node import OpenApiJson
-from cronstable_builtin.answers.requests import PauseJson, ReasonJson, StartJson
 from cronstable_builtin.answers.summary import ConditionsJson
 from cronstable_builtin.web.server.routes import JSON, Route
 
 _SCHEMAS: Final = "#/components/schemas/"
-_OPEN_TYPES: Final = (LeaseJson, OpenApiJson, ReasonJson, StartJson)
-"""The objects that may have other fields than those of their type."""
 
 
 def build_schemas(kinds: Sequence[type]) -> dict[str, Json]:
-    """Return the schemas of these types and of their parts. The schema of ``JobJson`` is called ``Job``."""
+    """Return the schemas of these types and of their parts. The schema of ``JobJson`` is called ``Job``.
+
+    An answer may have further fields, so that a generated client works with later releases.
+    """
     roots, schemas = msgspec.json.schema_components(kinds, ref_template=_SCHEMAS + "{name}")
     for name, schema in schemas.items():
         del schema["title"]
-        if all(name != kind.__name__ for kind in _OPEN_TYPES):
+        if getattr(requests, name, None) not in (None, *requests.LENIENT_BODIES):
             schema["additionalProperties"] = False
-        if name == PauseJson.__name__:
-            schema["not"] = {"required": ["durationSeconds", "until"]}
     # msgspec gives a list no name.
     schemas |= {kind.__name__: root for kind, root in zip(kinds, roots, strict=True) if "$ref" not in root}
     return dict(json.loads(re.sub(r'\BJson"', '"', json.dumps(schemas))))
@@ -49,7 +47,8 @@ def build_document(routes: Sequence[Route], version: str, *, tokens: bool) -> Op
         "info": {
             "title": "cronstable",
             "version": version,
-            "description": "Inspect and control one cronstable node.",
+            "description": "Inspect and control one cronstable node. A later release may add fields to an answer, "
+            "and values to those that `examples` lists.",
         },
         "security": security,
         "paths": {path: {**operations} for path, operations in paths.items()},
@@ -72,7 +71,8 @@ def _describe_operation(route: Route) -> dict[str, Json]:
     if parameters := list(_describe_parameters(route)):
         operation["parameters"] = parameters
     if route.body is not None:
-        operation["requestBody"] = {"required": False, "content": _describe_content((JSON,), route.body)}
+        is_required = route.body in requests.REQUIRED_BODIES
+        operation["requestBody"] = {"required": is_required, "content": _describe_content((JSON,), route.body)}
     if route.public:
         operation["security"] = [{}]
     return operation

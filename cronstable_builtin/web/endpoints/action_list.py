@@ -13,12 +13,12 @@ from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.endpoints.periods import ANY_SINCE, PERIOD, parse_period
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import fail, mark_truncated, parse_limit
-from cronstable_builtin.web.server.routes import Query, get
+from cronstable_builtin.web.server.routes import Query, allow_numbers, get
 
 DEFAULT_LIMIT: Final = 100
 MAX_LIMIT: Final = 10_000
 
-_LIMIT: Final = Query("limit", "Return only the newest N entries", {"type": "integer", "minimum": 1})
+_LIMIT: Final = Query("limit", "Return only the newest N entries", allow_numbers())
 
 
 class ActionListEndpoint:

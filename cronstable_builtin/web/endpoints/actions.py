@@ -42,6 +42,7 @@ from cronstable_builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
 from cronstable_builtin.web.endpoints.start_request import (
     FORCE,
     KEY_HEADER,
+    MAX_KEY_LENGTH,
     ON_REPEAT,
     parse_dismissal,
     parse_rerun,
@@ -51,11 +52,13 @@ from cronstable_builtin.web.endpoints.start_request import (
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.event_log import EventLog
 from cronstable_builtin.web.server.responses import fail, respond_json
-from cronstable_builtin.web.server.routes import Query, post
+from cronstable_builtin.web.server.routes import Query, allow_text, post
 
 SLOT_TIMEOUT: Final = 5.0
 """Seconds that a manual start waits to learn from the state store whether another node runs the job."""
-_KEY: Final = Query(KEY_HEADER, "Requests with the same key start one run", {"type": "string"}, location="header")
+_KEY: Final = Query(
+    KEY_HEADER, "Requests with the same key start one run", allow_text(1, MAX_KEY_LENGTH), location="header"
+)
 
 
 class ActionEndpoints:

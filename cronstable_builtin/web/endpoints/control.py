@@ -11,16 +11,22 @@ from aiohttp import web
 
 from cronstable.api import Done, Drain, Json, Pause, PauseJobs, Resume, ResumeJobs, Undrain
 from cronstable_builtin.answers.actions import DrainedJson, PausedJson
-from cronstable_builtin.answers.requests import DrainJson, PauseJobsJson, PauseJson, ReasonJson, ResumeJobsJson
+from cronstable_builtin.answers.requests import (
+    MAX_NAME_LENGTH,
+    MAX_NOTE_LENGTH,
+    MAX_PAUSE_SECONDS,
+    DrainJson,
+    PauseJobsJson,
+    PauseJson,
+    ReasonJson,
+    ResumeJobsJson,
+)
 from cronstable_builtin.web.documents.jobs import describe_pause, join_names
 from cronstable_builtin.web.server.context import ApiContext, get_count
 from cronstable_builtin.web.server.responses import fail, respond_json
 from cronstable_builtin.web.server.routes import get, post
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
-MAX_PAUSE_SECONDS: Final = 2_592_000
-MAX_NOTE_LENGTH: Final = 500
-MAX_NAME_LENGTH: Final = 100
 _PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by")
 _SELECTION_KEYS: Final = ("jobs", "patterns", "all")
 
@@ -86,9 +92,9 @@ class ControlEndpoints:
             fail(400, "durationSeconds and until cannot be used together")
         until = now + _parse_duration(duration) if moment is None else _parse_until(moment, now)
         caller, alias = self._context.identify_caller(request), _parse_text(body, "by", MAX_NAME_LENGTH)
-        by = join_names(caller.name, alias) if caller.authenticated else alias or caller.name
-        note = _parse_text(body, "note", MAX_NOTE_LENGTH) or _parse_text(body, "reason", MAX_NOTE_LENGTH)
-        return Pause(job, until, note, since=now, by=by, channel="api"), alias
+        by = join_names(caller.name, alias) if caller.authenticated else join_names(alias or caller.name, "")
+        note = _parse_text(body, "note", MAX_NOTE_LENGTH) or _parse_text(body, "reason", None)
+        return Pause(job, until, note[:MAX_NOTE_LENGTH], since=now, by=by, channel="api"), alias
 
 
 def _respond_paused(answer: PausedJson, done: Done) -> web.Response:
@@ -131,7 +137,7 @@ def _parse_duration(value: Json) -> float:
 
 def _parse_until(value: Json, now: float) -> float:
     try:
-        moment = datetime.fromisoformat(value) if isinstance(value, str) else None
+        moment = datetime.fromisoformat(value.upper()) if isinstance(value, str) else None
     except ValueError:
         moment = None
     if moment is None or moment.tzinfo is None:
@@ -142,12 +148,12 @@ def _parse_until(value: Json, now: float) -> float:
     return until
 
 
-def _parse_text(body: Mapping[str, Json], key: str, max_length: int) -> str:
+def _parse_text(body: Mapping[str, Json], key: str, max_length: int | None) -> str:
     value = body.get(key)
     if value is None:
         return ""
-    if not isinstance(value, str) or len(value) > max_length:
-        fail(400, f"{key} must be text of at most {max_length} characters")
+    if not isinstance(value, str) or value[:max_length] != value:
+        fail(400, f"{key} must be text" + (f" of at most {max_length} characters" if max_length else ""))
     return value
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 from itertools import dropwhile
 from typing import Final
@@ -12,7 +12,7 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct, field
 
-from cronstable.api import Clock, HostSnapshot, Job, Json, Line, LiveRun, RunLog, RunLogs, RunRecord, strip_controls
+from cronstable.api import Clock, HostSnapshot, Job, Line, LiveRun, RunLog, RunLogs, RunRecord, strip_controls
 from cronstable_builtin.answers.logs import LogOriginJson, LogPageJson, LogSearchJson, UnsearchedJson
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs
 from cronstable_builtin.web.documents.encoding import format_time
@@ -29,7 +29,7 @@ from cronstable_builtin.web.endpoints.run_lookup import (
 )
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, ApiContext
 from cronstable_builtin.web.server.responses import fail, parse_flag, parse_number
-from cronstable_builtin.web.server.routes import TEXT, Query, get
+from cronstable_builtin.web.server.routes import MAX_NUMBER, TEXT, Query, allow_numbers, allow_text, get
 from cronstable_builtin.web.server.streams import Streams
 
 PAGE_LINES: Final = 1_000
@@ -41,10 +41,9 @@ PAGE_CHARACTERS: Final = 1 << 20
 SEARCH_TIME: Final = 2.0
 """Seconds after which a search answers with what it has found so far."""
 MAX_TEXT: Final = 1_000
-MAX_NUMBER: Final = 999_999_999
 
-_COUNT: Final[Mapping[str, Json]] = {"type": "integer", "minimum": 1, "maximum": MAX_PAGE_LINES}
-_AFTER = Query("after", "Start after the line with this number", {"type": "integer", "minimum": 0})
+_COUNT: Final = allow_numbers(1, MAX_PAGE_LINES)
+_AFTER = Query("after", "Start after the line with this number", allow_numbers(0))
 _PAGE = (
     RUN,
     NODE,
@@ -54,12 +53,12 @@ _PAGE = (
     Query("saved", "The value of `saved` in the previous page", {"type": "boolean"}),
 )
 _SEARCH = (
-    Query("text", "The plain text to find", {"type": "string", "maxLength": MAX_TEXT}, required=True),
+    Query("text", "The plain text to find", allow_text(1, MAX_TEXT), required=True),
     Query("ignore_case", "Treat upper and lower case alike", {"type": "boolean"}),
-    Query("run", "Search only this run", {"type": "string"}),
+    Query("run", "Search only this run", RUN.schema),
     NODE,
-    _AFTER,
-    Query("limit", f"The most matches (default: {MATCHES})", {"type": "integer", "minimum": 1, "maximum": MAX_MATCHES}),
+    Query("after", "Start after the line of `run` with this number", _AFTER.schema),
+    Query("limit", f"The most matches (default: {MATCHES})", allow_numbers(1, MAX_MATCHES)),
     Query("cursor", "The value of `next` in the previous answer", {"type": "string"}),
 )
 

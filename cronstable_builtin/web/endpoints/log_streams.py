@@ -30,7 +30,7 @@ from cronstable_builtin.web.endpoints.run_lookup import (
 from cronstable_builtin.web.server.context import NODE, ApiContext
 from cronstable_builtin.web.server.event_log import KINDS, EventSource
 from cronstable_builtin.web.server.responses import fail, parse_flag, parse_number, respond_json
-from cronstable_builtin.web.server.routes import EVENTS, Query, get
+from cronstable_builtin.web.server.routes import EVENTS, MAX_NUMBER, Query, allow_numbers, get
 from cronstable_builtin.web.server.streams import Streams, encode_event
 
 MAX_PENDING_BYTES: Final = 64 * 1024
@@ -46,12 +46,12 @@ RECORD_ID_PREFIX: Final = "kept-"
 _STREAM = (
     RUN,
     NODE,
-    Query("last", "Begin with the last so many lines", {"type": "integer", "minimum": 1}),
+    Query("last", "Begin with the last so many lines", allow_numbers()),
     Query("unfinished", "Also send the lines that are being redrawn", {"type": "boolean"}),
 )
 _PAGE = (
-    Query("run", "A run id", {"type": "string"}, required=True),
-    Query("after", "Start after the line with this number", {"type": "integer", "minimum": 0}),
+    Query("run", "A run id", RUN.schema, required=True),
+    Query("after", "Start after the line with this number", allow_numbers(0, 10**15 - 1)),
     Query("saved", "The value of `saved` in the previous page", {"type": "boolean"}),
     Query("node", "Fail unless this node has this name", {"type": "string"}),
 )
@@ -91,7 +91,7 @@ class LogStreamEndpoints:
         snapshot, node = await self._context.read_cluster(request, job)
         newest, problem = ("", None) if "run" in request.query else await find_newest_run(snapshot, job, node)
         position = _find_start_position(self._context.host, snapshot, job, request, newest)
-        last, origin = parse_number(request, "last", 1, 999_999_999), None
+        last, origin = parse_number(request, "last", 1, MAX_NUMBER), None
         if (runs := snapshot.cluster_runs) is not None and (logs := snapshot.run_logs) is not None:
             ran_on, started_at = await find_origin(self._context, snapshot, job, position.run, node)
             name, coverage = find_log_name(snapshot, job, position.run), get_coverage(snapshot)

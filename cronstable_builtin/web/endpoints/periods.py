@@ -14,7 +14,7 @@ from typing import Final
 import anyio
 from aiohttp import web
 
-from cronstable.api import HostSnapshot, JobHistory, RunLogs, RunRecord
+from cronstable.api import HostSnapshot, JobHistory, Json, RunLogs, RunRecord
 from cronstable_builtin.answers.audit import AuditJson, RepairPlanJson, ToRepairJson, UnmatchedJson
 from cronstable_builtin.answers.runs import RunListJson
 from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
@@ -23,7 +23,7 @@ from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument, list_reaches
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
 from cronstable_builtin.web.server.responses import fail, parse_limit, parse_number, parse_time
-from cronstable_builtin.web.server.routes import Query, get
+from cronstable_builtin.web.server.routes import MAX_NUMBER, Query, allow_numbers, get
 
 DAY: Final = 86_400
 MAX_DAYS: Final = 366
@@ -47,28 +47,27 @@ ERROR_LINES: Final = 50
 MAX_ERROR_LENGTH: Final = 300
 
 _TEXT: Final = {"type": "string"}
+_TEXTS: Final[dict[str, Json]] = {"type": "array", "items": {"type": "string"}}
 _SINCE: Final = "Begin so many seconds before now"
 PERIOD: Final = (
-    Query("job", "A job's name or a glob pattern; may be repeated", _TEXT),
+    Query("job", "A job's name or a glob pattern; may be repeated", _TEXTS),
     Query("from", "Begin at this time, in RFC 3339 or Unix seconds", _TEXT),
     Query("to", "End with this time, in RFC 3339 or Unix seconds", _TEXT),
 )
 _OF_AUDIT: Final = (
-    Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": MAX_DAYS * DAY}),
-    Query("without", "Leave out the job with this name; may be repeated", _TEXT),
+    Query("since", _SINCE, allow_numbers(1, MAX_DAYS * DAY)),
+    Query("without", "Leave out the job with this name; may be repeated", _TEXTS),
     Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT),
-    Query(
-        "each", "List up to N single occurrences of each job", {"type": "integer", "minimum": 1, "maximum": MAX_EACH}
-    ),
+    Query("each", "List up to N single occurrences of each job", allow_numbers(1, MAX_EACH)),
 )
-ANY_SINCE: Final = Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999})
+ANY_SINCE: Final = Query("since", _SINCE, allow_numbers())
 _OF_REPAIRS: Final = (ANY_SINCE, *(each for each in (*PERIOD, *_OF_AUDIT) if each.name in ("job", "without", "from")))
 _FILTERS: Final = (
     ANY_SINCE,
     Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
     Query("run", "Only the run with this ID", _TEXT),
     Query("before", "The `next` of the previous page", _TEXT),
-    Query("limit", "Return at most N finished runs", {"type": "integer", "minimum": 1, "maximum": 999_999_999}),
+    Query("limit", "Return at most N finished runs", allow_numbers()),
     NODE,
 )
 
@@ -208,7 +207,7 @@ def _select_jobs(request: web.Request, jobs: Collection[str]) -> list[str]:
 
 def parse_period(request: web.Request, now: float, default_length: int | None) -> tuple[int, int]:
     """Return the first and the last second of the period, which ends now at the latest. Fail with 400."""
-    since = parse_number(request, "since", 1, 999_999_999)
+    since = parse_number(request, "since", 1, MAX_NUMBER)
     first, last = parse_time(request, "from"), parse_time(request, "to")
     if since is not None and first is not None:
         fail(400, "give since or from, not both")

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 from aiohttp import web
 from msgspec.structs import replace
 
-from cronstable.api import Job, Json, Schedule, ScheduleError, parse_schedule_text
+from cronstable.api import Job, Schedule, ScheduleError, parse_schedule_text
 from cronstable_builtin.answers.schedules import (
     DuplicatesJson,
     PressureJson,
@@ -24,7 +24,7 @@ from cronstable_builtin.web.documents.jobs import describe_job_schedule
 from cronstable_builtin.web.documents.runs import describe_decision
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import TIME_FORMAT, fail, parse_number, parse_time
-from cronstable_builtin.web.server.routes import CALENDAR, Query, get
+from cronstable_builtin.web.server.routes import CALENDAR, Query, allow_numbers, allow_text, get
 
 MAX_TEXT_LENGTH: Final = 500
 """Maximum number of characters in a schedule expression or a time zone name."""
@@ -33,16 +33,11 @@ _MAX_STARTS: Final = 10_000
 _MAX_SUGGESTIONS: Final = 60
 _MAX_DAYS: Final = 366
 
-
-def _allow_up_to(highest: int) -> dict[str, Json]:
-    return {"type": "integer", "minimum": 1, "maximum": highest}
-
-
 _JOB = Query("job", "A job name", {"type": "string"})
 _ZONE = Query("timezone", "A time zone name (default: UTC)", {"type": "string"})
-_COUNT = Query("count", "Number of results (default: 10)", _allow_up_to(_MAX_COUNT))
+_COUNT = Query("count", "Number of results (default: 10)", allow_numbers(1, _MAX_COUNT))
 _PREVIEW = (
-    Query("expression", "A cron expression, or another schedule such as `every 90m`", {"type": "string"}),
+    Query("expression", "A cron expression, or another schedule such as `every 90m`", allow_text(1, MAX_TEXT_LENGTH)),
     _JOB,
     _ZONE,
     Query(
@@ -54,17 +49,17 @@ _PREVIEW = (
 _SUGGEST = (
     Query("every", "How often the new job runs (default: day)", {"type": "string", "enum": ["hour", "day"]}),
     _ZONE,
-    Query("count", "Number of suggestions (default: 5)", _allow_up_to(_MAX_SUGGESTIONS)),
+    Query("count", "Number of suggestions (default: 5)", allow_numbers(1, _MAX_SUGGESTIONS)),
 )
 _STARTS = (
     Query("from", "A time with an offset (default: now)", {"type": "string"}),
     Query("until", "The end, which is not included (default: a minute later)", {"type": "string"}),
-    Query("limit", "Maximum number of jobs (default: 100)", _allow_up_to(_MAX_STARTS)),
+    Query("limit", "Maximum number of jobs (default: 100)", allow_numbers(1, _MAX_STARTS)),
 )
 _WHY = (replace(_JOB, required=True), Query("at", "A time with an offset", {"type": "string"}, required=True))
 _ICS = (
-    Query("days", "Number of days ahead (default: 7)", _allow_up_to(_MAX_DAYS)),
-    Query("limit", "Maximum number of events per job (default: 100)", _allow_up_to(ical.MAX_EVENTS)),
+    Query("days", "Number of days ahead (default: 7)", allow_numbers(1, _MAX_DAYS)),
+    Query("limit", "Maximum number of events per job (default: 100)", allow_numbers(1, ical.MAX_EVENTS)),
     Query("token", "A bearer token, for programs that cannot send headers", {"type": "string"}),
 )
 

@@ -56,7 +56,7 @@ from cronstable_builtin.web.server.responses import (
     respond_json,
     respond_with_etag,
 )
-from cronstable_builtin.web.server.routes import JSON, TEXT, Query, get
+from cronstable_builtin.web.server.routes import JSON, TEXT, Query, allow_numbers, allow_text, get
 from cronstable_builtin.web.settings import ALL_SCOPES
 
 DEFAULT_LIMIT: Final = 100
@@ -64,12 +64,12 @@ MAX_PEER_DECISIONS: Final = 500
 MAX_STORED_NAMES: Final = 10_000
 MAX_PREFIX_LENGTH: Final = 512
 
-_LIMIT = Query("limit", "Return only the newest N entries", {"type": "integer", "minimum": 1, "maximum": 999_999_999})
+_LIMIT = Query("limit", "Return only the newest N entries", allow_numbers())
 _REMOVED = Query("removed", "Also find a removed job that is still running", {"type": "boolean"})
 _FLEET = Query("fleet", "Include the decisions of the other nodes", {"type": "boolean"})
 _WORDS = Query("words", "Include `schedule_words` for each job", {"type": "boolean"})
 _PROBLEMS = Query("problems", "List what keeps a ready node from working", {"type": "boolean"})
-_PREFIX = Query("prefix", "List only names with this prefix", {"type": "string"})
+_PREFIX = Query("prefix", "List only names with this prefix", allow_text(0, MAX_PREFIX_LENGTH))
 
 
 class QueryEndpoints:

@@ -13,12 +13,12 @@ from cronstable_builtin.web.documents.cluster_runs import get_job_runs, list_mem
 from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.server.context import MAX_RUNS, ApiContext
 from cronstable_builtin.web.server.responses import fail
-from cronstable_builtin.web.server.routes import Query
+from cronstable_builtin.web.server.routes import Query, allow_text
 
 MAX_ID_LENGTH: Final = 100
 _MAX_DECISIONS: Final = 10_000
 
-RUN: Final = Query("run", "A run id (default: the active or latest run)", {"type": "string"})
+RUN: Final = Query("run", "A run id (default: the active or latest run)", allow_text(1, MAX_ID_LENGTH))
 
 
 def parse_run(request: web.Request, host: Host, snapshot: HostSnapshot, job: Job) -> str | None:

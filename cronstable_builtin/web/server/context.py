@@ -33,7 +33,7 @@ from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.removed_jobs import make_stand_in
 from cronstable_builtin.web.server.auth import AccessControl, Caller
 from cronstable_builtin.web.server.responses import ApiError, CachedBody, accepts_gzip, fail, respond_encoded
-from cronstable_builtin.web.server.routes import Query
+from cronstable_builtin.web.server.routes import Query, allow_text
 from cronstable_builtin.web.settings import WebSettings
 
 COMMAND_TIMEOUT: Final = 30.0
@@ -43,7 +43,7 @@ RENDER_TIMEOUT: Final = 20.0
 MIN_GZIP_BYTES: Final = 1024
 MAX_REASON: Final = 500
 MAX_RUNS: Final = 10_000
-NODE: Final = Query("node", "Show only the runs of this node", {"type": "string"})
+NODE: Final = Query("node", "Show only the runs of this node", allow_text())
 
 
 class ManualStarts(Struct):

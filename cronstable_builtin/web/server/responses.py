@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from cronstable_builtin.answers.common import Answer, ErrorJson, RefusalJson
 from cronstable_builtin.web.documents.encoding import dumps
+from cronstable_builtin.web.server.routes import MAX_NUMBER
 
 LAST_TIME: Final = 4_102_444_799
 """The end of 2099."""
@@ -67,7 +68,7 @@ def respond_error(status: int, reason: str, fields: RefusalJson | None = None) -
 
 def parse_limit(request: web.Request) -> int | None:
     """Return the ``limit`` query parameter, or None if it is absent. Fails with 400 if it is invalid."""
-    return parse_number(request, "limit", 1, 999_999_999)
+    return parse_number(request, "limit", 1, MAX_NUMBER)
 
 
 def parse_flag(request: web.Request, name: str) -> bool:
@@ -84,7 +85,7 @@ def parse_number(request: web.Request, name: str, lowest: int, highest: int) -> 
     if text is None:
         return None
     if not text.isascii() or not text.isdigit() or len(text) > 9 or not lowest <= int(text) <= highest:
-        upper = "" if highest >= 999_999_999 else f" to {highest}"
+        upper = "" if highest >= MAX_NUMBER else f" to {highest}"
         fail(400, f"{name} must be a whole number from {lowest}{upper}, not {text[:80]!r}")
     return int(text)
 

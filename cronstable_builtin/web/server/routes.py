@@ -19,6 +19,18 @@ JSON: Final = "application/json"
 TEXT: Final = "text/plain"
 EVENTS: Final = "text/event-stream"
 CALENDAR: Final = "text/calendar"
+MAX_NUMBER: Final = 999_999_999
+
+
+def allow_numbers(lowest: int = 1, highest: int = MAX_NUMBER) -> dict[str, Json]:
+    """Return the schema of a parameter that is a whole number."""
+    return {"type": "integer", "minimum": lowest, "maximum": highest}
+
+
+def allow_text(shortest: int = 1, longest: int | None = None) -> dict[str, Json]:
+    """Return the schema of a parameter that is a text of limited length."""
+    schema: dict[str, Json] = {"type": "string", "minLength": shortest}
+    return schema if longest is None else schema | {"maxLength": longest}
 
 
 class Query(Struct, frozen=True):

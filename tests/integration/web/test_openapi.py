@@ -19,6 +19,7 @@ from schemathesis.specs.openapi.checks import (
     status_code_conformance,
 )
 
+from tests.answer_schemas import close
 from tests.integration.daemon import DEADLINE, Daemon
 
 pytestmark = pytest.mark.integration
@@ -37,7 +38,7 @@ CHECKS = (
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory, free_ports):
-    """A daemon with one finished run. It has a client as ``http``, and its OpenAPI ``document``."""
+    """A daemon with one finished run. It has a client as ``http``, and its closed ``document``."""
     directory = tmp_path_factory.mktemp("openapi")
     with Daemon(directory, *free_ports(1)) as site, site.connect() as site.http:
         site.start(
@@ -52,12 +53,13 @@ def site(tmp_path_factory, free_ports):
         assert site.http.post("/jobs/a/start").status_code == 200
         site.wait_until(lambda: site.http.get("/jobs/a/runs").json()["runs"], "a run")
         site.document = site.http.get("/openapi.json").json()
+        site.document["components"]["schemas"] = close(site.document["components"]["schemas"])
         yield site
 
 
 ASKED = {
     "/jobs/{name}/output": "?run=0",
-    "/jobs/{name}/logs/search": "?text=a",
+    "/jobs/{name}/logs/search": "?text=a&run=0",
     "/schedule/preview": "?expression=*/5+*+*+*+*",
     "/schedule/why": "?job=a&at=2027-01-15T08:00:00Z",
 }

@@ -3,7 +3,6 @@
 from dataclasses import replace
 
 import anyio
-import jsonschema
 import pytest
 from click.testing import CliRunner
 
@@ -24,6 +23,7 @@ from cronstable.model.decision import REASON_KINDS, ReasonKind
 from cronstable_builtin.remote.history.runs import runs_command
 from cronstable_builtin.remote.list_status import status_command
 from cronstable_builtin.remote.why import why_command
+from tests.answer_schemas import close, make_validator
 
 pytestmark = pytest.mark.anyio
 
@@ -89,7 +89,7 @@ def leader(host, make_job):
 async def get_valid(call, path, schema):
     """Return a response that conforms to its schema in the OpenAPI document."""
     document, found = (await call("GET", "/openapi.json")).json, (await call("GET", path)).json
-    jsonschema.validate(found, {"$ref": f"#/components/schemas/{schema}", "components": document["components"]})
+    make_validator({"$ref": f"#/components/schemas/{schema}"}, close(document["components"]["schemas"])).validate(found)
     return found
 
 
