@@ -6,9 +6,13 @@ from typing import Any
 from playwright.sync_api import Page
 
 AXE = Path(__file__).parents[2] / "node_modules/axe-core/axe.min.js"
-SERIOUS = """async () => (await axe.run({ resultTypes: ["violations"] })).violations
-    .filter(({ impact }) => impact === "serious" || impact === "critical")
-    .map(({ id, nodes }) => `${id}: ${nodes[0].html}`)"""
+VIOLATIONS = """async (part) => {
+    const wanted = axe.getRules().filter(({ tags }) => !tags.some((tag) => /^(wcag2aaa|deprecated)$/.test(tag)));
+    const rules = Object.fromEntries(wanted.map(({ ruleId }) => [ruleId, { enabled: true }]));
+    const { violations } = await axe.run(part ?? document, { rules, resultTypes: ["violations"], preload: false });
+    return violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`);
+}"""
+"""Applies axe's rules up to level AA, and its best practices and experimental rules, to a selector or the page."""
 OVERFLOWING = """() => [...document.querySelectorAll("html, .lead, .tabs, .tablist, .panel, .card, .row > *")]
     .filter((box) => box.scrollWidth > box.clientWidth + 1).map((box) => box.className || box.tagName)"""
 CHECKS = Path(__file__).with_name("checks.js").read_text("utf-8")
@@ -49,6 +53,33 @@ CLUSTER = {
             "status": "unreachable",
             "last_error": "connection refused",
         },
+    ],
+}
+RUN = {"running": 0, "enabled": True, "scheduled_in": 60.0}
+LAST = {"outcome": "failure", "finished_at": "2026-01-01T00:00:00+00:00", "duration": 2.0, "exit_code": 1}
+NODE = {
+    "host": "h",
+    "self": False,
+    "status": "agreed",
+    "as_of": "2026-01-01T00:00:00+00:00",
+    "truncated": False,
+    "node_stats": None,
+}
+FLEET = {
+    "enabled": True,
+    "backend": "gossip",
+    "node_name": "node-a",
+    "distribution": "single-leader",
+    "elect_leader": True,
+    "interval": 30.0,
+    "nodes": [
+        {**NODE, "node_name": "node-a", "self": True, "status": "self", "jobs": {"bad": {**RUN, "last": None}}},
+        {
+            **NODE,
+            "node_name": "node-b",
+            "jobs": {"bad": {**RUN, "last": LAST}, "only-b": {**RUN, "running": 1, "last": None}},
+        },
+        {**NODE, "node_name": None, "host": "node-c:8443", "status": "unreachable", "as_of": None, "jobs": None},
     ],
 }
 

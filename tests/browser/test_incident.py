@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.browser.checks import AXE, OVERFLOWING, SERIOUS
+from tests.browser.checks import OVERFLOWING
 from tests.browser.conftest import confirm
 
 VIEWS = ("jobs", "incidents", "cluster", "timeline", "schedule", "jobs/job/x-exit/history", "jobs/job/x-exit/log")
@@ -93,6 +93,16 @@ def test_no_key_starts_a_job_without_confirmation(troubled, open_page, target, k
     troubled.wait_for("jobs/a-fine", lambda job: len(job["history"]) == before + 1)
 
 
+def test_the_keys_act_on_the_job_in_the_drawer(troubled, open_page):
+    page = open_page(f"{troubled.url}#/timeline/job/c-slow/history")
+    expect(page.locator("#drawer").get_by_role("button", name="Cancel")).to_be_visible()
+    for key, title in ("r", "Run c-slow on"), ("c", "Cancel c-slow?"), ("p", "Pause c-slow"):
+        page.locator("#drawer h2").press(key)
+        expect(page.get_by_role("dialog")).to_contain_text(title)
+        page.keyboard.press("Escape")
+        expect(page.locator("dialog")).to_have_count(0)
+
+
 def test_selected_jobs_are_paused_and_resumed_together(troubled, open_page):
     page = open_page(troubled.url)
     page.get_by_label("Select a-fine").check()
@@ -124,14 +134,6 @@ def test_the_address_keeps_zone_filter_search_and_order(troubled, open_page):
 def test_long_names_and_errors_do_not_overflow(troubled, open_page, width):
     page = open_page(troubled.url, size=(width, 844), reduced_motion="reduce")
     assert list_problems(page, troubled.url, OVERFLOWING) == {}
-
-
-@pytest.mark.skipif(not AXE.exists(), reason="axe is not installed: npm install --no-save --prefix . axe-core@4")
-@pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 390)])
-def test_axe_finds_nothing_serious(troubled, open_page, scheme, width):
-    page = open_page(troubled.url, size=(width, 844), color_scheme=scheme, reduced_motion="reduce")
-    page.evaluate(AXE.read_text("utf-8"))
-    assert list_problems(page, troubled.url, SERIOUS) == {}
 
 
 def test_an_interrupted_occurrence_is_repeated_only_by_force(daemons, open_page, tmp_path):

@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 from playwright.sync_api import Page, Route, expect
 
-from tests.browser.checks import AXE, OVERFLOWING, SERIOUS
+from tests.browser.checks import AXE, OVERFLOWING, VIOLATIONS
 
 
 def drop_once(page: Page, path: str, *lines: str, run: str) -> None:
@@ -191,7 +191,7 @@ def test_a_long_log_with_a_search_fits_a_phone_and_passes_axe(open_view):
     assert page.evaluate(OVERFLOWING) == []
     if AXE.exists():
         page.evaluate(AXE.read_text("utf-8"))
-        assert page.evaluate(SERIOUS) == []
+        assert page.evaluate(VIOLATIONS) == []
 
 
 def test_scrolling_back_passes_a_gap_and_pages_that_are_cut_short(node, open_page):

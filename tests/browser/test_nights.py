@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import expect
 
-from tests.browser.checks import AXE, CHECKS, OVERFLOWING, SERIOUS, injected
+from tests.browser.checks import AXE, CHECKS, OVERFLOWING, VIOLATIONS, injected
 from tests.browser.conftest import HOSTILE, Daemon, confirm, running_daemons
 
 WIDE, PHONE = (1280, 800), (390, 740)
@@ -316,14 +316,13 @@ def test_undone_work_is_accessible_and_fits_the_screen(nights, open_page, scheme
     page = open_page(nights.follower.url, size=size, color_scheme=scheme)
     checks = [CHECKS, OVERFLOWING]
     if AXE.exists():
-        checks.append(SERIOUS)
+        checks.append(VIOLATIONS)
         page.evaluate(AXE.read_text("utf-8"))
     for view, selector in views.items():
         page.goto(f"{nights.follower.url}#/{view}")
         expect(page.locator(selector).first).to_be_visible()
         problems = [problem for check in checks for problem in page.evaluate(check)]
-        # A phone shows no h1.
-        assert [text for text in problems if (text, size) != ("not one h1", PHONE)] == [], view
+        assert problems == [], view
 
 
 # -- a grid of many jobs, with made-up answers --

@@ -10,7 +10,7 @@ import pytest
 import yaml
 from playwright.sync_api import expect
 
-from tests.browser.checks import AXE, OVERFLOWING, SERIOUS
+from tests.browser.checks import AXE, OVERFLOWING, VIOLATIONS
 from tests.browser.conftest import DEADLINE, confirm
 from tests.live.backends import create_postgres
 
@@ -123,7 +123,7 @@ def test_a_remembered_user_repairs_ten_failures_in_four_taps_and_then_a_selectio
     assert page.evaluate(OVERFLOWING) == []
     if AXE.exists():
         page.evaluate(AXE.read_text("utf-8"))
-        assert page.evaluate(SERIOUS) == []
+        assert page.evaluate(VIOLATIONS) == []
     page.get_by_role("button", name="Rerun these").tap()  # tap 3
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("listitem")).to_have_count(10)

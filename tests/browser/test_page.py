@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from playwright.sync_api import expect
 
-from tests.browser.checks import CHECKS, CLUSTER, PEER, injected
+from tests.browser.checks import CHECKS, CLUSTER, FLEET, LAST, NODE, PEER, RUN, injected
 from tests.browser.conftest import HOSTILE, confirm
 
 ANIMATIONS_DONE = """() => Promise.all(document.getAnimations()
@@ -38,33 +38,6 @@ VIEWS = (
     "jobs/job/bad/why",
     "jobs/job/bad/resources",
 )
-RUN = {"running": 0, "enabled": True, "scheduled_in": 60.0}
-LAST = {"outcome": "failure", "finished_at": "2026-01-01T00:00:00+00:00", "duration": 2.0, "exit_code": 1}
-NODE = {
-    "host": "h",
-    "self": False,
-    "status": "agreed",
-    "as_of": "2026-01-01T00:00:00+00:00",
-    "truncated": False,
-    "node_stats": None,
-}
-FLEET = {
-    "enabled": True,
-    "backend": "gossip",
-    "node_name": "node-a",
-    "distribution": "single-leader",
-    "elect_leader": True,
-    "interval": 30.0,
-    "nodes": [
-        {**NODE, "node_name": "node-a", "self": True, "status": "self", "jobs": {"bad": {**RUN, "last": None}}},
-        {
-            **NODE,
-            "node_name": "node-b",
-            "jobs": {"bad": {**RUN, "last": LAST}, "only-b": {**RUN, "running": 1, "last": None}},
-        },
-        {**NODE, "node_name": None, "host": "node-c:8443", "status": "unreachable", "as_of": None, "jobs": None},
-    ],
-}
 
 
 # -- escaping --

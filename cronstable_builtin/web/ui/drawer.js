@@ -98,7 +98,7 @@ export class Drawer {
 
   /** Handle a key that was pressed in the drawer, and return true if it has a meaning there. */
   handleKey(event) {
-    if (event.key !== "/" || !this.#log) return false;
+    if (event.key !== "/" || !this.#log) return this.#actions.handleKey(this.#name, event.key);
     this.#log.search.input.focus();
     return true;
   }

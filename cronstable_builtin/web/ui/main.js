@@ -19,6 +19,7 @@ import { JobsView } from "./table.js";
 
 const THEMES = ["auto", "light", "dark"];
 const VIEW_KEYS = { j: "jobs", i: "incidents", t: "timeline", r: "runs", c: "cluster", f: "fleet", s: "schedule" };
+const JOB_KEYS = { r: "run", c: "cancel", p: "togglePause" };
 const MILD_CONDITIONS = /-warning$|^drained$|^different-jobs$|^report-undelivered$/;
 const getElement = (id) => document.getElementById(id);
 
@@ -37,6 +38,8 @@ const actions = {
   cancel: (name) => commands.cancel(name),
   pause: (...names) => commands.pause(...names),
   resume: (...names) => commands.resume(...names),
+  togglePause: (name) => (model.jobs.get(name)?.paused ? commands.resume(name) : commands.pause(name)),
+  handleKey: handleJobKey,
   navigate,
   close: () => navigate(current),
   show,
@@ -231,7 +234,7 @@ function drawBanners() {
   for (const [key, { tone = "bad", icon = "warn", body }] of wanted) {
     // On a phone, a long text is cut until it has the focus.
     const tabindex = ["contact", "reload"].includes(key) ? null : "0";
-    const content = h("div", { class: "content", tabindex }, renderMessage(body));
+    const content = h("article", { class: "content", tabindex }, renderMessage(body));
     const props = { class: `banner ${tone}`, role: "alert", data: { key } };
     const banner = [...list.children].find((element) => element.dataset.key === key);
     if (!banner) list.append(h("div", props, renderIcon(icon), content));
@@ -353,6 +356,13 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
   views[current]?.refresh(change);
   if (change === "summary" && current === "jobs" && !model.jobs.size) views.jobs.refresh("set");
 });
+
+/** Act on a job if `key` stands for an action, and return true then. */
+function handleJobKey(name, key) {
+  if (!Object.hasOwn(JOB_KEYS, key) || !model.jobs.has(name)) return false;
+  actions[JOB_KEYS[key]](name);
+  return true;
+}
 
 document.addEventListener("keydown", (event) => {
   const typing = event.target.closest("input, select, textarea, dialog");

@@ -25,7 +25,7 @@ export class MinuteMap {
     this.grid = h("div", {
       class: "minutes",
       tabindex: "0",
-      role: "group",
+      role: "application",
       "aria-label": "Starts per minute. Arrow keys choose a minute.",
       on: { click: ({ target }) => this.#choose(Number(target.dataset.at)), keydown: (event) => this.#move(event) },
     });

@@ -195,12 +195,9 @@ export class JobsView {
     else if (event.key in steps && (name !== null || event.key === "j" || event.key === "ArrowDown")) {
       const target = name === null ? 0 : at + steps[event.key];
       this.#rows.focus(Math.min(this.#order.length - 1, Math.max(0, target)), ".name");
-    } else if (name !== null && event.key === "r") this.#actions.run(name);
-    else if (name !== null && event.key === "c") this.#actions.cancel(name);
-    else if (name !== null && event.key === "p") this.#togglePause(name);
-    else if (name !== null && event.key === "x" && this.#model.rights.mayControl) this.#selection.toggle(name);
+    } else if (name !== null && event.key === "x" && this.#model.rights.mayControl) this.#selection.toggle(name);
     else if (/^[1-9]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
-    else return false;
+    else return name !== null && this.#actions.handleKey(name, event.key);
     return true;
   }
 
@@ -409,7 +406,8 @@ export class JobsView {
     const buttons = [
       createButton("run", "running", "Run", () => this.#actions.run(name), runRefusal),
       rights.mayControl && createButton("cancel", "stop", "Cancel", () => this.#actions.cancel(name), cancelRefusal),
-      rights.mayControl && createButton("pause", pauseIcon, pauseVerb, () => this.#togglePause(name), pauseRefusal),
+      rights.mayControl &&
+        createButton("pause", pauseIcon, pauseVerb, () => this.#actions.togglePause(name), pauseRefusal),
       createButton("log", "log", "Log of", () => this.#actions.open(name, "log"), null),
     ].filter(Boolean);
     // Restore the focus if it was on a button that is being replaced.
@@ -417,11 +415,6 @@ export class JobsView {
     const successor = focused && buttons.find((button) => button.dataset.act === focused.dataset.act);
     if (successor) requestAnimationFrame(() => document.activeElement === document.body && successor.focus());
     return buttons;
-  }
-
-  #togglePause(name) {
-    if (this.#model.jobs.get(name)?.paused) this.#actions.resume(name);
-    else this.#actions.pause(name);
   }
 
   /** Return the two lines about a job's active or last run. */

@@ -5,6 +5,7 @@ import {
   renderButton,
   renderDetails,
   renderDim,
+  renderHidden,
   renderHint,
   renderLink,
   renderMessage,
@@ -179,7 +180,7 @@ export function renderSchedule(job, preview) {
     h("h3", {}, "Next"),
     h("p", {}, describeNextRun(job)[0]),
     preview.error ? renderHint(preview.error.message) : null,
-    rows.length ? renderTable([...zones, ""], rows) : null,
+    rows.length ? renderTable([...zones, renderHidden("Note")], rows) : null,
     preview.excluded?.length ? renderExcluded(preview.excluded, job.timezone ?? getLocalZone()) : null,
   ];
 }
