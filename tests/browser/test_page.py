@@ -24,6 +24,9 @@ BANNERS_GONE = """() => {
     new MutationObserver((all) => all.forEach((one) => { window.gone += one.removedNodes.length; }))
         .observe(document.getElementById('banners'), {childList: true});
 }"""
+HIDDEN_AND_HURRIED = """Object.defineProperty(document, 'hidden', { value: true });
+    const wait = setTimeout;
+    window.setTimeout = (call, delay) => wait(call, delay / 200);"""
 VIEWS = (
     "jobs",
     "cluster",
@@ -269,6 +272,17 @@ def test_a_hidden_page_closes_its_event_stream(node: Any, open_page: Any) -> Non
     expect(page.locator("#link")).to_have_text("polling")
     page.evaluate("window.tabHidden = false; document.dispatchEvent(new Event('visibilitychange'))")
     expect(page.locator("#link")).to_have_text("live")
+
+
+def test_a_hidden_page_polls_the_jobs_for_its_title_but_not_the_summary(node: Any, open_page: Any) -> None:
+    page = open_page("about:blank")
+    page.add_init_script(HIDDEN_AND_HURRIED)
+    paths = []
+    page.on("request", lambda request: paths.append(request.url.partition("?")[0].rpartition("/")[2]))
+    page.goto(node.url)
+    while paths.count("jobs") < 5:
+        page.wait_for_event("request")
+    assert paths.count("summary") <= 2  # Both are part of the start.
 
 
 def test_times_are_shown_in_utc_or_in_the_zone_of_the_reader(

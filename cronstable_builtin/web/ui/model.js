@@ -89,7 +89,7 @@ export class Model extends EventTarget {
       signal,
     );
     await this.#attempt(() => this.#fetchSummary()); // first, for its clock
-    poll(SUMMARY_POLL_MS, () => this.#fetchSummary());
+    poll(SUMMARY_POLL_MS, () => !(document.hidden && this.summary) && this.#fetchSummary()); // `wake` catches up
     poll(CLUSTER_POLL_MS, () => this.#fetchCluster());
     this.#poll(getJobsDelay, () => this.fetchJobs(), signal);
     const getHandoverDelay = () => (this.handover === null ? CLUSTER_POLL_MS : getJobsDelay());

@@ -1,6 +1,6 @@
 // The parts of the timeline's grid: the order of its rows, its cells, its column headings and its legend.
 
-import { h, renderIcon } from "../dom.js";
+import { h, renderHidden, renderIcon } from "../dom.js";
 import { compareNames, formatOccurrence, formatTime, formatWeekday } from "../format.js";
 import { getDate } from "./periods.js";
 
@@ -111,7 +111,7 @@ export function renderHeading(at, { zoom, isMinor, hasNewLeader }) {
         h("span", { class: "short" }, h("b", {}, String(Number(date.slice(8))))),
       )
     : [h("span", {}, hour === "00" ? weekday : "\u00a0"), h("b", {}, hour)];
-  return h("div", { ...props, "aria-label": label }, content, mark);
+  return h("div", { ...props, "aria-label": label }, content, isMinor && renderHidden(label), mark);
 }
 
 /** Return the mark for a change of leader. */
