@@ -22,7 +22,7 @@ from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secret_file
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.model.finding import Problem, Severity
-from cronstable.model.job import JobOptions, Json
+from cronstable.model.job import JobOptions, Json, get_alert_policy
 from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhen, OnMissed
 from cronstable.plugin.descriptors import JsonSchema
@@ -246,7 +246,7 @@ class OptionsBuilder(Struct):
 
 
 def _check_after_failures(options: JobOptions) -> Iterator[Problem]:
-    if options.alert is None or options.alert.after_failures == 1:
+    if (policy := get_alert_policy(options)) is None or policy.after_failures == 1:
         return
     path, hint = ("alert", "afterFailures"), "remove it, or give such a job `alert: {afterFailures: 1}`"
     if options.on_missed is OnMissed.RUN_ALL:

@@ -17,7 +17,6 @@ from cronstable.model.policies import (
     FailsWhen,
     OnLeaseLost,
     OnMissed,
-    RetryPolicy,
     read_alert_policy,
     read_retry_policy,
 )
@@ -161,19 +160,14 @@ class JobOptions:
         return self._read("alert") is not None
 
     @property
-    def alert(self) -> AlertPolicy | None:
-        """The settings of ``alert``, or None if the job sends no alerts."""
-        return read_alert_policy(self._read("alert"))
-
-    @property
     def output_as_message(self) -> bool:
         """True if the report of a success is only the run's stdout."""
         return bool(self._read("outputAsMessage"))
 
     @property
-    def retry(self) -> RetryPolicy:
-        """The settings of ``onFailure.retry``. The default allows no retry."""
-        return read_retry_policy(self.raw)
+    def has_retries(self) -> bool:
+        """True if ``onFailure.retry`` allows a second attempt."""
+        return read_retry_policy(self.raw).allows(1)
 
     @property
     def params(self) -> Mapping[str, Mapping[str, Any]]:
@@ -201,6 +195,11 @@ class JobOptions:
     def build_schemas() -> dict[str, Mapping[str, Any]]:
         """Return the JSON Schema of each job key that the host itself reads, by its dotted path within a job."""
         return {name: key.build_schema() for name, key in JOB_KEYS.items() if key.schema}
+
+
+def get_alert_policy(options: JobOptions) -> AlertPolicy | None:
+    """Return the settings of ``alert``, or None if the job sends no alerts."""
+    return read_alert_policy(options.raw["alert"]) if options.has_alert else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,8 @@ from itertools import takewhile
 from typing import Final
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.job import JobOptions
+from cronstable.model.job import JobOptions, get_alert_policy
+from cronstable.model.policies import read_retry_policy
 from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger
 
 CLOSING: Final = frozenset({RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.DISMISSAL})
@@ -84,8 +85,8 @@ def is_tolerated(options: JobOptions, occurrences: int, runs: int, limit: int | 
     ``occurrences`` counts those that no retry follows. ``runs`` also counts retries, as those may have no limit.
     ``limit`` replaces ``afterFailures``.
     """
-    limit = limit or (1 if (alert := options.alert) is None else alert.after_failures)
-    is_overdue = runs >= limit * (max(0, options.retry.maximum) + 1)
+    limit = limit or (1 if (alert := get_alert_policy(options)) is None else alert.after_failures)
+    is_overdue = runs >= limit * (max(0, read_retry_policy(options.raw).maximum) + 1)
     return occurrences + is_overdue < limit
 
 

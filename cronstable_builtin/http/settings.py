@@ -100,7 +100,7 @@ def list_warnings(settings: HttpSettings, options: JobOptions) -> Iterator[Probl
     if settings.secrets and (settings.body is None or "secrets" not in settings.body.source):
         hint = "write `{{ secrets.NAME }}` in `body`; a header takes `fromFile` or `fromEnvVar` itself"
         yield Problem(("http", "secrets"), "has no effect, because no `body` uses it", Severity.ADVISORY, hint=hint)
-    if 409 in settings.expected and options.retry.allows(1):
+    if 409 in settings.expected and options.has_retries:
         message = "409 counts as a success, but a server may answer a retry with 409 while the first request still runs"
         hint = "remove 409, unless this server uses it only for work that is done"
         yield Problem(("http", "expectedStatus"), message, Severity.ADVISORY, hint=hint)

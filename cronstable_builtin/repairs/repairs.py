@@ -114,7 +114,7 @@ class Repairs(RunObserver, RetryAdviser):
 
     async def _check(self, attempt: Attempt, command: StartRun) -> Checked | Refused:
         job, run_id, at = attempt.job, attempt.run_id or "", attempt.requested_for
-        if not (job.options.retry.allows(1) or (at is not None and job.schedule.timed)):
+        if not (job.options.has_retries or (at is not None and job.schedule.timed)):
             return Checked(at)
         request = AskHold(job.name, run_id, at, attempt.params, tuple(sorted(command.params)), takes_time=at is None)
         self._hold(job, request)
@@ -173,7 +173,7 @@ class Repairs(RunObserver, RetryAdviser):
         """Return False if the shared runs show that the leader has no work of the job, and it need not be asked."""
         runs, coverage = self._runs.get_job(job), self._runs.get_coverage()
         is_waiting = any(job.name in each.waiting or job.name in each.retries for each in self._runs.list_members())
-        has_failed = runs.last is not None and runs.last.failing and job.options.retry.allows(1)
+        has_failed = runs.last is not None and runs.last.failing and job.options.has_retries
         is_scheduled = any(run.key.trigger is not Trigger.MANUAL for _, run in runs.running)
         return found.has_retry or is_waiting or has_failed or is_scheduled or coverage.note is not None
 

@@ -29,6 +29,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
+from cronstable.model.policies import read_retry_policy
 from cronstable.model.results import is_done, name_occurrence
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Rerun
@@ -228,7 +229,7 @@ class Rerunning:
 
     def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd, series: Series | None) -> Rerun:
         """Return the attempt that would repeat an occurrence. A pending retry is that attempt."""
-        work, attempt = name_occurrence(job.name, at), job.options.retry.begin_round(ending.attempt)
+        work, attempt = name_occurrence(job.name, at), read_retry_policy(job.options.raw).begin_round(ending.attempt)
         if self._repairs.is_running(work):
             return Rerun(job.name, at, attempt, OccurrenceStatus.PENDING, "a manual run for that time is running")
         if (waiting := self._retries.find_waiting(work)) is not None:

@@ -25,6 +25,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.policies import read_retry_policy
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable_builtin.simulator.admission import SimAdmissionContext, SimAdmissions
 from cronstable_builtin.simulator.checker import Checker
@@ -218,7 +219,7 @@ class SimScheduler:
         key = attempt.make_key(attempt.run_id or self._rng.token(8))
         run = _ActiveRun(job, key, self._process.now().wall, ahead, queued)
         self._runs.setdefault(job.name, []).append(run)
-        self._step_retries(job.name, retry.Admitted(key, job.options.retry))
+        self._step_retries(job.name, retry.Admitted(key, read_retry_policy(job.options.raw)))
         self._admissions.on_admitted(job, key)
         self._process.start(self._run(run, attempt, decision, claim))
         return decision

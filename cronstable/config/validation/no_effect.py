@@ -13,7 +13,7 @@ from cronstable.config.merge import Layer
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Job, JobOptions, Json
-from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, OnLeaseLost, OnMissed
+from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, OnLeaseLost, OnMissed, read_retry_policy
 from cronstable.plugin.manager import Plugins
 
 _HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
@@ -56,7 +56,7 @@ def _captures_only_for_logs(options: JobOptions) -> bool:
 
 
 def _has_capped_delay(job: Job) -> bool:
-    retry = job.options.retry
+    retry = read_retry_policy(job.options.raw)
     return retry.allows(1) and retry.initial > retry.longest
 
 

@@ -9,6 +9,7 @@ from cronstable.cron.calendar import Calendar
 from cronstable.cron.expression import Schedule
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import JobOptions
+from cronstable.model.policies import read_retry_policy
 
 _SAMPLED_INTERVALS: Final = 16
 _SAMPLED_FROM: Final = 1_767_225_599
@@ -19,7 +20,7 @@ _PATH: Final = ("onFailure", "retry")
 
 def check_retries(name: str, schedule: Schedule, options: JobOptions) -> list[Problem]:
     """Return an advisory if at least half of the job's retry sequences cannot end before the next occurrence."""
-    retry = options.retry
+    retry = read_retry_policy(options.raw)
     if not retry.allows(1) or not schedule.timed:
         return []
     times = schedule if schedule.terms else schedule.calendar

@@ -21,7 +21,7 @@ from cronstable.engine.state.rules.records import make_stream_name
 from cronstable.model.clock import Clock
 from cronstable.model.decision import UNSTORED
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
-from cronstable.model.job import Job
+from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.output import discard_output
 from cronstable.model.runs import Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import HealthChange, Report
@@ -92,7 +92,7 @@ class UnstoredRuns(RunObserver):
             "not taken its start; the next daemon may run it again, and perhaps earlier runs of this outage"
         )
         row = replace(record, outcome=Outcome.SKIPPED, fail_reason=None, skip_reason=UNSTORED, skip_detail=detail)
-        policy = job.options.alert
+        policy = get_alert_policy(job.options)
         if policy is not None and policy.reporters:
             report = Report("onFailure", job, row, alert=Alert("failing", 0, record.finished_at))
             self._reports.send_alert(report, dict(policy.reporters), lambda reporter: None)

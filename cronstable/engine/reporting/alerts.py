@@ -45,7 +45,7 @@ from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import ROLLED_BACK, STUCK, Reason
 from cronstable.model.health import judge_incident
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
-from cronstable.model.job import Job
+from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, select_deciding
 from cronstable.model.output import shorten_output
 from cronstable.model.policies import AlertPolicy
@@ -450,7 +450,7 @@ class Alerts(RunObserver):
 
     def _find_policy(self, job: Job | None) -> AlertPolicy | None:
         """A job in a chain with ``run-all`` alerts at its first failure, whatever its ``afterFailures``."""
-        if job is None or (policy := job.options.alert) is None:
+        if job is None or (policy := get_alert_policy(job.options)) is None:
             return None
         return dataclasses.replace(policy, after_failures=1) if self._advisers.undone.is_tracked(job.name) else policy
 

@@ -26,7 +26,7 @@ from cronstable.engine.state.winners import Winners, make_reported_key
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import describe_unended
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Job, Json, get_alert_policy
 from cronstable.model.open_run import is_repeated_from_memory, needs_repeat
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.notifier import Report
@@ -107,7 +107,7 @@ class Outcomes(RunObserver):
 
     def on_stuck(self, job: Job, run: LiveRun) -> None:
         """Report the run as a failure, unless ``alert.onMissed`` covers it. It may never have a result to report."""
-        if job.options.alert is None or not job.options.alert.on_missed:
+        if (policy := get_alert_policy(job.options)) is None or not policy.on_missed:
             started, now, reason = run.started_at, self._clock.now().wall, f"stuck: {describe_unended(run)}"
             record = RunRecord(run.key, Outcome.UNKNOWN, None, started, now, now - started, reason)
             self.report_error(job, record)

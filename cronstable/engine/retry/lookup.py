@@ -9,6 +9,7 @@ from cronstable.engine.retry.rules.entry_format import PREFIX, decode_entry
 from cronstable.engine.retry.rules.records import PlannedAttempt, list_open
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
+from cronstable.model.policies import read_retry_policy
 from cronstable.model.results import name_occurrence, stands_for
 from cronstable.model.runs import RunKey
 
@@ -31,13 +32,13 @@ class RetryLookup:
         If the store does not answer, return True if the job's policy allows such a retry.
         """
         if (stored := await self._read(job)) is None:
-            return job.options.retry.allows(failed + 1)
+            return read_retry_policy(job.options.raw).allows(failed + 1)
         later = (each for each in stored if each.scheduled_at is None or each.attempt > failed)
         return any(stands_for(each.make_first_key(job.name), name_occurrence(job.name, at)) for each in later)
 
     def list_planned(self, job: Job) -> list[RunKey]:
         """Return the first runs of the job's sequences on this node and in the claim log."""
-        offered = self._list_offered(job) if job.options.retry.allows(1) else ()
+        offered = self._list_offered(job) if job.options.has_retries else ()
         return [*filter(None, [self._retries.get_first_run(job.name)]), *offered]
 
     async def list_waiting(self, job: Job) -> list[RunKey]:
@@ -53,7 +54,7 @@ class RetryLookup:
     async def _read(self, job: Job) -> list[PlannedAttempt] | None:
         """Return the job's waiting attempts in the state store, or None if it does not answer."""
         retry_log = self._retry_log
-        if not retry_log.state.configured or not job.options.retry.allows(1):
+        if not retry_log.state.configured or not job.options.has_retries:
             return []
         if (tail := await retry_log.read_tail(job.name)) is None:
             return None

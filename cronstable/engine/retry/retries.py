@@ -36,6 +36,7 @@ from cronstable.engine.retry.sequences import RetrySequences
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason
 from cronstable.model.job import Job
+from cronstable.model.policies import read_retry_policy
 from cronstable.model.results import stands_for
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKey, RunRecord, Trigger
 
@@ -107,7 +108,7 @@ class Retries(RunObserver):
 
         A manual run joins the existing one if it stands for the same work.
         """
-        policy, sequence = job.options.retry, self._sequences.get(job.name)
+        policy, sequence = read_retry_policy(job.options.raw), self._sequences.get(job.name)
         if sequence is None:
             if not policy.allows(1) or self._advisers.retries.has_retry(key.run_id):
                 # The common case: a job without retries needs no sequence.
@@ -294,7 +295,7 @@ class Retries(RunObserver):
         first = planned.make_first_key(name)
         is_in_doubt = record.claimed_from is None or not self._job_checks.is_owner(job)
         self._saved.adopt(job, record, is_stored=is_stored, is_in_doubt=is_in_doubt)
-        self._sequences.resume(job, failed, Resumed(first, job.options.retry, planned.attempt, delay))
+        self._sequences.resume(job, failed, Resumed(first, read_retry_policy(job.options.raw), planned.attempt, delay))
         if any(param in job.options.secret_params for param, _ in first.params):
             self._sequence_ending.end(name, EndReason.SECRETS_GONE)
         elif self._current.stopping:

@@ -23,7 +23,7 @@ from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.model.clock import Seconds
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
-from cronstable.model.policies import NO_RETRIES
+from cronstable.model.policies import NO_RETRIES, read_retry_policy
 from cronstable.model.runs import RunRecord
 
 
@@ -69,7 +69,7 @@ class FoundRetries:
             hash_job(job),
             enabled=job.options.enabled,
             reboot=job.schedule.reboot and not job.schedule.timed,
-            policy=job.options.retry,
+            policy=read_retry_policy(job.options.raw),
             deadline=job.options.starting_deadline,
             runs=runs,
             current=self._retries.get_first_run(name),
