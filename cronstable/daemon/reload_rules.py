@@ -11,6 +11,7 @@ from cronstable.config.watch import FileSnapshot
 from cronstable.cron.edits import find_switch_time, has_new_rules
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
+from cronstable.model.printable import format_names
 
 _LOSSES: Final = {
     "cluster": "leave the cluster",
@@ -57,8 +58,7 @@ def explain_emptied(applied: FileSnapshot, before: FileSnapshot, now: FileSnapsh
 
 def join_names(names: Sequence[str]) -> str:
     """Join the first few names for a message."""
-    rest = len(names) - _NAMES_SHOWN
-    return ", ".join(names[:_NAMES_SHOWN]) + (f" and {rest} more" if rest > 0 else "")
+    return format_names(names, _NAMES_SHOWN)
 
 
 def keep_old_zones(

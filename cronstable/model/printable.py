@@ -1,8 +1,9 @@
-"""Finds and removes text that would disturb a log line or a terminal, and formats counts."""
+"""Finds and removes text that would disturb a log line or a terminal, and formats counts and lists."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 _UNPRINTABLE: Final = "[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufeff\ufffe\uffff]"
@@ -49,3 +50,8 @@ def strip_controls(text: str, *, keep_colours: bool = False) -> str:
 def format_count(count: object, noun: str) -> str:
     """Return text such as "1 job" or "2 jobs". The noun must form its plural with an s."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def format_names(names: Sequence[str], limit: int) -> str:
+    """Return the first ``limit`` names and the number of the others, such as "a, b and 3 more"."""
+    return ", ".join(names[:limit]) + (f" and {len(names) - limit} more" if len(names) > limit else "")

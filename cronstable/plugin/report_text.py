@@ -14,7 +14,7 @@ from cronstable.model.hooks import Alert
 from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
 from cronstable.model.policies import ClusterPolicy
-from cronstable.model.printable import format_count, strip_controls
+from cronstable.model.printable import format_count, format_names, strip_controls
 from cronstable.model.repairs import Repair, RepairEntry, advise_alone
 from cronstable.model.runs import INTERRUPTED, MISSING_OUTPUT, Outcome, RowKind, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
@@ -172,7 +172,7 @@ def _find_error(record: RunRecord, stderr: str | None) -> str:
 
 def _list_context(report: Report) -> Iterator[_Line]:
     node = report.record.node or report.node
-    yield "blocks", _join_names(report.blocked)
+    yield "blocks", format_names(report.blocked, NAMED_JOBS)
     yield "description", " ".join(report.job.options.description.split())
     yield "node", node
     # The machine that sends the report need not be the one that ran the job.
@@ -278,7 +278,7 @@ def _list_undone(report: Report, listed: Sequence[RepairEntry], error: str) -> I
     if len(roots) > NAMED_SERIES:
         yield "to list all", "cronstable audit --to-repair"
     blocked = {each.job.name: None for each in listed if each.series.blocked_by}
-    yield "blocks", _join_names([name for name in blocked if name != own])
+    yield "blocks", format_names([name for name in blocked if name != own], NAMED_JOBS)
     yield "details", report.url or ""
 
 
@@ -294,10 +294,6 @@ def _list_entry(report: Report, entry: RepairEntry, error: str, *, is_single: bo
     if is_single:
         target = _format_target(series.job, entry.node)
         yield "to give up", f"cronstable dismiss {target} --scheduled-at {first} --reason WHY"
-
-
-def _join_names(jobs: Sequence[str]) -> str:
-    return ", ".join(jobs[:NAMED_JOBS]) + (f" and {len(jobs) - NAMED_JOBS} more" if len(jobs) > NAMED_JOBS else "")
 
 
 def _join_lines(lines: Iterable[_Line]) -> str:

@@ -18,6 +18,7 @@ from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import MAX_SEARCHED_ROWS, RunHistory
 from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.printable import format_names
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.notifier import HealthChange
@@ -55,8 +56,7 @@ class Rollbacks(RunObserver):
     def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
         text, current = TEXT.format(format_scheduled_at(after), format_scheduled_at(until)), self._current
         if edited := sorted(name for name in current.jobs if (self._versions.index.get_start(name) or 0) >= after):
-            more = f" and {len(edited) - NAMED_JOBS} more" if edited[NAMED_JOBS:] else ""
-            text += EDITED.format(", ".join(edited[:NAMED_JOBS]) + more)
+            text += EDITED.format(format_names(edited, NAMED_JOBS))
         self._log.warning("cluster: %s", text)
         message = HealthChange("store_rollback", current.node, self._clock.now().wall, text, current.hostname)
         self._reports.announce(message)

@@ -19,7 +19,7 @@ from cronstable.model.clock import Clock, time_until_next_tick
 from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, STUCK_FACTOR
 from cronstable.model.decision import STUCK
 from cronstable.model.job import Job
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.process.spawn import Stream
@@ -64,8 +64,7 @@ class StreamWatch(StreamAdviser):
         if not (runs := [active for active in self._active.list_all() if self._hanging.get(active.key.run_id) == name]):
             return text
         jobs = sorted({active.job.name for active in runs})
-        more = f" and {len(jobs) - NAMED_JOBS} more" if len(jobs) > NAMED_JOBS else ""
-        return f"{text}; it blocks {format_count(len(runs), 'run')} of {', '.join(jobs[:NAMED_JOBS])}{more}"
+        return f"{text}; it blocks {format_count(len(runs), 'run')} of {format_names(jobs, NAMED_JOBS)}"
 
     async def run(self) -> None:
         """Check until cancelled."""

@@ -12,7 +12,7 @@ from msgspec import Struct, field
 
 from cronstable.cli.terminal import format_time, sanitize, sanitize_output
 from cronstable.model.clock import Seconds
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
 from cronstable_builtin.answers.logs import LogMatchJson, LogPageJson, LogSearchJson
 from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
 from cronstable_builtin.remote.log_writer import LineWriter
@@ -115,5 +115,4 @@ def _name_runs(runs: list[str | None]) -> str:
     known = [str(run) for run in dict.fromkeys(runs) if run]
     if not known:
         return "some runs were"
-    more = f" and {len(known) - NAMED_RUNS} more" if len(known) > NAMED_RUNS else ""
-    return f"run {known[0]} was" if len(known) == 1 else f"runs {', '.join(known[:NAMED_RUNS])}{more} were"
+    return f"run {known[0]} was" if len(known) == 1 else f"runs {format_names(known, NAMED_RUNS)} were"

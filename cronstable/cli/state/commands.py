@@ -25,7 +25,7 @@ from cronstable.configured_store import ConfiguredStore
 from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
 from cronstable.engine.state.rules.retention import Retention, find_former_nodes
 from cronstable.model.lease import StoreUnavailable
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
 from cronstable.plugin.contract.state_store import StateStore, StoreInfo, Topology
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.system.clock import SystemClock
@@ -286,7 +286,7 @@ def _report_copy(copied: copying.CopyResult, mismatches: list[str], as_json: boo
 
 
 def _format_names(names: list[str]) -> str:
-    return ", ".join(names[:10]) + (f" and {len(names) - 10} more" if len(names) > 10 else "")
+    return format_names(names, 10)
 
 
 def _load_store(path: str) -> ConfiguredStore:

@@ -23,6 +23,7 @@ from cronstable.model.decision import UNSTORED
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.output import discard_output
+from cronstable.model.printable import format_names
 from cronstable.model.runs import Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import HealthChange, Report
 
@@ -72,8 +73,7 @@ class UnstoredRuns(RunObserver):
                 names.append(f"{job.name} ({_describe_run(record)})")
                 self._report(job, record)
         if names:
-            more = f" and {len(names) - NAMED_RUNS} more" if len(names) > NAMED_RUNS else ""
-            detail = f"it stops now, and these jobs may run again: {', '.join(names[:NAMED_RUNS])}{more}"
+            detail = f"it stops now, and these jobs may run again: {format_names(names, NAMED_RUNS)}"
             self._log.warning("state: the store lacks starts of this daemon; %s", detail)
             now, current = self._clock.now().wall, self._current
             self._reports.announce(HealthChange("state_store_failure", current.node, now, detail, current.hostname))

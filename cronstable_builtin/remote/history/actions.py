@@ -8,6 +8,7 @@ from typing import Final
 import click
 
 from cronstable.cli.terminal import WARNING, Cell, format_time, sanitize, show_json, show_table
+from cronstable.model.printable import format_names
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.history.audit import INCOMPLETE
@@ -70,13 +71,12 @@ def actions_command(
 def _format_action(row: ActionJson) -> list[Cell]:
     caller, alias, outcome = row.get("caller") or "-", row.get("by"), row.get("outcome")
     names = [*row.get("jobs", ()), *row.get("patterns", ()), *(f"token {label}" for label in row.get("tokens", ()))]
-    more = f" and {len(names) - NAMES_SHOWN} more" if names[NAMES_SHOWN:] else ""
     what = " ".join(filter(None, ("forced" if row.get("forced") else "", row.get("action"), row.get("detail"))))
     return [
         Cell(format_time(row.get("at"))),
         Cell(sanitize(f"{caller} (as {alias})" if alias else caller), "bold"),
         Cell(sanitize(what)),
-        Cell(sanitize(", ".join(names[:NAMES_SHOWN]) + more)),
+        Cell(sanitize(format_names(names, NAMES_SHOWN))),
         Cell(sanitize(row.get("node"))),
         Cell(sanitize(row.get("reason"))),
         Cell(sanitize(": ".join(filter(None, (outcome, row.get("result"))))), "" if outcome == "done" else WARNING),
