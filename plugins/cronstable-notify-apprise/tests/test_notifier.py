@@ -94,21 +94,11 @@ def test_the_event_sets_the_severity(open_sender, network):
     assert [json.loads(request.body)["payload"]["severity"] for request in network.requests] == ["critical", "info"]
 
 
-def test_a_retry_skips_the_urls_that_took_or_refused_the_message(open_sender, network):
-    network.answers = {"/busy": [503], "/no": [403]}
-    send, message = open_sender(f"{JSON}/ok", "# pager", f"{JSON}/busy", f"{JSON}/no", f"{JSON}/ok"), saying("x")
-    first, second = send(message), send(message)
-    assert (first.retry, first.partial, second.retry, second.partial) == (True, True, False, True)
-    assert str(second) == "line 4 of `url` (JSON) answers 403"
-    assert [network.count(path) for path in ("/ok", "/busy", "/no")] == [1, 2, 1]
-
-
-def test_an_equal_message_goes_to_every_url_again(open_sender, network):
-    network.answers = {"/busy": [503]}
-    send = open_sender(f"{JSON}/ok", f"{JSON}/busy")
-    assert send(saying("x")).retry
-    assert send(saying("x")) is None
-    assert network.count("/ok") == 2
+def test_each_distinct_url_gets_the_message_once(open_sender, network):
+    network.answers = {"/no": [403]}
+    error = open_sender(f"{JSON}/ok", "# pager", f"{JSON}/ok", f"{JSON}/no")(saying("x"))
+    assert str(error) == "line 4 of `url` (JSON) answers 403"
+    assert [network.count(path) for path in ("/ok", "/no")] == [1, 1]
 
 
 @pytest.mark.parametrize("level", [logging.DEBUG, logging.ERROR])

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-import anyio
 from apprise import NotifyType
 
 from cronstable.api import Host, LeaderChange, Message, NotDelivered, Notifier, Report, Seconds, template_variables
@@ -28,25 +26,12 @@ def make(settings: object, host: Host) -> Notifier:
     return AppriseNotifier(settings, host)
 
 
-@dataclass(slots=True, repr=False)
-class _Progress:
-    """The URLs that have received a message, and the last error of each other URL."""
-
-    message: Message
-    delivered: set[str] = field(default_factory=set)
-    errors: dict[str, NotDelivered] = field(default_factory=dict)
-
-    def is_due(self, url: str) -> bool:
-        return url not in self.delivered and (url not in self.errors or self.errors[url].retry)
-
-
 class AppriseNotifier:
     """The Apprise notifier. URLs are secrets, so errors name only their line and their service."""
 
     def __init__(self, settings: AppriseSettings, host: Host) -> None:
         self._settings = settings
         self._host = host
-        self._unfinished: _Progress | None = None
 
     @property
     def longest_send(self) -> Seconds:
@@ -80,28 +65,9 @@ class AppriseNotifier:
         raise NotDelivered("`url` holds no URL; write one URL per line")
 
     async def send(self, message: Message) -> None:
-        """Send to all URLs at once, for a host before 2.3. A retry skips those that took or refused the message."""
-        # The host retries with the same object, before it sends any other message.
-        if self._unfinished is None or self._unfinished.message is not message:
-            self._unfinished = _Progress(message)
-        progress, urls = self._unfinished, await self._read_urls()
-        async with anyio.create_task_group() as tasks:
-            for url in filter(progress.is_due, urls):
-                tasks.start_soon(self._try, url, urls[url], progress)
-        errors = [progress.errors[url] for url in urls if url not in progress.delivered]
-        retry = any(error.retry for error in errors)
-        if not retry:
-            self._unfinished = None
-        if errors:
-            raise NotDelivered("; ".join(map(str, errors)), retry=retry, partial=bool(progress.delivered))
-
-    async def _try(self, url: str, line: int, progress: _Progress) -> None:
-        try:
-            await self._deliver(url, line, _convert(progress.message))
-        except NotDelivered as error:
-            progress.errors[url] = error
-        else:
-            progress.delivered.add(url)
+        """Send to each URL in turn. ``Notifier`` requires this method, but the host calls ``send_to``."""
+        for receiver in await self.list_receivers():
+            await self.send_to(receiver, message)
 
     async def _deliver(self, url: str, line: int, notice: Notice) -> str | None:
         timeout = self._settings.timeout
