@@ -154,7 +154,6 @@ class _Loader(Struct):
             settings=self.settings,
             logging=self.sections.pop("logging", None),
             job_set_id=compute_job_set_id(jobs, self._get_env_file_names),
-            watched=watched,
             state=self.state,
             calendars=tuple(self.calendars.usable.values()),
             rules=rules,

@@ -85,7 +85,7 @@ class Config(Struct, frozen=True, dict=True):
     """A valid configuration.
 
     ``jobs`` are in file order, included files first. ``sections`` holds other top-level sections such as ``web``, and
-    ``settings`` their parsed form for services. A change to any path in ``watched`` calls for a reload.
+    ``settings`` their parsed form for services.
     ``section_files`` names the file of each section. ``file_keys`` has the top-level keys of each file and its
     includes, with ``jobs`` only if there is a job. ``empty_files`` hold nothing but white space and comments.
     """
@@ -96,7 +96,6 @@ class Config(Struct, frozen=True, dict=True):
     settings: Mapping[str, object]
     logging: Mapping[str, Json] | None
     job_set_id: str
-    watched: tuple[str, ...]
     state: StateConfig | None = None
     calendars: tuple[NamedCalendar, ...] = ()
     rules: JobRules = NO_RULES

@@ -96,7 +96,6 @@ class SimAdmissions:
     """The counterpart of the daemon's admission loop and lookups. There is no state store to ask."""
 
     def __init__(self, process: DaemonProcess, claims: LocalClaims, daemon: SimAdmissionContext) -> None:
-        self._process = process
         self._claims = claims
         self._jobs = daemon.jobs
         self._woken = FiberWakeup(process.node)

@@ -21,7 +21,7 @@ MINUTE_START = 1_800_000_000 - 1_800_000_000 % 60
 
 
 def good(watched: tuple[str, ...], job_set_id: str = "v1:1") -> LoadResult:
-    config = Config((), None, {}, {}, None, job_set_id, watched)
+    config = Config((), None, {}, {}, None, job_set_id)
     return LoadResult(config, (), watched)
 
 

@@ -77,7 +77,7 @@ class Harness:
         self.contexts: list[ElectionContext] = []
         self.queue: list[FakeElection] = []
         self.seen: list[Event] = []
-        self.current = Current(Config((), None, {}, {}, None, "v1:0", ()), "host")
+        self.current = Current(Config((), None, {}, {}, None, "v1:0"), "host")
         self.manager = ClusterManager(
             **(source or {"current": self.current}),
             make=self._make,
