@@ -43,7 +43,7 @@ class Sender(Struct, frozen=True):
     """The node that wrote an update. ``instance`` changes when it restarts. ``term``: its fence while it leads.
 
     An update that a version before 2.4 has left in the store has no ``lifetime``. ``log_place`` is the
-    ``place`` of its log store. A node of 2.4 has none, and does not answer ``AskLogs``.
+    ``place`` of its log store, if it has one.
     """
 
     name: str

@@ -12,7 +12,7 @@ from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.terminal import show_json
 from cronstable.plugin.report_text import CHAT_LINES
 from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, JobBeginningJson, ToRepairJson
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_object, to_rows
+from cronstable_builtin.remote.client import NodeClient, NodeError, to_object, to_rows
 from cronstable_builtin.remote.history.audit_text import (
     COUNTS,
     RARE_COUNTS,
@@ -23,7 +23,7 @@ from cronstable_builtin.remote.history.audit_text import (
     format_summary,
 )
 from cronstable_builtin.remote.history.digest import format_digest
-from cronstable_builtin.remote.history.period import Bound, Query, build_period_query, fetch_period, period_options
+from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 
 INCOMPLETE: Final = 3
@@ -92,7 +92,7 @@ def audit_command(
     options = _list_node_options(context.params, node)
     account: AuditJson | ToRepairJson
     if to_repair:
-        account = _fetch_repairs(node, query)
+        account = fetch_period(node, ToRepairJson, "/audit/to-repair", query)
         counts, lines = [account.get("to_repair")], format_repairs(account, options)
     else:
         account = fetch_period(node, AuditJson, "/audit", query)
@@ -120,16 +120,6 @@ def _add_summary(lines: Iterable[str], account: AuditJson) -> Iterator[str]:
     yield from (shown := [*lines])
     if len(shown) > CHAT_LINES // 2:
         yield from format_summary(account)
-
-
-def _fetch_repairs(node: NodeClient, query: Query) -> ToRepairJson:
-    path = "/audit/to-repair"
-    try:
-        return fetch_period(node, ToRepairJson, path, query)
-    except ErrorResponse as error:
-        if error.document.get("error") != f"there is no {path}":
-            raise
-        raise NodeError(f"{node.label} is older than 2.6: upgrade it, or leave out --to-repair") from None
 
 
 def _warn_of_unmatched(account: AuditJson | ToRepairJson, without: Sequence[str]) -> None:

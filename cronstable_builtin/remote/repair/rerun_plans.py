@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from datetime import UTC, tzinfo
-from http import HTTPStatus
 from typing import Final, Literal
 
 import click
@@ -20,7 +19,7 @@ from cronstable_builtin.answers.actions import (
     RerunStatusJson,
     RerunTargetJson,
 )
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_rows
 from cronstable_builtin.remote.polling import may_pass, poll
 
 MAX_POLL: Final[Seconds] = 5.0
@@ -50,13 +49,7 @@ def list_undone(rows: Sequence[RerunRow]) -> list[RerunRow]:
 
 def post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool = False) -> RerunBatchJson:
     """Send POST /rerun."""
-    body: dict[str, Json] = {"occurrences": occurrences, "dryRun": dry_run}
-    try:
-        return node.post(RerunBatchJson, "/rerun", body)
-    except ErrorResponse as error:
-        if error.status == HTTPStatus.NOT_FOUND:
-            raise NodeError(f"{error.message}; a node older than 2.6 reruns only one job at a time") from None
-        raise
+    return node.post(RerunBatchJson, "/rerun", {"occurrences": occurrences, "dryRun": dry_run})
 
 
 def wait_for_ends(node: NodeClient, response: RerunsJson, zone: tzinfo | None) -> RerunEnds:

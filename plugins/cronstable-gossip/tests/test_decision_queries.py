@@ -15,7 +15,6 @@ from cronstable_gossip.decision_queries import (
     REQUESTS_PER_SECOND,
 )
 from cronstable_gossip.decisions import MAX_DECISIONS, build
-from cronstable_gossip.wire import Unsupported
 
 from cronstable.api import Decision, DecisionRecord, NodeDecisions, PeerStatus, Reason, Verdict
 from cronstable.testing.clock import until
@@ -58,7 +57,6 @@ def test_each_peer_returns_its_latest_decisions(cluster: Play) -> None:
 @pytest.mark.parametrize(
     ("forged", "why"),
     [
-        (Unsupported(), "not supported: the node runs an older version"),
         (build("c", []), "it answers as c, and is known as b"),
         (build("a", []), "it answers as a, and is known as b"),
         (b"nonsense", "the answer is not JSON"),

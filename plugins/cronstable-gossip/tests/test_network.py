@@ -30,7 +30,7 @@ from cronstable_gossip.listener import MAX_HANDSHAKES
 from cronstable_gossip.network import Timeouts, TlsNetwork
 from cronstable_gossip.payload import MAX_BODY_BYTES, BadReport
 from cronstable_gossip.settings import Address, Settings, TlsFiles
-from cronstable_gossip.wire import Caller, Reply, Unsupported, Untrusted
+from cronstable_gossip.wire import Caller, Reply, Untrusted
 
 from cronstable.api import ElectionContext, Instant, SupportsPreflight, parse_expiry_times
 from cronstable.testing.host import FakeHost
@@ -243,7 +243,7 @@ async def test_a_closed_node_still_reaches_its_peer_with_the_hosts_messages(pki:
     async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, _, client_node):
         await client_node.close()
         # The peer's host shares no runs, so it answers 404.
-        with pytest.raises(Unsupported):
+        with pytest.raises(OSError, match="answered 404"):
             await client_node.exchange(0, b"{}", TIMEOUT)
         with pytest.raises(OSError, match="closed"):
             await client_node.poll(0, None, TIMEOUT)
@@ -512,10 +512,8 @@ async def test_a_malformed_response_fails_the_poll(pki: Pki, answer: bytes) -> N
         assert not isinstance(failure.value, Untrusted | ConnectionRefusedError)
 
 
-@pytest.mark.parametrize(
-    ("status", "error"), [("404 Not Found", Unsupported), ("500 Oops", OSError), ("200 OK", BadReport)]
-)
-async def test_an_older_peer_and_a_faulty_peer_raise_different_errors(
+@pytest.mark.parametrize(("status", "error"), [("500 Oops", OSError), ("200 OK", BadReport)])
+async def test_a_bad_status_and_a_bad_body_raise_different_errors(
     pki: Pki, status: str, error: type[Exception]
 ) -> None:
     start = http(f"HTTP/1.1 {status}\nContent-Encoding: gzip\nContent-Length: 4", b"nope")

@@ -16,7 +16,7 @@ from cronstable.api import Clock, NodeDecisions, Seconds
 from cronstable_gossip.decisions import MAX_DECISIONS, MAX_JOB_BYTES, can_query, parse
 from cronstable_gossip.model import Peer
 from cronstable_gossip.payload import BadReport
-from cronstable_gossip.wire import Transport, Unsupported
+from cronstable_gossip.wire import Transport
 
 QUERY_TIMEOUT: Final[Seconds] = 2.0
 MAX_ROUNDS: Final = 4
@@ -114,8 +114,6 @@ class DecisionQueries:
         try:
             body = await self._transport.fetch_decisions(index, job, limit, QUERY_TIMEOUT)
             rows = parse(body, peer.node_name or "", limit)
-        except Unsupported:
-            return _build_failure(peer, "not supported: the node runs an older version")
         except (OSError, BadReport) as error:
             return _build_failure(peer, str(error) or type(error).__name__)
         return NodeDecisions(peer.node_name, peer.host, rows)

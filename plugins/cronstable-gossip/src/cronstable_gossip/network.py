@@ -18,7 +18,7 @@ from cronstable_gossip.client import PeerClient, Response, read_body
 from cronstable_gossip.listener import Listener
 from cronstable_gossip.payload import BadReport, parse_etag, unzip
 from cronstable_gossip.settings import Address, TlsFiles
-from cronstable_gossip.wire import Caller, Reply, Responder, Unsupported
+from cronstable_gossip.wire import Caller, Reply, Responder
 
 CERTIFICATE_READ_TIMEOUT: Final[Seconds] = 10.0
 EXPIRY_WARNING_PERIOD: Final[Seconds] = 14 * 86_400.0
@@ -188,8 +188,6 @@ class TlsNetwork:
             response = await self._request(
                 self._query_client, "GET", index, "/decisions", headers, params=query, timeout=timeout
             )
-            if response.status == 404:
-                raise Unsupported("the peer has no /decisions route")
             return _extract_body(response)
         raise TimeoutError("no answer in time")
 
@@ -210,8 +208,6 @@ class TlsNetwork:
     async def _exchange(self, client: PeerClient | None, index: int, body: bytes, timeout: Seconds) -> bytes:
         with anyio.move_on_after(timeout):
             response = await self._request(client, "POST", index, "/runs", {}, data=body, timeout=timeout)
-            if response.status == 404:
-                raise Unsupported("the node runs an older version")
             return _extract_body(response)
         raise TimeoutError("no answer in time")
 

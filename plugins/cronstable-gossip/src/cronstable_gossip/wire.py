@@ -14,10 +14,6 @@ class Untrusted(OSError):
     """TLS verification failed on either side of a connection."""
 
 
-class Unsupported(OSError):
-    """The peer runs an older version that lacks the requested route."""
-
-
 class Reply(Struct, frozen=True):
     """A response to ``GET /peer``. ``body`` is decompressed, or None for a 304. ``stats`` is the stats header."""
 
@@ -91,11 +87,11 @@ class Transport(Protocol):
         ...
 
     async def fetch_decisions(self, index: int, job: str, limit: int, timeout: Seconds) -> bytes:
-        """Send ``GET /decisions`` without delaying polls. Raise ``Unsupported`` if the peer is too old."""
+        """Send ``GET /decisions`` without delaying polls."""
         ...
 
     async def exchange(self, index: int, body: bytes, timeout: Seconds) -> bytes:
-        """Send ``POST /runs`` without delaying polls. Raise ``Unsupported`` if the peer is too old."""
+        """Send ``POST /runs`` without delaying polls."""
         ...
 
     async def rotate(self) -> None:

@@ -74,10 +74,6 @@ def test_the_exit_code_of_an_audit(send, keys, code, allowed, text):
     assert send(audit.audit_command, "--json --allow-short-history", documents)[0] == allowed
 
 
-def test_a_node_without_the_list_of_repairs_is_named(send):
-    assert "is older than 2.6" in send(audit.audit_command, "--to-repair", {"/audit": COUNTS})[1]
-
-
 @pytest.mark.parametrize(
     ("line", "repair", "command"),
     [
