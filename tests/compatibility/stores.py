@@ -88,9 +88,12 @@ class Etcd(Store):
         return [[decode_base64(kv["key"]), decode_base64(kv.get("value", "")), kv.get("lease", "0")] for kv in pairs]
 
     def load(self, contents):
-        for lease in {lease for _, _, lease in contents} - {"0"}:
-            assert self.server.call("/v3/lease/grant", {"ID": lease, "TTL": TTL})["ID"] == lease
+        granted = {"0"}
         for key, value, lease in contents:
+            # A lease that is granted at the start can expire before its keys are loaded.
+            if lease not in granted:
+                assert self.server.call("/v3/lease/grant", {"ID": lease, "TTL": TTL})["ID"] == lease
+                granted.add(lease)
             pair = {"key": encode_base64(key), "value": encode_base64(value), "lease": lease}
             assert "header" in self.server.call("/v3/kv/put", pair)
 
