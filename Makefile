@@ -288,5 +288,5 @@ site: $(ZENSICAL)/bin/zensical ## build the manual as a website in build/manual/
 	$(ZENSICAL)/bin/zensical build --strict --config-file $(MANUAL)/mkdocs.yml
 	@echo "to read it: $(PYTHON) -m http.server --bind 127.0.0.1 --directory $(MANUAL)/html"
 
-screenshot: $(READY) ## retake the README's picture of the dashboard (needs chromium)
+screenshot: $(READY) ## retake the manual's screenshots of the dashboard (needs chromium and pngquant)
 	$(BIN)/python docs/screenshot.py

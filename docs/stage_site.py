@@ -16,11 +16,6 @@ IMAGES = (".gif", ".jpg", ".png", ".svg")
 CODE_OR_LINK = re.compile(r"(?<!`)(`++).+?(?<!`)\1(?!`)|(?<=\]\()(?P<path>[^)#:\s]+)(?=[#)])", re.DOTALL)
 """Matches the path of a relative link. It also matches code, so that a link inside it is left alone."""
 NOT_SEARCHED = "---\nsearch: {exclude: true}\n---\n"
-FENCE_OR_HEADING = re.compile(r"^(`{3,}).*?^\1|^(?P<level>##+) ", re.DOTALL | re.MULTILINE)
-SEARCH_WORDS = {"docs/jobs/failures.md": "Retry", "docs/jobs/schedules.md": "Timezone"}
-"""Words that people search for, and that the headings of their guide lack."""
-INVISIBLE_WORDS = "\N{ZERO WIDTH SPACE}\N{ZERO WIDTH NO-BREAK SPACE}" * 8
-"""The search takes the first character for a word, and the second for a space."""
 
 
 def list_folder(folder: Path) -> list[str]:
@@ -54,20 +49,6 @@ def unescape_pipes(code: re.Match[str]) -> str:
     return code[0].replace("\\|", "|") if code.string.startswith("|", line_start) else code[0]
 
 
-def rank_for_search(name: str, text: str) -> str:
-    """Make the search list the guides before the reference and the changelog.
-
-    Zensical has no setting for that. It prefers a match in a heading, and then the match with the fewest words before
-    it. Invisible words change that order, and leave the anchors as they are.
-    """
-    if name in SEARCH_WORDS:
-        title, _, body = text.removeprefix("# ").partition("\n")
-        return f'---\ntitle: "{title}"\n---\n# <span hidden>{SEARCH_WORDS[name]}: </span>{title}\n{body}'
-    if name.startswith(("docs/reference/", "CHANGELOG.md")):
-        return FENCE_OR_HEADING.sub(lambda match: match[0] + (INVISIBLE_WORDS if match["level"] else ""), text)
-    return text
-
-
 def stage(root: Path, path: Path, pages: Path) -> None:
     """Write the page of ``path`` into ``pages``, and then the pages that it links to. Exit if a target is missing."""
     if (path / "README.md").exists():
@@ -92,8 +73,7 @@ def stage(root: Path, path: Path, pages: Path) -> None:
 
     text = CODE_OR_LINK.sub(rewrite, read_as_page(root, path))
     is_manual = path.is_relative_to(root / "docs") or path.parent == root
-    text = rank_for_search(path.relative_to(root).as_posix(), text) if is_manual else NOT_SEARCHED + text
-    page.write_text(text, "utf-8")
+    page.write_text(text if is_manual else NOT_SEARCHED + text, "utf-8")
     for target in targets:
         stage(root, target, pages)
 

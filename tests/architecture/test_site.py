@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from docs.stage_site import INVISIBLE_WORDS, SEARCH_WORDS, main, rank_for_search, stage
+from docs.stage_site import main, stage
 
 REPO = Path(__file__).parents[2]
 
@@ -60,11 +60,9 @@ def test_each_picture_is_on_the_site_with_an_alt_text(tmp_path):
         assert alt, path
         assert (pages / path).read_bytes() == (REPO / path).read_bytes()
         assert (REPO / path).stat().st_size < 80_000, path
-    for name, word in SEARCH_WORDS.items():
-        assert f"\n# <span hidden>{word}: " in (pages / name).read_text("utf-8")
 
 
-def test_only_the_headings_of_the_reference_are_ranked_down():
-    text = "## Pause\n\n```sh\n# a comment\n```\n"
-    assert rank_for_search("docs/reference/jobs.md", text) == text.replace("Pause", f"{INVISIBLE_WORDS}Pause")
-    assert rank_for_search("docs/jobs/order.md", text) == text
+def test_the_guide_has_the_only_heading_that_begins_with_retry():
+    """The site's search prefers the heading with the fewest words before the match."""
+    pages = [path for path in REPO.glob("docs/**/*.md") if re.search(r"(?im)^#+ `?retry", path.read_text("utf-8"))]
+    assert pages == [REPO / "docs/jobs/failures.md"]
