@@ -64,7 +64,7 @@ USUAL = {
     "timeline": (timeline.COLUMNS, timeline.measure, (100,)),
     "user": (users.COLUMNS, users.measure, (50,)),
     "to-repair": (audit.REPAIR_COLUMNS, audit.measure_to_repair, (1000,)),
-    "memory": (memory.COLUMNS, memory.measure, (200,)),
+    "memory": (memory.COLUMNS, memory.measure, (100,)),
 }
 """The scenarios with usual jobs on PostgreSQL, and the arguments of their ``Scenario``."""
 SIZES = (1_000, 10_000, 100_000)

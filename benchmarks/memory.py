@@ -7,9 +7,9 @@ import signal
 import time
 from contextlib import closing
 
+import psutil
 from harness import Case, Daemon, MeasurementFailed, find_free_ports, run_daemon
 from setups import Server
-from support import read_rss_mib
 
 MARKS = (1_000, 10_000, 25_000, 50_000, 100_000, 150_000, 200_000)
 COLUMNS = (f"MiB after {MARKS[0]:,} runs", *(f"{mark:,}" for mark in MARKS[1:]), "Reloads")
@@ -27,6 +27,12 @@ def count_runs(node: Daemon) -> int:
     return int(sum(map(float, found)))
 
 
+def read_private_mib(node: Daemon) -> float:
+    """Return the resident memory without the pages of files, which the kernel drops and loads again as it likes."""
+    info = psutil.Process(node.process.pid).memory_info()
+    return (info.rss - info.shared) / 2**20
+
+
 def edit(node: Daemon, number: int) -> None:
     """Change the command of one job, and have the node reload."""
     config = node.log.with_name("jobs.yaml")
@@ -35,7 +41,7 @@ def edit(node: Daemon, number: int) -> None:
 
 
 def measure(case: Case) -> tuple[float, ...]:
-    """Start each job once a second, and return the leader's resident memory at each of the ``MARKS``."""
+    """Start each job once a second, and return the leader's private memory at each of the ``MARKS``."""
     keys = 'command: echo done, schedule: "* * * * * * *", captureStdout: true'
     jobs = [f"  - {{name: due-{number}, {keys}}}\n" for number in range(case.jobs)]
     port, web = find_free_ports(2)
@@ -48,7 +54,7 @@ def measure(case: Case) -> tuple[float, ...]:
             for reloads in range(MAX_SECONDS // PAUSE):
                 time.sleep(PAUSE)
                 if count_runs(node) >= MARKS[len(memory)]:
-                    memory.append(read_rss_mib(node.process.pid))
+                    memory.append(read_private_mib(node))
                 if len(memory) == len(MARKS):
                     return *memory, reloads
                 edit(node, reloads)
