@@ -101,7 +101,7 @@ def _explain_skip(row: RunRecord, series: Series) -> str:
     if row.kind is RowKind.DISMISSAL:
         return f"dismissed by {row.key.started_by}: {row.skip_detail}"
     if row.skip_reason == Reason.FATE_UNKNOWN:
-        if series.standing is Standing.UNKNOWN:
+        if series.standing is Standing.UNKNOWN or row.skip_detail == NEW_CLUSTER:
             return f"unknown: {NEW_CLUSTER}"
         return (
             f"unknown: {row.skip_detail}" if is_forgotten(row) else "missed: a node was lost, and may have started it"

@@ -82,7 +82,7 @@ export class ClusterView {
     const { cluster, members } = this.#model;
     if (!this.view || !cluster || !changes.includes(change)) return;
     const cards = cluster.enabled ? renderClusterCards(this.#model) : [renderSingleNode()];
-    updateChildren(this.view, [renderMembers(members), ...cards.filter(Boolean)]);
+    updateChildren(this.view, [renderMembers(members, this.#model.isBalanced), ...cards.filter(Boolean)]);
   }
 
   /** Update the countdowns and ages. Called once a second. */
@@ -233,13 +233,14 @@ export function renderNodeLink({ address }, text) {
   return h("a", { href: `${address}/${location.hash}` }, text);
 }
 
-function renderMembers(members) {
+/** Behind a load balancer, the members may have come from another node than the other cards. */
+function renderMembers(members, isBalanced) {
   const renderRow = (member) => {
     const [icon, tone] = MEMBER_STATUSES[member.status] ?? ["unknown", "dim"];
     return h(
       "tr",
       {},
-      h("th", { scope: "row" }, member.node, member.self ? renderDim(" (this node)") : null),
+      h("th", { scope: "row" }, member.node, member.self && !isBalanced ? renderDim(" (this node)") : null),
       h("td", {}, h("span", { class: `chip ${tone}` }, renderIcon(icon), member.status)),
       h("td", {}, member.role ?? "–"),
       h("td", {}, member.address ? renderNodeLink(member, member.address) : "–"),

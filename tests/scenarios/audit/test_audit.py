@@ -302,6 +302,11 @@ async def test_the_first_seconds_of_a_new_cluster_are_unknown_and_not_undone(sta
     jobs = job("invoice", onMissed="run-all"), job("charge", after=["invoice"])
     async with Cluster(*jobs, at=DUE - 1, election="claims", state=state).running() as fleet:
         node = await fleet.start("a")
+        await fleet.wait_until(30)
+        listed = str(await ask(node, "/audit/to-repair"))
+        assert "unknown: the cluster was new" in listed
+        assert "rerun it with --force" in listed
+        assert "a node was lost" not in listed
         await fleet.wait_until(130)
         account = await audit(node)
         assert (count(account), account["undone"]) == ({"done": 4, "unknown": 2}, [])
