@@ -29,6 +29,8 @@ async def test_a_node_that_never_comes_back_is_told_once_although_the_others_res
     async with Site(election, state).running() as site:
         site.leader = "b"
         await site.restart("abc")
+        # A node that the others have not heard of yet would count as absent from their start.
+        assert await site.take(30) == []
         await site.up.pop(lost).stop()
         assert await site.take(590) == []
         assert await site.take(40) == [(LOW, lost)]
