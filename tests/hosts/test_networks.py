@@ -49,7 +49,7 @@ def test_spare_connections_and_a_slow_request_outlast_a_firewall_that_forgets(la
     forget_idle_connections(lab.database)
     lab.database.write("/tmp/slow.py", SLOW_SERVER)
     lab.database.sh(f"{sys.executable} /tmp/slow.py &")
-    first, names = int(time.time()) + 40, ["a", "b", "c", "d"]
+    first, names = int(time.time()) + 90, ["a", "b", "c", "d"]
     times = [{"at": datetime.fromtimestamp(at, UTC).isoformat()} for at in (first, first + IDLE + 20)]
     jobs = [make_job(name, times, concurrencyPolicy="Forbid", concurrencyScope="cluster") for name in names]
     slow = {"name": "slow", "schedule": times[:1], "http": {"url": "http://db:9000/", "timeout": 2 * IDLE}}
