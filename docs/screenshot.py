@@ -73,7 +73,7 @@ def save(page: Page, path: Path, last: str) -> None:
 
 
 def name_addresses(route: Route) -> None:
-    """Give the members the addresses of a production cluster, in place of ports on the loopback address."""
+    """Replace the members' loopback addresses with names such as ``node-a:8080``."""
     answer = route.fetch().json()
     for member in answer["members"]:
         member["address"] = f"http://{member['node']}:8080"

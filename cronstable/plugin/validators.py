@@ -25,7 +25,7 @@ _Results: TypeAlias = list[list[Problem]]
 
 
 class Validators:
-    """The validators of the usable plugins. They run in the given order, unless they ask for another place."""
+    """The validators of the usable plugins. ``tryfirst`` and ``trylast`` override their given order."""
 
     def __init__(self, validators: Sequence[tuple[PluginInfo, pluggy.HookImpl]] = ()) -> None:
         manager = pluggy.PluginManager(PROJECT)
