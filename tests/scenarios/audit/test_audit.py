@@ -311,6 +311,7 @@ async def test_the_first_seconds_of_a_new_cluster_are_unknown_and_not_undone(sta
         account = await audit(node)
         assert (count(account), account["undone"]) == ({"done": 4, "unknown": 2}, [])
         assert [entry["history"]["reason"] for entry in account["jobs"]] == ["new-cluster"] * 2
+        assert [to_seconds(entry["history"]["begins"]) for entry in account["jobs"]] == [DUE + 1] * 2
         assert not node.snapshot().undone
         assert "may have succeeded" in (await node.do(RerunOccurrence("invoice", DUE))).reason
         await node.do(RerunOccurrence("invoice", DUE, force=True))

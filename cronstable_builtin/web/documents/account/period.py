@@ -152,7 +152,7 @@ def describe_beginning(
         is_edited = _is_lost_by_edit(snapshot, history, lost[-1].last)
         reason, begins = "edited" if is_edited else "trimmed", schedule.next_after(lost[-1].last)
     elif early := [each for each in unknown if each.cause == Reason.FATE_UNKNOWN]:
-        reason, begins = "new-cluster", schedule.next_after(early[-1].last)
+        reason, begins = "new-cluster", early[-1].last + 1
     elif unknown and any(unknown[-1].last < parent.due_after < math.inf for parent in history.parents):
         reason, begins = "edited", schedule.next_after(unknown[-1].last)
     elif due is None or due > min(last, history.due_after) or history.is_removed:
