@@ -75,7 +75,7 @@ class ControlFeature:
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self._commands]
+        return [self._commands, self._actions]
 
     @feature_hook
     def list_phases(self) -> Phases:

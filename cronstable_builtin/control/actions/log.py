@@ -12,10 +12,11 @@ from msgspec import to_builtins
 
 from cronstable.config import Config
 from cronstable.config.current import Current
+from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind
 from cronstable.engine.state.write_queue import Write
-from cronstable.model.clock import Clock
+from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.commands import Action, Actor, Command, CommandOutcome, PauseJobs, RerunJobs, ResumeJobs
 from cronstable.plugin.contract.system import Ids
@@ -24,7 +25,7 @@ from cronstable_builtin.web.settings import Token, WebSettings
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class ActionLog:
+class ActionLog(RunObserver):
     """Queues its writes, so that an outage of the store blocks no command. Memory has what the store lacks."""
 
     _current: Current
@@ -65,6 +66,11 @@ class ActionLog:
             self._store(replace(self._make_blank(by), kind="reload", tokens=tuple(labels), detail="changed"))
         self._jobs, self._tokens = jobs, tokens
 
+    def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
+        if self._state.shared:
+            period = to_builtins(records.ForgottenPeriod(after, until))
+            self._state.write(WriteKind.ACTION, records.ROLLBACKS, period, keep=records.KEPT)
+
     def _make_blank(self, by: Actor) -> Action:
         return Action(self._ids.token(8), self._clock.now().wall, self._current.node, "", by)
 
@@ -83,7 +89,7 @@ class ActionLog:
         found = [action for pairs in self._unstored.values() for action, _ in pairs if is_wanted(action)]
         streams = await self._state.streams(f"{records.PREFIX}/")
         is_whole = streams is not None
-        for stream in streams or ():
+        for stream in (each for each in streams or () if each != records.ROLLBACKS):
             rows = await self._state.read(stream, limit=min(depth, records.KEPT))
             is_whole &= rows is not None
             actions = filter(None, (decode_as(Action, row) for row in rows or ()))
@@ -94,6 +100,12 @@ class ActionLog:
         elif not self._state.is_lasting:
             problem = f"{self._current.node} has no state store on disk, so it has only the actions since its start"
         return records.take_newest(found, limit), problem
+
+    async def explain_forgotten(self, since: float, before: float) -> list[str]:
+        """Return a sentence for each period between two times whose actions a restore may have removed."""
+        rows = await self._state.read(records.ROLLBACKS, limit=records.KEPT)
+        periods = filter(None, (decode_as(records.ForgottenPeriod, row) for row in rows or ()))
+        return [each.describe() for each in periods if since <= each.until and each.after < before]
 
 
 def _find_tokens(config: Config) -> Mapping[str, Token]:

@@ -72,7 +72,11 @@ class ActionReader:
                     tasks.start_soon(self._ask, peer.name, ask, found, problems)
             if view is not None and view.lease is None and view.cluster_size > len(others) + 1:
                 problems.append("a node cannot be asked for its actions: it has never been in contact")
-        return records.take_newest(found, limit), sorted(set(filter(None, problems)))
+        found = records.take_newest(found, limit)
+        if own_problem is None:
+            oldest = found[-1].at if found and len(found) == limit else since
+            problems += await self._own.explain_forgotten(oldest, before)
+        return found, sorted(set(filter(None, problems)))
 
     async def answer(self, ask: AskActions) -> ActionPage:
         """Return a page of the actions that this node has."""

@@ -9,7 +9,11 @@ from functools import cache
 from itertools import chain
 from typing import Final
 
+from msgspec import Struct
+
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.state.rules.records import make_stream_name
+from cronstable.model.clock import EpochSeconds
 from cronstable.model.definition import definitions
 from cronstable.model.job import Job
 from cronstable.plugin.contract.commands import Action
@@ -19,6 +23,20 @@ PREFIX: Final = "actions"
 KEPT: Final = 1000
 """The records that each stream keeps."""
 JOBS_PER_RECORD: Final = 200
+ROLLBACKS: Final = make_stream_name(PREFIX, "rollbacks")
+"""The stream of ``ForgottenPeriod`` records."""
+
+
+class ForgottenPeriod(Struct, frozen=True):
+    """The time that a store has lost when it went back in time."""
+
+    after: EpochSeconds
+    until: EpochSeconds
+
+    def describe(self) -> str:
+        """Return why actions may be missing."""
+        period = f"from {format_scheduled_at(self.after)} to {format_scheduled_at(self.until)}"
+        return f"the store may have forgotten the actions {period}, as after a restore; the nodes' logs have them"
 
 
 def choose_stream(action: Action) -> str:

@@ -370,3 +370,26 @@ async def test_without_the_event_the_alerts_of_the_jobs_name_the_restore():
         # The child's repair is that of its parent, so the reader must check the parent.
         of_child = next(template_variables(each)["message"] for each in site.messages if each.job.name == "charge")
         assert "if invoice has succeeded: cronstable dismiss invoice " in of_child
+
+
+@pytest.mark.parametrize("how", ["running", "killed"])
+@virtual
+async def test_the_list_of_actions_names_the_forgotten_period(how):
+    async with Company().running() as site:
+        await site.start_all()
+        dump = await site.dump(30)
+        await site.wait_until(60)
+        await site.up[0].do(Resume("invoice"))
+        await site.lose_database(100, how)
+        await site.restore(dump, 120, how, "a")
+        await site.wait_until(300)
+        for _ in range(3):
+            await site.up[0].do(Resume("invoice"))
+        await anyio.sleep(5)
+        for node in site.up:
+            for options in ("", "charge", "--from 2027-01-15T08:00:50Z --to 2027-01-15T08:01:10Z"):
+                said = await type_in(node, f"actions {options}")
+                assert said.code == 3, options
+                assert "the store may have forgotten the actions from 2027-01-15T08:00:" in said.text
+            for options in ("-n 2", "--since 1m", "--from 2027-01-15T07:00:00Z --to 2027-01-15T07:59:00Z"):
+                assert (await type_in(node, f"actions {options}")).code == 0, options
