@@ -165,5 +165,7 @@ def test_the_header_names_the_leader_if_two_nodes_answer(daemons, open_page, moc
     page.reload()
     expect(page.locator("#lead")).to_have_text("first leads")
     page.get_by_role("link", name="Cluster", exact=True).click()
-    expect(page.get_by_text("This node", exact=True)).to_be_visible()
+    expect(page.get_by_text("Answered by", exact=True)).to_be_visible()
+    expect(page.locator(".cards")).not_to_contain_text(re.compile(r"This node|on this node|this node.s"))
+    expect(page.locator("#node")).to_be_empty()
     expect(page.get_by_label("Members").locator("tbody th").last).to_have_text("second")

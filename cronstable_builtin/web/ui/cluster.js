@@ -32,7 +32,7 @@ const LEASE_LABELS = {
   holder: "Held by",
   fence: "Fence",
   expiry: "Lease expires",
-  identity: "This node is",
+  identity: "Identity",
   leaseId: "Lease",
   path: "Path",
   electionName: "Election",
@@ -126,7 +126,7 @@ function renderRole(model) {
   const { cluster } = model;
   const { text, tone, icon } = describeRole(model);
   const rows = [
-    ["This node", cluster.node_name],
+    [model.isBalanced ? "Answered by" : "This node", cluster.node_name],
     ["Leader", cluster.distribution === "spread" ? "each job has its owner" : (cluster.leader ?? "none")],
     ["Backend", cluster.backend],
     ["Distribution", cluster.distribution],
@@ -157,15 +157,15 @@ function renderLease(lease) {
   return renderCard("Leadership", "", h("p", { class: "big" }, text), renderDetails(rows));
 }
 
-function renderClaims({ claims, leader, is_leader: isLeader }) {
+function renderClaims({ claims, leader, node_name: node }) {
   const rows = [
     ["Claims won", claims.won],
     ["Claims not won", claims.other],
     ["Late starts, reruns and repeats", claims.catch_ups],
   ];
-  const text = h("p", { class: "big" }, leader ? `start on ${isLeader ? "this node" : leader}` : "wait for a leader");
+  const text = h("p", { class: "big" }, leader ? `start on ${leader}` : "wait for a leader");
   const hint = renderHint(
-    "The leader claims each occurrence, so that no two nodes start it. These are this node's claims.",
+    `The leader claims each occurrence, so that no two nodes start it. These are the claims of ${node}.`,
   );
   return renderCard("Leader jobs", "", text, hint, renderDetails(rows));
 }

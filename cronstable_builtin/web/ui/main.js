@@ -341,8 +341,8 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
     return;
   }
   if (change === "moved") setText(getElement("announcement"), payload);
-  if (change === "summary") {
-    setText(getElement("node"), model.summary.node_name);
+  if (model.summary) {
+    setText(getElement("node"), model.isBalanced ? "" : model.summary.node_name);
     getElement("node").title = `cronstable ${model.summary.version}`;
   }
   if (!model.isOpen || current === null) route();
