@@ -490,11 +490,11 @@ def _depends_on_parents(series: Series) -> bool:
 
 
 def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:
-    """Judge a skipped child, none of whose ``ancestors`` needs a repair."""
+    """Judge a skipped child, none of whose ``ancestors`` is known to need a repair."""
     if dismissed := next((each for each in ancestors if each.cause == DISMISSED), None):
         return replace(skipped, standing=Standing.LEFT_OUT, left_out_with=dismissed)
     if skipped.standing is not Standing.LEFT_OUT:
-        return skipped
+        return replace(skipped, blocked_by=next(filter(is_repairable, ancestors), None))
     if any(each.standing is Standing.UNKNOWN for each in ancestors):
         return replace(skipped, standing=Standing.UNKNOWN)
     return replace(
@@ -515,6 +515,11 @@ def is_dropped(row: RunRecord) -> bool:
 def is_forgotten(row: RunRecord) -> bool:
     """Return True if a row says that the record of its times was lost, as after a restore of the store."""
     return row.skip_reason == Reason.FATE_UNKNOWN and row.skip_detail not in (None, NEW_CLUSTER)
+
+
+def is_repairable(series: Series) -> bool:
+    """Return True if a series is not done, or was due before a new cluster could start it."""
+    return series.standing is Standing.NOT_DONE or series.cause == Reason.FATE_UNKNOWN
 
 
 def judge_row(row: RunRecord) -> Series:

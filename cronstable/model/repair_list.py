@@ -6,8 +6,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from cronstable.model.account import JobHistory, Series, Standing, is_forgotten, judge_row
-from cronstable.model.decision import NEW_CLUSTER
+from cronstable.model.account import JobHistory, Series, Standing, is_forgotten, is_repairable, judge_row
 from cronstable.model.health import HealthJudge, judge_incident
 from cronstable.model.job import Job
 from cronstable.model.repair_plan import RepairPlan, make_plan, rank_jobs
@@ -89,7 +88,7 @@ class RepairList:
                     self._in_progress.add(history.job.name)
                     if series.cause == "retrying" and not undone:
                         self._retried.append(self._advisor.advise(history, judge_row(row)))
-                elif series.standing is Standing.NOT_DONE:
+                elif is_repairable(series):
                     del rows[node]
                     if not any(each.first <= series.first <= each.last for each in undone):
                         found.append(series)
@@ -106,8 +105,6 @@ class RepairList:
             action, note = "logs", "it is being tried again"
         elif is_forgotten(row):
             note = f"it may have succeeded, so check that first; {note}"
-        elif row.skip_detail == NEW_CLUSTER:
-            note = "the next success closes this; if you need that time, rerun it with --force"
         return RepairEntry(job, node, series, text, self._advisor.advise_untimed(action, job, node, note))
 
     def _get_own(self, job: str, node: str | None) -> Sequence[RepairEntry]:

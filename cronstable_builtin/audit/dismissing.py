@@ -13,7 +13,7 @@ from cronstable.config.current import Current
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.model.account import Series, Standing, judge_row
+from cronstable.model.account import Series, is_repairable, judge_row
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
 from cronstable.model.job_state import JobState
@@ -90,7 +90,7 @@ class Dismissing:
         judged: list[Series] = []
         for history in histories:
             judged += recall(history, self._undone.get(command.job).get(history.node, ())).judge(command.first, last)
-            if undone := tuple(each for each in judged if each.standing is Standing.NOT_DONE):
+            if undone := tuple(filter(is_repairable, judged)):
                 if referral := self._refer_to(history.node):
                     return Refused(f"{nothing}, because {referral}")
                 return UndoneWork(undone, history.node, [f"the history is incomplete: {each}" for each in problems])

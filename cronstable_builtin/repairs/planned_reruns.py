@@ -8,7 +8,15 @@ from dataclasses import replace
 from msgspec import Struct
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.model.account import DISMISSED, NO_HISTORY, JobHistory, Series, Standing, has_joined_later
+from cronstable.model.account import (
+    DISMISSED,
+    NO_HISTORY,
+    JobHistory,
+    Series,
+    Standing,
+    has_joined_later,
+    is_repairable,
+)
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
@@ -170,11 +178,7 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
 def explain_blocked(root: PlannedRerun, rules: JobRules) -> str | None:
     """Return the refusal for a child that would only be skipped again, because an ancestor is not done."""
     cause = root.series.blocked_by if root.series and root.rerun.status is OccurrenceStatus.SKIPPED else None
-    if (
-        cause is None
-        or cause.standing is not Standing.NOT_DONE
-        or cause.job not in rules.list_required([root.job.name])
-    ):
+    if cause is None or not is_repairable(cause) or cause.job not in rules.list_required([root.job.name]):
         return None
     ancestor = f"{cause.job} for {format_scheduled_at(cause.first)}"
     return f"{root.label} comes after {ancestor}, which is not done; `cronstable audit --to-repair` has the repair"

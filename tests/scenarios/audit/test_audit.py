@@ -12,6 +12,7 @@ from tests.audits import ask, count, to_seconds
 from tests.daemons import DUE, Fleet, virtual
 from tests.scenarios.audit.cluster import Cluster, everywhere, job, running, with_stores
 from tests.scenarios.crontabs import COPY, OTHER, PURGE, Crontabs
+from tests.terminal import type_in
 
 EACH_SECOND = "* * * * * * *"
 
@@ -305,7 +306,7 @@ async def test_the_first_seconds_of_a_new_cluster_are_unknown_and_not_undone(sta
         await fleet.wait_until(30)
         listed = str(await ask(node, "/audit/to-repair"))
         assert "unknown: the cluster was new" in listed
-        assert "rerun it with --force" in listed
+        assert "the success of a later time takes it off this list" in listed
         assert "a node was lost" not in listed
         await fleet.wait_until(130)
         account = await audit(node)
@@ -317,6 +318,36 @@ async def test_the_first_seconds_of_a_new_cluster_are_unknown_and_not_undone(sta
         await node.do(RerunOccurrence("invoice", DUE, force=True))
         await anyio.sleep(5)
         assert count(await audit(node)) == {"done": 6}
+
+
+NIGHT = "--scheduled-at 2027-01-15T08:00:00+00:00"
+RERUN, CONFIRM = f"rerun invoice {NIGHT} --force", f"dismiss invoice {NIGHT} --succeeded"
+
+
+@pytest.mark.parametrize(("state", "on_missed"), [("shared", "run-all"), ("local", "skip")])
+@pytest.mark.parametrize("is_child_first", [False, True])
+@pytest.mark.parametrize(("command", "starts"), [(RERUN, ["invoice", "charge"]), (CONFIRM, ["charge"])])
+@virtual
+async def test_the_first_night_of_a_new_cluster_is_repaired_from_the_parent(
+    state, on_missed, is_child_first, command, starts
+):
+    jobs = job("invoice", "0 8 * * *", onMissed=on_missed), job("charge", after=["invoice"])
+    async with Cluster(*jobs, at=DUE - 1, election="claims", state=state).running() as fleet:
+        node = await fleet.start("a")
+        await fleet.wait_until(30)
+        if is_child_first:
+            await type_in(node, "rerun charge --force")
+            await anyio.sleep(5)
+            assert "comes after invoice" in (await type_in(node, "rerun charge")).text
+        assert (await type_in(node, "audit --to-repair")).commands == [CONFIRM, RERUN]
+        assert (await type_in(node, command)).code == 0
+        await anyio.sleep(10)
+        if command == CONFIRM and not is_child_first:  # The child may have run too, so it needs its own decision.
+            await type_in(node, (await type_in(node, "audit --to-repair")).commands[-1])
+            await anyio.sleep(10)
+        assert [start.job for start in fleet.starts] == starts
+        assert count(await audit(node)) == {"done": 2}
+        assert (await type_in(node, "audit --to-repair")).commands == []
 
 
 @pytest.mark.parametrize(
