@@ -236,7 +236,7 @@ class JobHistory:
             yield from self.former._iter_judged(first, min(last, edited), cuts)
             first = edited + 1
         for piece in self._iter_pieces(first, last, cuts):
-            yield self._add_ancestors(piece, {self.job.name}) if _depends_on_parents(piece) else piece
+            yield self._follow_parents(piece, {self.job.name})
 
     def _list_later_times(self, piece: Series, limit: int) -> Sequence[EpochSeconds]:
         """Return the times of a piece after its first. Those of an unknown schedule are taken as evenly spaced."""
@@ -411,6 +411,13 @@ class JobHistory:
 
     # -- children -----------------------------------------------------------------------------------------------------
 
+    def _follow_parents(self, series: Series, seen: set[str]) -> Series:
+        """Add what the ancestors say. A time that a new cluster could not start depends only on their dismissal."""
+        if series.count == 1 and series.row is not None and series.row.skip_detail == NEW_CLUSTER:
+            judged = self._add_ancestors(series, seen)
+            return judged if judged.is_dismissed else series
+        return self._add_ancestors(series, seen) if _depends_on_parents(series) else series
+
     def _add_ancestors(self, skipped: Series, seen: set[str]) -> Series:
         """Judge an occurrence that a rule has skipped by the ancestors that it needs, except the ``seen``."""
         queue, others, orphans = [(self, skipped)], list[Series](), set[str]()
@@ -419,10 +426,10 @@ class JobHistory:
                 if parent.job.name in seen or (found := parent._judge_newest(child.first)) is None:
                     continue
                 seen.add(parent.job.name)
-                if found.cause in RULED_OUT and not parent.is_removed:
+                if _is_passed_on(found, skipped) and not parent.is_removed:
                     queue.append((parent, found))
                     continue
-                found = parent._add_ancestors(found, seen) if _depends_on_parents(found) else found
+                found = parent._follow_parents(found, seen)
                 if found.standing is Standing.LEFT_OUT and self._owes(found.row, found.first, parent):
                     found = replace(found, standing=Standing.NOT_DONE)
                 if found.blocked_by is None and parent._was_removed_undone(found):
@@ -487,6 +494,11 @@ def _depends_on_parents(series: Series) -> bool:
     """Return True for a skip that a parent may have caused, or whose repair may have to begin with a parent."""
     is_paused = series.cause == Reason.PAUSED and series.standing is Standing.NOT_DONE and series.count == 1
     return is_paused or series.cause in RULED_OUT
+
+
+def _is_passed_on(ancestor: Series, skipped: Series) -> bool:
+    """Return True if the search for the cause of a skip goes on to the parents of an ancestor."""
+    return ancestor.cause in RULED_OUT or ancestor.cause == skipped.cause == Reason.FATE_UNKNOWN
 
 
 def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:

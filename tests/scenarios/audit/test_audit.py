@@ -350,6 +350,21 @@ async def test_the_first_night_of_a_new_cluster_is_repaired_from_the_parent(
         assert (await type_in(node, "audit --to-repair")).commands == []
 
 
+@pytest.mark.parametrize(("state", "on_missed"), [("shared", "run-all"), ("local", "skip")])
+@virtual
+async def test_giving_up_the_first_night_of_a_new_cluster_covers_the_chain(state, on_missed):
+    parent = job("invoice", "0 8 * * *", onMissed=on_missed)
+    jobs = parent, job("charge", after=["invoice"]), job("receipts", after=["charge"])
+    async with Cluster(*jobs, at=DUE - 1, election="claims", state=state).running() as fleet:
+        node = await fleet.start("a")
+        await fleet.wait_until(30)
+        await type_in(node, f"dismiss invoice {NIGHT} --reason needless")
+        await anyio.sleep(10)
+        assert count(await audit(node)) == {"left_out": 3}
+        assert (await type_in(node, "audit --to-repair")).commands == []
+        assert not fleet.starts
+
+
 @pytest.mark.parametrize(
     ("jobs", "action", "force"),
     [(CHAIN[:1], "run", False), (CHAIN[:2], "rerun", True), ([job("invoice", onMissed="run-all")], "rerun", False)],
