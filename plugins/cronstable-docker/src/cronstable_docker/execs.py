@@ -15,7 +15,14 @@ from msgspec import Struct, structs
 from cronstable.api import Host, RunEnd, RunnerUnavailable, Seconds, StartRefused, WriteOutput
 from cronstable_docker.client import Engine, Refusal
 from cronstable_docker.connection import NotSent
-from cronstable_docker.ends import KILLED, UNSTARTED_TIMEOUT, describe_absence, describe_kill, describe_unknown
+from cronstable_docker.ends import (
+    KILLED,
+    SAME_MOMENT,
+    UNSTARTED_TIMEOUT,
+    describe_absence,
+    describe_kill,
+    describe_unknown,
+)
 from cronstable_docker.objects import Container, Event, Exec, Top
 from cronstable_docker.output import Output, Stream, copy_frames
 from cronstable_docker.processes import EXIT_FILES, MARKER, Members, Shell, create_exec
@@ -238,6 +245,8 @@ class ExecRun:
         """Return the end of a command that is gone."""
         if self._gap is None and found is not None and not found.running and found.exit_code not in (GIVEN_UP, KILLED):
             return RunEnd(found.exit_code or 0)
+        if found is not None and found.exit_code == KILLED:
+            await self._host.clock.sleep(SAME_MOMENT)  # Docker may log the cause after the end.
         events = await self._engine.list_events(self.handle.container)
         own = {event.action.partition(":")[0]: event for event in events if event.get("execID") == self.handle.exec_id}
         birth, death = own.get("exec_start"), own.get("exec_die")
