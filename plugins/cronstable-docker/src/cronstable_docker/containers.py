@@ -12,14 +12,16 @@ from msgspec import Struct
 from cronstable.api import Host, RunEnd, RunnerUnavailable, Seconds, WriteOutput
 from cronstable_docker.client import Engine
 from cronstable_docker.ends import (
+    KILLED,
     NOT_STARTED,
+    SAME_MOMENT,
     UNSTARTED_TIMEOUT,
     describe_absence,
     describe_container,
     describe_unknown,
 )
 from cronstable_docker.logs import ContainerLog
-from cronstable_docker.objects import Container
+from cronstable_docker.objects import Container, Event
 from cronstable_docker.outside_stops import add_outside_stop
 from cronstable_docker.shared import Shared
 from cronstable_docker.stops import Stop
@@ -71,7 +73,7 @@ class ContainerRun:
         while (found := await self._inspect()) is not None:
             if found.state.has_ended:
                 await log.copy_rest(found)
-                end = describe_container(found, is_podman=self._engine.is_podman)
+                end = describe_container(found, await self._list_late_events(found), is_podman=self._engine.is_podman)
                 duration = None if self._has_signalled else found.state.duration
                 return await self._add_cause(replace(end, duration=duration, missing_output=log.gap), found)
             if not found.state.is_new:
@@ -86,6 +88,14 @@ class ContainerRun:
     @property
     def _has_signalled(self) -> bool:
         return self._stop is not None and self._stop.has_signalled
+
+    async def _list_late_events(self, found: Container) -> list[Event]:
+        """Return the events of a container that may have been killed for memory. Docker may log that after the end."""
+        state = found.state
+        if state.exit_code != KILLED or state.oom_killed or self._has_signalled or not found.host_config.memory:
+            return []
+        await self._host.clock.sleep(SAME_MOMENT)
+        return await self._engine.list_events(self._handle.container, self._handle.since)
 
     async def _add_cause(self, end: RunEnd, found: Container | None) -> RunEnd:
         if self._has_signalled:

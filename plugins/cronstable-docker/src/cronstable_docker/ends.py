@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cronstable.api import RunEnd, Seconds
-from cronstable_docker.objects import Container, Event
+from cronstable_docker.objects import Container, Event, parse_time
 
 NOT_STARTED: Final = 127
 KILLED: Final = 137
@@ -26,10 +26,11 @@ def describe_unknown(cause: str) -> RunEnd:
     return RunEnd(1, f"the result is unknown: {cause}", lost=True)
 
 
-def describe_container(container: Container, *, is_podman: bool) -> RunEnd:
+def describe_container(container: Container, events: Sequence[Event], *, is_podman: bool) -> RunEnd:
     """Return the end of a container. A kill for memory fails the run even if a shell has hidden it."""
     state, has_limit = container.state, container.host_config.memory > 0
-    if state.oom_killed:
+    ended_at = parse_time(state.finished_at) or 0
+    if state.oom_killed or any(each.action == "oom" and abs(each.time - ended_at) <= SAME_MOMENT for each in events):
         remedy = "; raise `mem_limit`" if has_limit else ""
         return RunEnd(state.exit_code, f"the container ran out of memory, and a process was killed{remedy}")
     if state.exit_code == KILLED and has_limit:
