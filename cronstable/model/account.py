@@ -412,7 +412,10 @@ class JobHistory:
     # -- children -----------------------------------------------------------------------------------------------------
 
     def _follow_parents(self, series: Series, seen: set[str]) -> Series:
-        """Add what the ancestors say. A time that a new cluster could not start depends only on their dismissal."""
+        """Judge a series by its ancestors, if it depends on them.
+
+        A time that a new cluster has skipped may have run elsewhere. Only an ancestor's dismissal changes its standing.
+        """
         if series.count == 1 and series.row is not None and series.row.skip_detail == NEW_CLUSTER:
             judged = self._add_ancestors(series, seen)
             return judged if judged.is_dismissed else series
@@ -497,12 +500,12 @@ def _depends_on_parents(series: Series) -> bool:
 
 
 def _is_passed_on(ancestor: Series, skipped: Series) -> bool:
-    """Return True if the search for the cause of a skip goes on to the parents of an ancestor."""
+    """Return True if an ancestor was skipped too, so that its own parents may have the cause."""
     return ancestor.cause in RULED_OUT or ancestor.cause == skipped.cause == Reason.FATE_UNKNOWN
 
 
 def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:
-    """Judge a skipped child, none of whose ``ancestors`` is known to need a repair."""
+    """Judge a skipped child whose ``ancestors`` are done, left out or unknown."""
     if dismissed := next((each for each in ancestors if each.cause == DISMISSED), None):
         return replace(skipped, standing=Standing.LEFT_OUT, left_out_with=dismissed)
     if skipped.standing is not Standing.LEFT_OUT:

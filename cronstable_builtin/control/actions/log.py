@@ -96,16 +96,20 @@ class ActionLog(RunObserver):
             found = records.take_newest([*found, *filter(is_wanted, actions)], limit)
         problem = None
         if self._state.configured and not is_whole:
-            problem = f"the state store of {self._current.node} does not answer"
+            problem = self._describe_outage()
         elif not self._state.is_lasting:
             problem = f"{self._current.node} has no state store on disk, so it has only the actions since its start"
         return records.take_newest(found, limit), problem
 
     async def explain_forgotten(self, since: float, before: float) -> list[str]:
-        """Return a sentence for each period between two times whose actions a restore may have removed."""
-        rows = await self._state.read(records.ROLLBACKS, limit=records.KEPT)
-        periods = filter(None, (decode_as(records.ForgottenPeriod, row) for row in rows or ()))
+        """Return why a restore may have removed some of the actions from ``since`` to ``before``."""
+        if (rows := await self._state.read(records.ROLLBACKS, limit=records.KEPT)) is None:
+            return [self._describe_outage()]
+        periods = filter(None, (decode_as(records.ForgottenPeriod, row) for row in rows))
         return [each.describe() for each in periods if since <= each.until and each.after < before]
+
+    def _describe_outage(self) -> str:
+        return f"the state store of {self._current.node} does not answer"
 
 
 def _find_tokens(config: Config) -> Mapping[str, Token]:

@@ -18,9 +18,11 @@ from cronstable.api import (
     StartRun,
     template_variables,
 )
+from cronstable.engine.state.client import StateClient
 from cronstable.leadership import LeaseTiming
 from cronstable.testing.clock import until
 from cronstable.testing.memory import MemoryLease
+from cronstable_builtin.control.actions.records import ROLLBACKS
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
 from tests.terminal import type_in
@@ -393,3 +395,20 @@ async def test_the_list_of_actions_names_the_forgotten_period(how):
                 assert "the store may have forgotten the actions from 2027-01-15T08:00:" in said.text
             for options in ("-n 2", "--since 1m", "--from 2027-01-15T07:00:00Z --to 2027-01-15T07:59:00Z"):
                 assert (await type_in(node, f"actions {options}")).code == 0, options
+
+
+@virtual
+async def test_the_list_of_actions_is_incomplete_if_the_forgotten_periods_cannot_be_read(monkeypatch):
+    read = StateClient.read
+
+    async def read_others(self, stream, **keys):
+        return None if stream == ROLLBACKS else await read(self, stream, **keys)
+
+    async with Company().running() as site:
+        await site.start_all()
+        await site.wait_until(30)
+        assert (await type_in(site.up[0], "actions")).code == 0
+        monkeypatch.setattr(StateClient, "read", read_others)
+        said = await type_in(site.up[0], "actions")
+        assert said.code == 3
+        assert "the state store of a does not answer" in said.text

@@ -90,7 +90,7 @@ class ContainerRun:
         return self._stop is not None and self._stop.has_signalled
 
     async def _list_late_events(self, found: Container) -> list[Event]:
-        """Return the events of a container that may have been killed for memory. Docker may log that after the end."""
+        """After an unexplained SIGKILL, wait and return the events. Docker may log a lack of memory after the end."""
         state = found.state
         if state.exit_code != KILLED or state.oom_killed or self._has_signalled or not found.host_config.memory:
             return []
