@@ -89,6 +89,23 @@ def test_the_run_of_a_removed_job_can_be_cancelled(pair, open_page, page_errors)
     expect(row).to_have_count(0)
 
 
+def test_a_click_on_a_member_survives_a_refresh(pair, open_page, mock_response):
+    a, _ = pair
+    page = open_page("about:blank")
+    answer = a.get("members")
+    member = {**answer["members"][0], "address": f"{a.url}elsewhere", "version": "1.0", "last_contact": None}
+    mock_response(page, "members", {**answer, "members": [member]})
+    mock_response(page, "elsewhere/", {})
+    page.goto(f"{a.url}#/cluster")
+    members = page.get_by_role("table", name="Members")
+    members.get_by_role("link").hover()
+    page.mouse.down()
+    mock_response(page, "members", {**answer, "members": [{**member, "version": "2.0"}]})
+    expect(members).to_contain_text("2.0")
+    page.mouse.up()
+    expect(page).to_have_url(f"{a.url}elsewhere/#/cluster")
+
+
 def test_an_outage_is_one_banner_and_an_unconfirmed_pause_says_so(pair, open_page, mock_response):
     _, b = pair
     page = open_page("about:blank", size=(390, 844))

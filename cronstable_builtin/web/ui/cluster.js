@@ -9,7 +9,7 @@ import {
   renderIcon,
   renderScrollRegion,
   renderTable,
-  updateChildren,
+  updateTree,
 } from "./dom.js";
 import { formatAge, formatCount, formatSpan, formatTime, now, renderTime } from "./format.js";
 
@@ -82,7 +82,7 @@ export class ClusterView {
     const { cluster, members } = this.#model;
     if (!this.view || !cluster || !changes.includes(change)) return;
     const cards = cluster.enabled ? renderClusterCards(this.#model) : [renderSingleNode()];
-    updateChildren(this.view, [renderMembers(members, this.#model.isBalanced), ...cards.filter(Boolean)]);
+    updateTree(this.view, [renderMembers(members, this.#model.isBalanced), ...cards.filter(Boolean)]);
   }
 
   /** Update the countdowns and ages. Called once a second. */
