@@ -33,6 +33,17 @@ def wait_until(condition, within, what):
         threading.Event().wait(min(SLOW_POLL, max(FAST_POLL, 50 * (time.monotonic() - began))))
 
 
+def wait_for_run_list(directory, text):
+    """Wait until a run list in ``directory/state`` has ``text``. A run's id can be in other files before that."""
+
+    def is_stored():
+        with suppress(FileNotFoundError):  # The daemons replace their lists all the time.
+            return any(text in path.read_text() for path in directory.glob("state/**/docs/running%2F*.json"))
+        return False
+
+    wait_until(is_stored, DEADLINE, f"{text!r} in a run list")
+
+
 class Daemon:
     """A daemon that works in ``directory``. Its API is on a Unix socket there, and also on ``port``.
 

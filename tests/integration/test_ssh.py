@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.daemon import wait_for_run_list
+
 pytestmark = pytest.mark.integration
 
 TARGETS = runpy.run_path(str(Path(__file__).parents[2] / "plugins/cronstable-ssh/tests/targets.py"))
@@ -70,10 +72,8 @@ def test_the_next_daemon_records_the_true_end_or_that_the_host_died_too(daemon, 
         pay={"ssh": targets.section(WORK, ["db3", "db2"], lostAfter=1)},
     )
     daemon.wait_for_log("working", 2)
-    state = daemon.directory / "state"
-    daemon.wait_until(
-        lambda: all(subprocess.call(["grep", "-rqs", f"{host}/", state]) == 0 for host in ("db1", "db3")), "the handles"
-    )
+    wait_for_run_list(daemon.directory, "db1/")
+    wait_for_run_list(daemon.directory, "db3/")
     daemon.kill()
     db3.cut_power()
     (db1.home / "go").touch()

@@ -12,7 +12,7 @@ from functools import partial
 
 import pytest
 
-from tests.integration.daemon import Daemon
+from tests.integration.daemon import Daemon, wait_for_run_list
 
 pytestmark = pytest.mark.integration
 
@@ -37,12 +37,6 @@ class StatefulDaemon(Daemon):
 
     def start_jobs(self, jobs, **options):
         self.start(f"state:\n  path: {self.directory / 'state'}\njobs:\n{jobs}", **options)
-
-    def is_listed(self, job):
-        """Return True if a stored run list has a run of ``job``."""
-        with contextlib.suppress(FileNotFoundError):
-            return any(f'"job":"{job}"' in path.read_text() for path in self.state.glob("docs/running%2F*.json"))
-        return False
 
     def read_watermark(self, job):
         """Return the job's stored catch-up watermark, or 0 while it is catching up."""
@@ -88,7 +82,7 @@ def test_history_pauses_and_orphans_are_recovered_after_sigkill(daemon):
     assert daemon.request("POST", "/jobs/long/start")[0] == 200
     daemon.wait_until((daemon.directory / "pid").exists, "the long run")
     pid = int((daemon.directory / "pid").read_text())
-    daemon.wait_until(lambda: daemon.is_listed("long"), "the long run in the run list")
+    wait_for_run_list(daemon.directory, '"job":"long"')
     daemon.wait_until(lambda: list(daemon.state.glob("records/paused%2Fshort/*.json")), "the record of the pause")
     daemon.wait_until(lambda: list(daemon.state.glob("records/logs%2Fshort/*.json")), "the archived output")
     daemon.kill()
@@ -121,7 +115,7 @@ def test_a_run_that_died_with_its_daemon_is_unknown_and_blocks_nothing(daemon):
     assert daemon.request("POST", "/jobs/long/start")[0] == 200
     daemon.wait_until((daemon.directory / "pid").exists, "the long run")
     pid = int((daemon.directory / "pid").read_text())
-    daemon.wait_until(lambda: daemon.is_listed("long"), "the long run in the run list")
+    wait_for_run_list(daemon.directory, '"job":"long"')
     daemon.kill()
     os.kill(pid, signal.SIGKILL)
     daemon.start_jobs(LONG)

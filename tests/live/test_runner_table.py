@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.integration.daemon import Daemon
+from tests.integration.daemon import Daemon, wait_for_run_list
 from tests.live.backends import load_support
 
 pytestmark = pytest.mark.integration
@@ -147,8 +147,7 @@ class Trial:
 
     def kill_daemon(self):
         """Kill the daemon once it has stored the run."""
-        search = ["grep", "-rqs", self.run_id, "state"]
-        self.daemon.wait_until(lambda: subprocess.call(search, cwd=self.daemon.directory) == 0, "the stored run")
+        wait_for_run_list(self.daemon.directory, self.run_id)
         self.daemon.kill()
 
 

@@ -16,7 +16,7 @@ import pytest
 from cronstable import __version__
 from cronstable.plugin.manager import load_plugins
 from tests.conftest import LAST_RELEASE, RELEASES
-from tests.integration.daemon import wait_until
+from tests.integration.daemon import wait_for_run_list, wait_until
 from tests.live.mesh import Mesh, settle
 
 pytestmark = pytest.mark.integration
@@ -272,10 +272,6 @@ def hang(tmp_path):
     """A function that makes a job's next run on a node hang. It returns the run id and pid once the run is listed."""
     pids = []
 
-    def is_listed(run_id):
-        with suppress(FileNotFoundError):  # The daemons replace their lists all the time.
-            return any(run_id in path.read_text() for path in tmp_path.glob("state/**/running%2F*") if path.is_file())
-
     def hang(job, node):
         note = tmp_path / f"{job}.{node.name}.hangs"
         note.write_text("")
@@ -283,7 +279,7 @@ def hang(tmp_path):
         wait_until(note.read_text, 60, f"{job} to hang")
         run_id, pid = note.read_text().split()
         pids.append(int(pid))
-        wait_until(lambda: is_listed(run_id), 30, "the run to be listed")
+        wait_for_run_list(tmp_path, run_id)
         return run_id, int(pid)
 
     yield hang
