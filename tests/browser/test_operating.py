@@ -89,8 +89,9 @@ def test_the_run_of_a_removed_job_can_be_cancelled(pair, open_page, page_errors)
     expect(row).to_have_count(0)
 
 
-def test_a_click_on_a_member_survives_a_refresh(pair, open_page, mock_response):
-    a, _ = pair
+def test_a_click_on_a_member_survives_a_refresh(daemons, open_page, mock_response):
+    a = daemons({"name": "idle"})  # A single node has no banner that could move the link.
+    a.wait_until_ready()
     page = open_page("about:blank")
     answer = a.get("members")
     member = {**answer["members"][0], "address": f"{a.url}elsewhere", "version": "1.0", "last_contact": None}
