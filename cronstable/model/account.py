@@ -15,6 +15,7 @@ from cronstable.cron.counting import count_occurrences
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import NEW_CLUSTER, Reason, because
 from cronstable.model.job import Job
+from cronstable.model.job_state import CLOSING, covers, get_failed_time
 from cronstable.model.policies import OnMissed
 from cronstable.model.results import find_interrupted, find_result, is_done
 from cronstable.model.runs import INTERRUPTED, Outcome, Params, RowKind, RunRecord
@@ -346,7 +347,7 @@ class JobHistory:
         standing = (
             Standing.LEFT_OUT if _is_asked_for(result) and not self._owes(result, at, self) else Standing.NOT_DONE
         )
-        if self._is_before_first_start(result):
+        if self._is_before_first_start(result) and not self._was_open_at_rename(result):
             standing = Standing.UNKNOWN
         return Series(name, standing, _name_cause(result), at, at, 1, result)
 
@@ -377,6 +378,14 @@ class JobHistory:
             return False
         is_early = (row.skipped_until or first) <= self.due_after + FIRST_MINUTE < math.inf
         return is_early and first <= self._first_result and not is_forgotten(row)
+
+    def _was_open_at_rename(self, row: RunRecord) -> bool:
+        """Return True if the job was renamed while a row still needed a person.
+
+        Such a row must count as not done, because only that passes to the new name.
+        """
+        closing = (each for each in self.rows if each.key.job == row.key.job and each.kind in CLOSING)
+        return row.key.job != self.job.name and not any(covers(each, get_failed_time(row)) for each in closing)
 
     @cached_property
     def _first_result(self) -> float:

@@ -71,7 +71,7 @@ class HealthJudge:
         if health is None and undone and (is_active or job.name not in facts.jobs):
             health = JobHealth("undone", undone[0][1].row)
         if health is None and is_active and self._is_blocked(job, runs):
-            health = self._find_former_failure(job) or JobHealth("blocked")
+            health = self._find_former_incident(job) or JobHealth("blocked")
         if note := self._explain_no_node(job):
             health = replace(health or JobHealth("blocked"), note=note)
         if health is None:
@@ -179,9 +179,10 @@ class HealthJudge:
             return JobHealth("missed" if incident is state.missed else "failing", incident, state.note)
         return None
 
-    def _find_former_failure(self, job: Job) -> JobHealth | None:
+    def _find_former_incident(self, job: Job) -> JobHealth | None:
         rows = (series.row for _, series in self._list_series(self._facts.blocked_jobs, job))
-        return next((JobHealth("failing", row) for row in rows if row is not None and row.kind in FAILED), None)
+        incidents = (row for row in rows if row is not None and (row.kind in FAILED or row.missed))
+        return next((JobHealth("missed" if row.missed else "failing", row) for row in incidents), None)
 
     def _list_pool_waits(self, job: Job, node: str | None) -> list[float]:
         """Return since when each attempt has waited for a pool. In a handover, two nodes have the same one."""

@@ -263,7 +263,7 @@ class RepairAdvisor:
             "it is being tried again": series.count == 1 and series.first in history.active,
             "it may have run, so check that first": series.may_have_run and not obstacle,
             "--force can do the work twice, so paste it only once": "--force" in repair.options,
-            "the success of a later time takes it off this list": series.standing is Standing.UNKNOWN,
+            f"the success of a later time takes {series.job} off this list": series.standing is Standing.UNKNOWN,
             f"{history.job.name} is paused, so resume it first": not obstacle
             and history.job.name in self._facts.paused,
             "enable the job first": not (history.job.options.enabled or obstacle),

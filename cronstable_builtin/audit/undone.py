@@ -36,8 +36,8 @@ ByNode: TypeAlias = Mapping[str | None, Sequence[Series]]
 class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     """The undone occurrences of the ``counted`` jobs, and the blocked occurrence of each other child.
 
-    A failure under a former name counts like a blocked occurrence. ``UndoneWatch`` takes the requests, and reads
-    the histories.
+    A failure or a miss under a former name counts like a blocked occurrence. ``UndoneWatch`` takes the requests, and
+    reads the histories.
     """
 
     _current: Current

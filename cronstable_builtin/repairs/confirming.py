@@ -61,7 +61,8 @@ class Confirming:
             reruns = started or ()
             if left := [name for name in children if all(each.job != name for each in reruns)]:
                 cause = "the leader has not answered" if started is None else "they may have run or were left out"
-                warnings.append(f"not started, because {cause}: {', '.join(left[:NAMED_JOBS])}; see `cronstable audit`")
+                names = ", ".join(left[:NAMED_JOBS])
+                warnings.append(f"not started, because {cause}: {names}; see `cronstable audit --to-repair`")
             self._undone.note_accepted(reruns)
             await self._undone.read([job.name], series.first)
             self._alerts.end_incident(job, row)

@@ -1,6 +1,6 @@
 """Finds the occurrence of a child that a parent has blocked, and that no later success has made up for.
 
-A failure under a job's former name counts too, because the rows of its present name do not show it.
+A failure or a miss under a job's former name counts too, because the rows of its present name do not show it.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def _counts(history: JobHistory, series: Series) -> bool:
     if series.cause == Reason.NOT_ADMITTED:
         return series.standing is not Standing.LEFT_OUT
     row = series.row if series.standing is Standing.NOT_DONE else None
-    return row is not None and row.kind in FAILED and row.key.job != history.job.name
+    return row is not None and (row.kind in FAILED or row.missed) and row.key.job != history.job.name
 
 
 def _is_closed(history: JobHistory, series: Series) -> bool:

@@ -306,7 +306,7 @@ async def test_the_first_seconds_of_a_new_cluster_are_unknown_and_not_undone(sta
         await fleet.wait_until(30)
         listed = str(await ask(node, "/audit/to-repair"))
         assert "unknown: the cluster was new" in listed
-        assert "the success of a later time takes it off this list" in listed
+        assert "the success of a later time takes invoice off this list" in listed
         assert "a node was lost" not in listed
         await fleet.wait_until(130)
         account = await audit(node)
