@@ -31,6 +31,11 @@ class Renames:
         """Return the other names whose runs count for a job."""
         return self._by_present.get(name, ())
 
+    def list_names(self, name: str) -> list[str]:
+        """Return all names of the job that has or had ``name``. The present one is the last."""
+        present = self.get_present(name)
+        return [*self.list_former(present), present]
+
 
 def restore_name(job: Job, name: str) -> Job:
     """Return the job for following a run that began under ``name``. A former name gets no retry and no repeat."""

@@ -210,8 +210,10 @@ class JobVersions:
         return make_stream_name(STREAM, self._current.node)
 
     def _is_leader(self) -> bool:
+        """Return True if this node leads. Under ``spread`` no node does, so the first owner takes that part."""
         with suppress(Exception):  # The gate logs the failure of a plugin's view.
-            return (view := self._cluster.view()) is not None and view.leader == self._current.node
+            view = self._cluster.view()
+            return view is not None and (view.leader or min(view.owners, default=None)) == self._current.node
         return False
 
     def _list_streams(self) -> list[str]:

@@ -40,6 +40,7 @@ class LeaselessFeature:
             clock=core.clock,
         )
         self._rollout_starts = RolloutStarts(
+            current=core.current,
             rollout=self._rollout,
             cluster=core.cluster_manager,
             gate=core.gate,

@@ -69,6 +69,7 @@ class OpenWorkList(RunObserver):
         self._jobs = self._gate.jobs
         self._open: dict[str, list[TimeRange]] = {}
         self._known: dict[str, list[TimeRange]] = {}  # the times that have a run or a row, here or elsewhere
+        self._removed: list[OpenWork] = []  # of the jobs that a reload has just removed, or perhaps renamed
         self._deferred: dict[str, dict[EpochSeconds, float]] = {}  # each until a boot time
         self._agreed_at: list[EpochSeconds] = []  # for each job set, when this node first saw a quorum with it
         self._is_agreed = False
@@ -80,6 +81,8 @@ class OpenWorkList(RunObserver):
         before, self._jobs, self._is_agreed = self._jobs, self._gate.jobs, False
         for name, times in tuple(self._open.items()):
             job, old = self._find_job(name), before.get(name)
+            if old is not None and name not in self._jobs:
+                self._removed.append(OpenWork(name, identify_schedule(old), tuple(times), ()))
             is_same = job is not None and old is not None and job.schedule.is_written_like(old.schedule)
             self._set_open(name, times if is_same else keep_single_times(times))
         oldest = self._clock.now().wall - REMOVED_JOBS_KEPT
@@ -156,11 +159,15 @@ class OpenWorkList(RunObserver):
 
     def list_jobs(self) -> list[str]:
         """Return the jobs that have open work. With a shared store, the run lists and retry records cover orphans."""
+        while self._removed:  # A reload's renames are known only after `load`.
+            self._add(self._removed.pop())
         if self._state.shared or not self._cluster.has_peers:
             self._departures.orphans.clear()
         if not self._cluster.has_peers:
             self._open.clear()
-        return [*dict.fromkeys((*self._open, *self._departures.orphans))]
+        # A peer that lacks a rename knows the open times only under the former name.
+        names = (name for job in self._open for name in self._current.renames.list_names(job))
+        return [*dict.fromkeys((*names, *self._departures.orphans))]
 
     def close(self, name: str, times: Sequence[TimeRange], orphans: Iterable[OrphanedRun] = ()) -> None:
         """Note that ``times`` have a run or a row, and that ``orphans`` need no report any more."""
@@ -209,9 +216,9 @@ class OpenWorkList(RunObserver):
 
     def describe(self, name: str, until: EpochSeconds, found_by: float) -> OpenWork | None:
         """Return the job's open times up to ``until``, and its orphans from before the boot time ``found_by``."""
-        if (job := self.find_present(name)) is None or not (name in self._open or name in self._departures.orphans):
+        if (job := self.find_present(name)) is None or not (job.name in self._open or name in self._departures.orphans):
             return None
-        times = subtract(intersect(self._open.get(name, ()), [TimeRange(0, until)]), self.list_held(name))
+        times = subtract(intersect(self._open.get(job.name, ()), [TimeRange(0, until)]), self.list_held(job.name))
         found = self._departures.orphans.get(name, {}).items()
         orphans = (each for each, at in found if at <= found_by or each.instance.endswith(LEFT))
         work = OpenWork(name, identify_schedule(job), tuple(times), tuple(islice(orphans, ORPHANS_PER_QUESTION)))
@@ -243,7 +250,7 @@ class OpenWorkList(RunObserver):
     def _add(self, work: OpenWork) -> None:
         if (job := self.find_present(work.job)) is not None and self._cluster.has_peers:
             times = work.times if work.schedule == identify_schedule(job) else keep_single_times(work.times)
-            self._set_open(work.job, add_times(self._open.get(work.job, ()), times))
+            self._set_open(job.name, add_times(self._open.get(job.name, ()), times))
             for orphan in work.orphans:
                 self._departures.add(orphan, self._clock.now().boot)
             self.update(work.job)
@@ -258,17 +265,23 @@ class OpenWorkList(RunObserver):
             job = self.find_present(work.job)
             # This node may have the same orphan from a later update of its daemon.
             left = {(each.key, each.has_failed) for each in self._departures.orphans.get(work.job, ())}
-            known = (*self._known.get(work.job, ()), *list_known(self._replica.table.list_rows(work.job)))
             held = self.list_held(work.job)
             is_held = bool(intersect(work.times, held)) or any(map(self._is_in_contact, work.orphans))
             is_owner = job is not None and not is_own and self._find_job(job.name) and self._gate.may_start(job)
             over = tuple(each for each in work.orphans if job is not None and (each.key, each.has_failed) not in left)
-            found = add_times((), intersect(work.times, known))
+            found = add_times((), intersect(work.times, self._list_known(work.job)))
             jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner))
         watched = TimeRange(self._due.since, self._due.through or 0)
         absent = self._departures.absences.items()
         absences = {node: each for node, each in absent if not self._has_unannounced_daemon(node)}
         return Fates(self._replica.node, watched, absences, jobs, adopts=True)
+
+    def _list_known(self, job: str) -> list[TimeRange]:
+        """Return the job's times that have a run or a row, under any of its names."""
+        known: list[TimeRange] = []
+        for name in self._current.renames.list_names(job):
+            known += (*self._known.get(name, ()), *list_known(self._replica.table.list_rows(name)))
+        return known
 
     def _is_in_contact(self, orphan: OrphanedRun) -> bool:
         """Return True if the orphan's daemon sends updates again, or has not left the run yet."""

@@ -78,7 +78,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
         self._granted: set[OccurrenceId] = set()  # between the answers and the spawn
         self._askers: dict[OccurrenceId, set[Uptime]] = {}  # the peers that were told that they may start it
         self._own: set[OccurrenceId] = set()
-        self._elsewhere: set[OccurrenceId] = set()
+        self._elsewhere: set[OccurrenceId] = set()  # decided by a peer, or here under another name
         self._uptimes: dict[str, dict[float, Uptime]] = {}  # by node, then start
         self._closed_at: dict[str, float] = {}  # by node, until another process has appeared
         self.unannounced: dict[str, float] = {}
@@ -115,6 +115,13 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     # -- this node's occurrences --------------------------------------------------------------------------------------
 
+    def list_ids(self, job: str, at: EpochSeconds) -> set[OccurrenceId]:
+        """Return an occurrence's id under each name of its job. During a rename, the nodes use different ones."""
+        return {identify_occurrence(name, at) for name in self._current.renames.list_names(job)}
+
+    def _is_decided(self, key: OccurrenceId) -> bool:
+        return key in self._own or key in self._elsewhere
+
     def review(self, job: Job, at: EpochSeconds, decision: Decision) -> Decision:
         is_run = decision.verdict is Verdict.RUN
         if not (self.can_ask_peers and (is_run or _leaves_open(decision.reason))) or is_every_node(job):
@@ -123,9 +130,10 @@ class Rollout(RunObserver, OccurrenceAdviser):
         key = identify_occurrence(job.name, at)
         if key in self._own or (at <= self._clock.now().wall - KEPT_FOR and key not in self.open):
             return decision
-        if is_run and key not in self.open and key not in self._elsewhere and self._runs_on_both_sides(job):
+        is_decided = any(map(self._is_decided, self.list_ids(job.name, at)))
+        if is_run and key not in self.open and not is_decided and self._runs_on_both_sides(job):
             return decision
-        if key in self._elsewhere or (self._current.stopping and self._has_successor()):
+        if is_decided or (self._current.stopping and self._has_successor()):
             return Decision(Verdict.SKIP, Reason.NOT_OWNER if self._is_spread else Reason.NOT_LEADER)
         if self._current.stopping:
             return decision
@@ -175,8 +183,8 @@ class Rollout(RunObserver, OccurrenceAdviser):
     def release(self, job: str, until: EpochSeconds) -> bool:
         if not (self.open or self._granted):
             return True
-        (_, digest), now = identify_occurrence(job, until), int(self._clock.now().wall)
-        keys = {(at, digest) for at in range(now - int(KEPT_FOR), min(now, until) + 1)}
+        ids, now = self.list_ids(job, until), int(self._clock.now().wall)
+        keys = {(at, digest) for _, digest in ids for at in range(now - int(KEPT_FOR), min(now, until) + 1)}
         found = keys & self.open.keys()
         if not keys.isdisjoint(self._granted) or any(self.is_active or self.open[key].is_deferred for key in found):
             return False
@@ -196,8 +204,9 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     def grant(self, key: OccurrenceId) -> None:
         """Let an open occurrence pass the gate, even if the owner changes before its spawn."""
-        del self.open[key]
-        self._granted.add(key)
+        for each in self.list_ids(self.open[key].job.name, key[0]):
+            self.open.pop(each, None)
+            self._granted.add(each)
 
     def on_decided(self, record: DecisionRecord) -> None:
         at, decision = record.scheduled_at, record.decision
@@ -207,10 +216,12 @@ class Rollout(RunObserver, OccurrenceAdviser):
             self._horizon = max(self._horizon, at)
             return
         self._prune()
-        key = identify_occurrence(record.job, at)
+        key, ids = identify_occurrence(record.job, at), self.list_ids(record.job, at)
         self._own.add(key)
-        self._granted.discard(key)
-        self.open.pop(key, None)
+        self._elsewhere |= ids - {key}
+        self._granted -= ids
+        for each in ids:
+            self.open.pop(each, None)
 
     def _prune(self) -> None:
         now = self._clock.now()
@@ -236,7 +247,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     def make_stop_notices(self) -> list[Question]:
         """Return the messages that leave all undecided occurrences to the peers. Call this once, while stopping."""
-        decided, uptime = sorted(self._own), self._uptime
+        decided, uptime = sorted(self._own | self._elsewhere), self._uptime
         self._until = self._clock.now().wall
         parts = [decided[i : i + MAX_LISTED] for i in range(0, len(decided), MAX_LISTED)] or [[]]
         # Only the last message names the stop, so that a peer which knows of it has all decisions.
@@ -273,7 +284,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     def describe(self, asked: Collection[OccurrenceId]) -> Answer:
         """Return what this node knows of these occurrences."""
-        decided = [key for key in asked if key in self._own or key in self._elsewhere]
+        decided = [key for key in asked if self._is_decided(key)]
         waiting = [key for key in asked if key in self.open and not self.open[key].is_inherited]
         return Answer(self._uptime, self._horizon, list(self._list_uptimes()), decided, waiting=waiting)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from operator import itemgetter
 from typing import Final
@@ -14,6 +14,7 @@ import anyio.lowlevel
 import msgspec
 from attrs import define
 
+from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.occurrences.due import DueQueue
@@ -55,6 +56,7 @@ class _AskedRound(msgspec.Struct, frozen=True):
 class RolloutStarts:
     """Tries the open occurrences again until they are decided or their wait is over."""
 
+    _current: Current
     _rollout: Rollout
     _cluster: ClusterManager
     _gate: Gate
@@ -107,7 +109,7 @@ class RolloutStarts:
             await self._send([self._rollout.make_question(())])
 
     async def _try_open(self) -> None:
-        rollout, boot, wanted = self._rollout, self._clock.now().boot, list[OccurrenceId]()
+        rollout, boot, wanted = self._rollout, self._clock.now().boot, list[tuple[OccurrenceId, set[OccurrenceId]]]()
         is_active = rollout.is_active
         for i, key in enumerate(sorted(rollout.open, key=itemgetter(0)), start=1):
             if i % CHECK_BATCH_SIZE == 0:
@@ -116,20 +118,23 @@ class RolloutStarts:
                 continue
             job = self._get_job(each)
             if boot >= each.deadline:
-                if each.is_deferred:
-                    self._scheduler.start(job, key[0], is_last_try=True)
+                if each.is_deferred:  # Under a new name it is not open, and could start without asking the peers.
+                    self._scheduler.start(job if job.name == each.job.name else each.job, key[0], is_last_try=True)
                 rollout.open.pop(key, None)
             elif is_active or each.is_deferred:
                 decision = self._gate.check_ownership(job)
                 if decision.verdict is Verdict.RUN:
-                    wanted.append(key)
+                    wanted.append((key, rollout.list_ids(job.name, key[0])))
                 elif each.is_deferred and decision.reason in SILENT_SKIPS:
+                    each.is_deferred = False
                     self._scheduler.start(job, key[0], is_last_try=True)
-        for first in range(0, len(wanted), MAX_LISTED):
-            await self._ask_and_start([key for key in wanted[first : first + MAX_LISTED] if key in rollout.open])
+        size = max(1, MAX_LISTED // max((len(ids) for _, ids in wanted), default=1))
+        for first in range(0, len(wanted), size):
+            await self._ask_and_start({key: ids for key, ids in wanted[first : first + size] if key in rollout.open})
 
-    async def _ask_and_start(self, asked: Sequence[OccurrenceId]) -> None:
-        ready = self._pick_ready(asked, await self._ask(asked))
+    async def _ask_and_start(self, asked: Mapping[OccurrenceId, set[OccurrenceId]]) -> None:
+        """``asked`` has the open occurrences, each with its ids under all names of its job."""
+        ready = self._pick_ready(asked, await self._ask(sorted({each for ids in asked.values() for each in ids})))
         for i, (job, at) in enumerate(ready, start=1):
             self._scheduler.start(job, at, is_last_try=True)
             if i % LAUNCH_BATCH_SIZE == 0:
@@ -148,22 +153,22 @@ class RolloutStarts:
             rollout.asking = set()
         return _AskedRound(answers, set(own.decided), free)
 
-    def _pick_ready(self, asked: Sequence[OccurrenceId], found: _AskedRound) -> list[tuple[Job, int]]:
+    def _pick_ready(self, asked: Mapping[OccurrenceId, set[OccurrenceId]], found: _AskedRound) -> list[tuple[Job, int]]:
         """Return the occurrences to pass to the scheduler.
 
         These are the ones that this node may start, and the deferred ones that have been decided meanwhile.
         """
         rollout, is_known = self._rollout, self._make_account_check(found.answers)
-        expected = found.free & {key for answer in found.answers for key in answer.waiting}
+        waiting = {key for answer in found.answers for key in answer.waiting}
         ready: list[tuple[Job, int]] = []
-        for key in asked:
+        for key, ids in asked.items():
             if (each := rollout.open.get(key)) is None:
                 continue
             job = self._get_job(each)
-            if key in found.decided:
+            if ids & found.decided:
                 del rollout.open[key]
                 ready += [(job, key[0])] if each.is_deferred else []
-            elif key in expected and (self._is_own(each, key[0]) or is_known(key[0])):
+            elif ids <= found.free and ids & waiting and (self._is_own(each, key[0]) or is_known(key[0])):
                 rollout.grant(key)
                 ready.append((job, key[0]))
         return ready
@@ -177,7 +182,7 @@ class RolloutStarts:
         return cache(lambda at: is_accounted_for(at, answers, view.cluster_size))
 
     def _get_job(self, each: OpenOccurrence) -> Job:
-        return self._gate.jobs.get(each.job.name, each.job)
+        return self._gate.jobs.get(self._current.renames.get_present(each.job.name), each.job)
 
     def _is_own(self, each: OpenOccurrence, at: int) -> bool:
         """Return True if this node has owned the occurrence since it was due. It then needs no answer from anyone."""

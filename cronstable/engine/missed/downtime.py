@@ -125,6 +125,8 @@ class Downtime:
             return False
         if self._scopes.get(job).snapshot is StreamChoice.NONE or (self._state.configured and not self._state.is_open):
             return False
+        if self._scopes.is_elected(job) and at <= self._snapshots.find_start(job):
+            return False  # A peer had the job earlier, and has left this time open. No gap reaches back to it.
         if not self.is_decided(job.name):
             self.add_late(Missed(job, at, at))
             self._catch_up.hurry(job.name)

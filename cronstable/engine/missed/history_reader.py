@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from attrs import define
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.config.current import Current
 from cronstable.engine.journal.active import ActiveRuns
@@ -23,6 +24,7 @@ from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
+from cronstable.model.renames import restore_name
 from cronstable.model.runs import RunRecord
 
 
@@ -95,7 +97,19 @@ class HistoryReader:
             has_tail = frontier > gap.after and 2 * sum(row.finished_at < gap.until + 1 for row in rows) > len(rows)
             if past.complete_after <= gap.after or (is_tail_enough and has_tail):
                 break
-        return past
+        if past is None or (former := await self._read_former_starts(job, runs)) is None:
+            return None
+        return replace(past, known=(*past.known, *former))
+
+    async def _read_former_starts(self, job: Job, runs: RunsSnapshot) -> list[TimeRange] | None:
+        """Return the latest times that have run under a former name, as on a node that has got a rename later."""
+        keys = []
+        for name in () if job.options.from_crontab else self._current.renames.list_former(job.name):
+            if (rows := await self.read_rows(restore_name(job, name), HISTORY_LENGTH)) is None:
+                return None
+            found: list[RunRecord | OpenRun] = [*rows, *runs.listed.get(name, ())]
+            keys += [each.key for each in found if each.key.run_id and self.is_own(job, each)]
+        return [TimeRange.of(key.scheduled_at) for key in keys if key.scheduled_at is not None]
 
     async def read_rows(self, job: Job, limit: int) -> list[RunRecord] | None:
         """Return the job's newest stored rows, or None if the store did not answer."""
