@@ -229,11 +229,11 @@ class OpenWorkList(RunObserver):
         return replace(work, times=tuple(intersect(work.times, self._open.get(work.job, ()))))
 
     def list_held(self, name: str) -> list[TimeRange]:
-        """Return the occurrences that this node runs, or may still start."""
+        """Return the occurrences that this node runs, or may still start. A stopping node starts no deferred one."""
         boot = self._clock.now().boot
         if deferred := {at: until for at, until in self._deferred.pop(name, {}).items() if until > boot}:
             self._deferred[name] = deferred
-        times = [*self._own.list_times(name), *deferred]
+        times = [*self._own.list_times(name), *(() if self._current.stopping else deferred)]
         times += self._catch_up.list_backlog(self._jobs[name]) if name in self._jobs else ()
         return [TimeRange.of(at) for at in times]
 

@@ -86,3 +86,23 @@ async def test_a_catch_up_leaves_out_what_has_run_under_the_former_name(distribu
         await world.wait_until(60)
         starts = Counter((start.job[-1], start.at - DUE) for start in world.starts)
         assert [(n, second) for n in "0123" for second in range(50) if starts[n, second] != 1] == []
+
+
+@pytest.mark.parametrize("state", ["local", "shared"])
+@pytest.mark.parametrize("name", ["old", "new"])
+@virtual
+async def test_a_night_that_still_waits_on_the_last_old_node_at_its_stop_is_told(name, state):
+    async with Gossip(every("old", "10 0 8 * * * *"), state=state).running() as world:
+        a, b, _ = await world.start_all()
+        await world.wait_until(0)
+        world.jobs = [every(name, "10 0 8 * * * *"), every("added", "0 3 1 1 *", command="other")]
+        await apply_edit(world, "c", "restart")
+        await anyio.sleep(2)
+        await b.stop()
+        await world.wait_until(20)
+        await a.stop()
+        await world.wait_until(60)
+        for node in "ba":
+            await world.start(node)
+        await world.wait_until(200)
+        assert (world.starts, [each.job.name for each in world.list_told()]) == ([], [name])
