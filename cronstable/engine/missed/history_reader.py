@@ -102,7 +102,7 @@ class HistoryReader:
         return replace(past, known=(*past.known, *former))
 
     async def _read_former_starts(self, job: Job, runs: RunsSnapshot) -> list[TimeRange] | None:
-        """Return the latest times that have run under a former name, as on a node that has got a rename later."""
+        """Return the latest times that have run under a former name. A node uses that name until it gets the edit."""
         keys = []
         for name in () if job.options.from_crontab else self._current.renames.list_former(job.name):
             if (rows := await self.read_rows(restore_name(job, name), HISTORY_LENGTH)) is None:
