@@ -26,6 +26,7 @@ RELEASES = {
     "2.4.0": "bd8d60e1",
     "2.5.0": "1efaa984",
     "2.6.0": "bde8733c",
+    "2.7.0": "915c0f7b",
 }
 """The commit of each release, oldest first."""
 LAST_RELEASE = list(RELEASES)[-1]
