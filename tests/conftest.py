@@ -16,6 +16,7 @@ import pytest
 
 from cronstable.plugin import discovery
 from cronstable.testing.clock import VirtualLoop
+from tests.linux import linux  # noqa: F401 - the import registers the fixture
 from tests.wheels import build_wheel
 
 RELEASES = {

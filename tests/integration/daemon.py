@@ -48,13 +48,14 @@ class Daemon:
     """A daemon that works in ``directory``. Its API is on a Unix socket there, and also on ``port``.
 
     As a context manager, it ends with the daemon and its runs killed, and with its log printed.
+    ``prefix`` is a command that replaces itself with the daemon, such as ``unshare``.
     """
 
-    def __init__(self, directory, port=None):
+    def __init__(self, directory, port=None, prefix=()):
         self.directory, self.port, self.process = directory, port, None
         self.config, self.log, self.socket = directory / "cronstable.yaml", directory / "log", directory / "web.sock"
         self.url = f"http://127.0.0.1:{port}" if port else f"unix://{self.socket}"
-        self._children = []
+        self._prefix, self._children = prefix, []
 
     def __enter__(self):
         return self
@@ -79,7 +80,7 @@ class Daemon:
             self.write(config)
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                [sys.executable, *python_options, "-m", "cronstable", "-c", self.config, *arguments],
+                [*self._prefix, sys.executable, *python_options, "-m", "cronstable", "-c", self.config, *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -19,16 +19,10 @@ from cronstable.testing.host import FakeHost
 
 TARGETS = runpy.run_path(str(Path(__file__).with_name("targets.py")))
 NUMBERS = itertools.count()
-BUSYBOX = """
-    mkdir /run/bin
-    cp /bin/busybox /run/bin
-    /run/bin/busybox --install -s /run/bin
-    mount --bind /run/bin /usr/bin
-"""
 SYSTEMS = {
-    "dash": {},
-    "bash": {"prelude": "mount --bind /bin/bash /bin/sh"},
-    "busybox": {"prelude": BUSYBOX},
+    "dash": {"system": "dash"},
+    "bash": {"system": "bash"},
+    "busybox": {"system": "busybox"},
     "fish": {"shell": "/usr/bin/fish"},
 }
 

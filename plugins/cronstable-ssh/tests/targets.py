@@ -1,6 +1,7 @@
 """Real SSH servers on the loopback address. Each has its own keys, accounts, processes and home."""
 
 import os
+import runpy
 import shutil
 import socket
 import subprocess
@@ -12,6 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+SYSTEMS = runpy.run_path(str(Path(__file__).with_name("systems.py")))
 SSHD = "/usr/sbin/sshd"
 UID = 2801
 ISOLATE = ["unshare", "--pid", "--mount-proc", "--kill-child"]
@@ -24,13 +26,19 @@ def create_key(path):
 
 
 class Target:
-    """A host with the user ``worker``, whose login shell is ``shell``. The shell code ``prelude`` runs at each boot."""
+    """A host with the user ``worker``, whose login shell is ``shell``. The shell code ``prelude`` runs at each boot.
 
-    def __init__(self, folder, key, shell="/bin/sh", prelude="", key_options="restrict", options=""):
+    ``system`` selects ``/bin/sh`` and the tools: dash, bash, busybox or uutils. The default is the machine's own.
+    """
+
+    def __init__(self, folder, key, shell="/bin/sh", prelude="", key_options="restrict", options="", system=None):
         self.folder, self.name, self.home, self.prelude = folder, folder.name, folder / "home", prelude
         self.runs = self.home / ".cronstable/runs" / self.name
         self.home.mkdir(parents=True)
         os.chown(self.home, UID, UID)
+        if system:
+            mount = SYSTEMS["prepare_system"](system, folder / "bin", is_bare=system == "busybox")
+            self.prelude = f"{mount}\n{prelude}"
         # This socket keeps the port from other tests while the server is down.
         self.reservation = socket.socket()
         self.reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
