@@ -99,6 +99,25 @@ async def test_a_child_of_another_team_is_blocked_alike_and_follows_the_parents_
         assert "web-report" in forced.json["error"]
 
 
+@virtual
+async def test_a_rerun_lists_only_the_tokens_own_jobs_as_spared():
+    children = [job(name, None, after="billing-invoice") for name in ("billing-mail", "web-report")]
+    async with StoreSite(job("billing-invoice"), *children, tokens=TOKENS).running() as site:
+        site.failing = {"billing-invoice"}
+        node = await site.start()
+        await site.wait_until(10)
+        for child in children:
+            dismissal = await site.ask(node, "admin", f"/jobs/{child['name']}/dismiss", {**NIGHT, "reason": "too late"})
+            assert dismissal.status == 200, dismissal.text
+
+        batch = {"occurrences": [{"job": "billing-invoice", **NIGHT}]}
+        for token, expected in ("admin", ["billing-mail", "web-report"]), ("billing", ["billing-mail"]):
+            single = await site.ask(node, token, "/jobs/billing-invoice/rerun", {**NIGHT, "dryRun": True})
+            assert [each["job"] for each in single.json["spared"]] == expected
+        (result,) = (await site.ask(node, "billing", "/rerun", batch)).json["reruns"]
+        assert [each["job"] for each in result["spared"]] == ["billing-mail"]
+
+
 async def type_as(team, node, line):
     """Run a command with the token of a team."""
     patterns = tuple(TOKENS[team]["jobs"])

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from cronstable.api import CancelRun, Outcome
+from cronstable.api import CancelRun, Outcome, StartRun
 from tests.daemons import DUE, REPORT, virtual
 from tests.gossip import Gossip, GossipNode
 from tests.scenarios.runners import RETRY, Engine
@@ -46,6 +46,40 @@ async def test_each_attempt_is_reported_once_whenever_the_first_node_returns(sta
         a.heal() if event == "freeze" else await world.start("a")
         await world.wait_until(160)
         assert (list_results(world), engine.has_overlap()) == ([(0, attempt, 3) for attempt in range(3)], False)
+
+
+@virtual
+async def test_a_node_without_quorum_leaves_the_end_to_the_majority():
+    world, _ = make_world(lasts=60)
+    async with world.running():
+        a, _, _ = await world.start_all()
+        await world.wait_until(3)
+        world.network.cut("a", "bc", silent=True)
+        await world.wait_until(80)
+        assert not a.get_runs("job").history
+        world.network.heal()
+        await world.wait_until(110)
+        assert [row.node for row in a.get_runs("job").history] == ["b"]
+        assert (list_results(world), a.get_runs("job").running) == ([(0, 0, 0)], ())
+
+
+@virtual
+async def test_the_end_of_an_adopted_manual_run_waits_for_a_quorum():
+    world, _ = make_world(lasts=40, schedule="@manual")
+    async with world.running():
+        a, b, _ = await world.start_all()
+        await world.wait_until(0)
+        await a.do(StartRun("job"))
+        await world.wait_until(3)
+        await a.stop()
+        await world.wait_until(15)
+        assert b.snapshot().live
+        world.network.cut("b", "c", silent=True)
+        await world.wait_until(60)
+        assert not b.get_runs("job").history
+        world.network.heal()
+        await world.wait_until(90)
+        assert [row.outcome for row in b.get_runs("job").history] == [Outcome.SUCCESS]
 
 
 @virtual
