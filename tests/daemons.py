@@ -38,6 +38,7 @@ from cronstable.daemon.assembly import assemble
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.features import import_features
 from cronstable.daemon.host import Seams
+from cronstable.election import manager
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH
 from cronstable.engine.state.rules import records
@@ -50,6 +51,7 @@ from cronstable.process.process_table import Orphan
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import SpawnFailed
 from cronstable.system.files import SystemFiles
+from cronstable.system.wakeup import EventWakeup
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import InlineThreads, NoProcesses, SeededIds, SeededRng
 from cronstable.testing.memory import MemoryLease, MemoryLeaseStore
@@ -177,6 +179,37 @@ class ScriptedElection:
     async def run(self, host, *, task_status):
         task_status.started()
         await anyio.sleep_forever()
+
+
+class WatchedLeaseStore(MemoryLeaseStore):
+    """A lease store whose reads wait for the next write, as on PostgreSQL. Polls would cost a fifth of the CPU time."""
+
+    def __init__(self, node, timing):
+        super().__init__(node.fleet.lease, clock=node.fleet.clock, at=node.reach_election)
+        self._written, self._timing, self._observed = node.fleet.lease_written, timing, None
+
+    async def observe(self):
+        # After a failure or a cancellation, the next call reads without waiting.
+        before, self._observed = self._observed, None
+        if before == self.lease.look():
+            await self._written.wait(self._timing.watch)
+        self._observed = await super().observe()
+        return self._observed
+
+    def commit_release(self, *arguments):
+        self._written.notify()
+        return super().commit_release(*arguments)
+
+    def _hold(self, *arguments):
+        self._written.notify()
+        return super()._hold(*arguments)
+
+
+class Notification(EventWakeup):
+    def notify(self):
+        """Wake the tasks that wait now."""
+        self.set()
+        self.clear()
 
 
 class StateStore:
@@ -392,9 +425,9 @@ class Node:
     def make_election(self, config, context, host):
         if self.fleet.election == "scripted":
             return ScriptedElection(self)
-        store = MemoryLeaseStore(self.fleet.lease, clock=self.fleet.clock, at=self.reach_election)
+        timing = self.fleet.timing.with_watch()
         capabilities = frozenset({Capability.OCCURRENCE_CLAIMS} if self.fleet.election == "claims" else ())
-        return LeaseBackend(store, context, host, timing=self.fleet.timing, capabilities=capabilities)
+        return LeaseBackend(WatchedLeaseStore(self, timing), context, host, timing=timing, capabilities=capabilities)
 
     def make_node_lock(self, name):
         """Offer no node lock, so that a restart after a crash waits for the ttl."""
@@ -561,7 +594,15 @@ class Fleet:
     async def running(self):
         """Provide the clock and the task group. At the end, no daemon may have logged an unexpected traceback."""
         self.clock, self.context = VirtualClock.of_loop(wall=self.at), copy_context()
-        with tempfile.TemporaryDirectory() as directory, patch.object(asyncio.Handle, "_run", _run_unless_frozen):
+        self.lease_written = Notification()
+        # A lease announces each change of its view, so the daemon's four polls a second would find nothing.
+        has_lease = self.election in ("lease", "claims")
+        view_poll = manager.FALLBACK_POLL_INTERVAL if has_lease else manager.POLL_INTERVAL
+        with (
+            tempfile.TemporaryDirectory() as directory,
+            patch.object(asyncio.Handle, "_run", _run_unless_frozen),
+            patch.object(manager, "POLL_INTERVAL", view_poll),
+        ):
             self.directory = Path(directory)
             async with anyio.create_task_group() as self.tasks:
                 try:
@@ -586,11 +627,10 @@ class Fleet:
 
     def load(self, hostname):
         document = {**self.sections, "jobs": [job for job in self.jobs if not isinstance(job, Job)]}
-        place = {"path": str(self.directory)}
         if self.election is not None:
-            document["cluster"] = {"backend": "filesystem", "filesystem": place, **self.sections.get("cluster", {})}
+            document["cluster"] = {**self.locate_election(), **self.sections.get("cluster", {})}
         if self.state is not None:
-            document["state"] = {**place, **self.state_keys}
+            document["state"] = {**self.locate_state(), **self.state_keys}
         path = self.directory / f"{hostname}.yaml"
         path.write_text(json.dumps(document))
         result = load(
@@ -603,6 +643,14 @@ class Fleet:
         # The file is written for each load, so it must not count as an edit.
         result.watched = ()
         return result
+
+    def locate_election(self):
+        """Return the keys of the ``cluster`` section that name the store."""
+        return {"backend": "filesystem", "filesystem": {"path": str(self.directory)}}
+
+    def locate_state(self):
+        """Return the keys of the ``state`` section that name the store."""
+        return {"path": str(self.directory)}
 
     state_keys = MappingProxyType({})
     """The keys of the ``state`` section, such as ``onStoreUnavailable``."""

@@ -15,6 +15,7 @@ from cronstable.model.decision import is_missed
 from cronstable.model.events import Decided
 from tests.daemons import DUE, REPORT, Fleet
 from tests.gossip import Gossip
+from tests.setups import WITH_SERVERS
 
 SETUPS = ALONE, SHARED, LEASE, GOSSIP = "One daemon", "Lease, shared state store", "Lease, no state store", "Gossip"
 POLICIES = ("Allow", "Forbid", "Queue", "Replace")
@@ -41,6 +42,9 @@ EVENTS = {
 
 
 def make_fleet(setup, jobs, at):
+    """``setup`` is a column of the guarantees page, or one of the set-ups that the column ``SHARED`` stands for."""
+    if setup in WITH_SERVERS:
+        return setup(*jobs, at=at, ttl=5)
     if setup == GOSSIP:
         return Gossip(*jobs, state="local", at=at, interval=10, timeout=4)
     state = {ALONE: "local", SHARED: "shared", LEASE: None}[setup]

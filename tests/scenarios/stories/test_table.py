@@ -16,6 +16,7 @@ from cronstable_builtin.web.server.context import ApiContext
 from tests.audits import ask
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.stories.story import ALONE, EVENTS, GOSSIP, GROUPS, LEASE, POLICIES, SETUPS, Stories, make_fleet
+from tests.setups import WITH_SERVERS
 
 TABLE = """
 event               | cause    | Allow   Forbid    Queue     Replace
@@ -106,11 +107,7 @@ def parse(text):
     return found
 
 
-@pytest.mark.parametrize("causes", GROUPS, ids=lambda causes: causes[0])
-@pytest.mark.parametrize("event", EVENTS)
-@pytest.mark.parametrize("setup", SETUPS)
-@virtual
-async def test_each_story_ends_as_the_table_says(setup, event, causes):
+async def check_stories(setup, event, causes):
     table = parse(TABLE)
     for by_setup in DIFFERENCES.values():
         table |= parse(by_setup.get(setup, ""))
@@ -119,6 +116,23 @@ async def test_each_story_ends_as_the_table_says(setup, event, causes):
     if event == "stop before, cancel":
         # Without a shared store, no other node reaches a stopping one.
         assert stories.has_ended_busy_runs() == (setup not in (LEASE, GOSSIP))
+
+
+@pytest.mark.parametrize("causes", GROUPS, ids=lambda causes: causes[0])
+@pytest.mark.parametrize("event", EVENTS)
+@pytest.mark.parametrize("setup", SETUPS)
+@virtual
+async def test_each_story_ends_as_the_table_says(setup, event, causes):
+    await check_stories(setup, event, causes)
+
+
+@pytest.mark.rotate("setup")
+@pytest.mark.parametrize("causes", GROUPS, ids=lambda causes: causes[0])
+@pytest.mark.parametrize("event", EVENTS)
+@pytest.mark.parametrize("setup", WITH_SERVERS)
+@virtual
+async def test_the_kind_of_the_shared_store_changes_no_story(setup, event, causes):
+    await check_stories(setup, event, causes)
 
 
 async def start_all(fleet, setup):
