@@ -31,8 +31,8 @@ def decode_base64(text):
     return to_text(base64.b64decode(text))
 
 
-def dump_files():
-    files = (path for path in Path("store").rglob("*") if path.is_file() and path.suffix != ".lock")
+def dump_files(folder="store"):
+    files = (path for path in Path(folder).rglob("*") if path.is_file() and path.suffix != ".lock")
     return {str(path): to_text(path.read_bytes()) for path in sorted(files)}
 
 

@@ -110,7 +110,7 @@ def leave_once_records(python, store):
     return {"schedule": ONCE_SCHEDULE, "listed": rows}
 
 
-def record(python, store, version="2.4.0"):
+def record(python, store, version="2.4.0", act=act):
     Path("crontab").write_text(CRONTAB)
     once = leave_once_records(python, store)
     recording = release_2_3.record(python, store, version, make_config, act)

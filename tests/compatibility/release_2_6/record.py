@@ -23,10 +23,10 @@ from tests.compatibility.unfinished_work import format_schedule, wait_for_time
 from tests.integration.daemon import wait_until
 
 
-def record(python, store):
+def record(python, store, version="2.6.0", act=release_2_4.act):
     if isinstance(store, Etcd):
         store.sections["cluster"]["etcd"]["ttl"] = 9  # With less, requests time out on a busy machine.
-    return release_2_4.record(python, store, "2.6.0")
+    return release_2_4.record(python, store, version, act)
 
 
 def record_missed_deployment(python, store, directory):
