@@ -1,12 +1,16 @@
 """Runs today's daemon and state commands on a store that holds a recording."""
 
 import asyncio
+import json
 from contextlib import ExitStack, chdir, contextmanager
 from datetime import datetime
+from functools import cached_property
+from itertools import product
 from pathlib import Path
 from unittest.mock import patch
 
 import anyio
+import pytest
 from click.testing import CliRunner
 
 from cronstable.cli.state.commands import state_command
@@ -14,14 +18,30 @@ from cronstable.config import load
 from cronstable.engine.claims.rules import clocks
 from cronstable.leadership import CasBackend
 from cronstable.plugin.manager import load_factory
+from cronstable.system.http import HttpxClient
 from cronstable.testing.clock import VirtualLoop
-from cronstable.testing.host import RealHttp
 from tests.compatibility.stores import STORES
-from tests.conftest import IdleTimeLoop
+from tests.conftest import RELEASES, IdleTimeLoop
 from tests.daemons import Node
+from tests.terminal import _request
 
 CONFIG = "cronstable.yaml"
 SERVERLESS = ("single", "directory")
+
+
+def list_releases(since):
+    """Return the name of each release's folder, from the version ``since`` to the last."""
+    versions = [*RELEASES]
+    return ["release_{}_{}".format(*version.split(".")) for version in versions[versions.index(since) :]]
+
+
+def list_recordings(since, names, *, older_on):
+    """Return the parameters (release, store). CI opens the last release on each store, and the others on one."""
+    releases, cases = list_releases(since), []
+    for release, name in product(releases, names):
+        is_in_ci = release == releases[-1] or name == older_on
+        cases.append(pytest.param(release, name, marks=() if is_in_ci else pytest.mark.release))
+    return cases
 
 
 @contextmanager
@@ -57,6 +77,12 @@ async def expect_logs(node, released):
         assert log.is_complete is not page["active"]
 
 
+async def read_actions(node):
+    status, body = await _request(node, "GET", "/actions", b"", None)
+    assert status == 200
+    return json.loads(body)
+
+
 class ReleasedNode(Node):
     """A daemon with the real filesystem election and store, on the working copy."""
 
@@ -77,8 +103,12 @@ class ConnectedNode(ReleasedNode):
 
     election = None
 
+    @cached_property
+    def _http(self):
+        return HttpxClient()
+
     async def request(self, *arguments, **keys):
-        return await RealHttp().request(*arguments, **keys)
+        return await self._http.request(*arguments, **keys)
 
     def make_election(self, *arguments):
         self.election = super().make_election(*arguments)
@@ -94,13 +124,13 @@ class ConnectedNode(ReleasedNode):
         await anyio.lowlevel.checkpoint()
 
 
-def run_daemon(name, fleet, scenario):
+def run_daemon(name, fleet, scenario, hostname="node-a"):
     """Start one daemon on the store ``name``, and await ``scenario(node)``. Without a server, time is virtual."""
 
     async def main():
         fleet.node_class = ConnectedNode
         async with fleet.running():
-            node = await fleet.start("node-a")
+            node = await fleet.start(hostname)
             await scenario(node)
             assert not node.logged("damage")
             await node.exit()

@@ -1,6 +1,6 @@
 """Opens the records of ``cronstable once``, the reserve, the bucket of logs, the versions of jobs and a notice.
 
-``test_unfinished_work.py`` opens everything else that the releases have stored. Never edit ``data/``.
+``test_unfinished_work.py`` and ``test_restored_store.py`` open the other recordings. Never edit ``data/``.
 """
 
 import json
@@ -14,27 +14,48 @@ import pytest
 
 from cronstable.testing.clock import until
 from tests.audits import ask, count
-from tests.compatibility.replay import expect_logs, open_store, run_daemon, run_state_command
+from tests.compatibility.replay import (
+    expect_logs,
+    list_recordings,
+    list_releases,
+    open_store,
+    run_daemon,
+    run_state_command,
+)
 from tests.compatibility.stores import STORES, load_files
 from tests.daemons import Fleet
 
+RUN_COMMANDS = """
+import json, sys
+from cronstable.cli.main import run
 
-@pytest.fixture(params=[*(pytest.param(f"release_2_{n}", marks=pytest.mark.release) for n in (4, 5)), "release_2_6"])
-def data(request):
-    return Path(__file__).with_name(request.param) / "data"
+for arguments in json.load(sys.stdin):
+    assert run(["once", "eu/invoices", "-c", "cronstable.yaml", *arguments]) == 0
+"""
+
+
+@pytest.fixture(params=list_releases("2.4.0"))
+def release(request):
+    return request.param
+
+
+@pytest.fixture
+def data(release):
+    return Path(__file__).with_name(release) / "data"
 
 
 def read_recording(data, name):
     return json.loads((data / f"{name}.json").read_bytes())
 
 
-def call_once(*arguments):
-    command = [sys.executable, "-m", "cronstable", "once", "eu/invoices", "-c", "cronstable.yaml", *arguments]
-    return subprocess.check_output(command, text=True, timeout=120)
+def call_once(*calls):
+    """Run ``cronstable once`` with each list of arguments, and return all lines. One process saves the imports."""
+    command = [sys.executable, "-c", RUN_COMMANDS]
+    return subprocess.check_output(command, input=json.dumps(calls), text=True, timeout=120).splitlines()
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("name", STORES)
+@pytest.mark.parametrize(("release", "name"), list_recordings("2.4.0", STORES, older_on="directory"))
 def test_once_lists_the_records_and_starts_only_the_skipped_time(name, data, memory_path, free_ports):
     released = read_recording(data, name)
     skipped, killed, *earlier = released["once"]["listed"]["runs"]
@@ -42,19 +63,21 @@ def test_once_lists_the_records_and_starts_only_the_skipped_time(name, data, mem
         "skipped", "running", "missed", "failure", "success"
     ]  # fmt: skip
 
-    def run(row):
-        """Call for the time of a listed row. Return the fence if the command starts."""
+    def make_call(row):
+        """Return the arguments for the time of a listed row. The command prints that row's outcome, and its fence."""
         options = [*released["once"]["schedule"], "--scheduled-at", row["scheduled_at"], "--no-overlap"]
-        return call_once(*options, "--", "sh", "-c", "echo $CRONSTABLE_FENCE")
+        return [*options, "--", "sh", "-c", f"echo {row['outcome']} $CRONSTABLE_FENCE"]
 
     with open_store(name, memory_path, free_ports) as store:
         store.add_state()
         store.write_config({})
         store.load(released["contents"])
         load_files(released["files"])
-        assert [run(killed), run(earlier[-1])] == ["", ""]
-        assert int(run(skipped)) > killed["fence"]
-        repeated, lost, *others = json.loads(call_once("--list", "--json"))["runs"]
+        started, listed = call_once(*map(make_call, (killed, earlier[-1], skipped)), ["--list", "--json"])
+    outcome, fence = started.split()
+    assert outcome == "skipped"
+    assert int(fence) > killed["fence"]
+    repeated, lost, *others = json.loads(listed)["runs"]
     assert (repeated["scheduled_at"], repeated["outcome"]) == (skipped["scheduled_at"], "success")
     assert (lost["run_id"], lost["outcome"], lost["lease_lost"]) == (killed["run_id"], "lost", True)
     assert [{key: row[key] for key in shown} for row, shown in zip(others, earlier, strict=True)] == earlier
@@ -106,7 +129,8 @@ def test_a_daemon_uploads_the_log_in_the_spool(released):
     run_daemon("single", Fleet(at=released["ended"] + 1), scenario)
 
 
-@pytest.mark.parametrize(("data", "name"), [("release_2_5", "edits"), ("release_2_6", "edits")], indirect=["data"])
+@pytest.mark.parametrize("name", ["edits"])
+@pytest.mark.parametrize("release", list_releases("2.5.0"))
 def test_the_audit_keeps_the_work_of_edited_jobs_and_a_confirmation(released):
     def summarise(audit):
         counts = {job["name"]: count(job) for job in audit["jobs"]}
@@ -121,10 +145,10 @@ def test_the_audit_keeps_the_work_of_edited_jobs_and_a_confirmation(released):
     assert fleet.starts == []
 
 
-@pytest.fixture
-def deployment(memory_path, free_ports):
-    """The recording of a cluster of 2.6 in which node-b has missed the job ``added``, and its store."""
-    recording = read_recording(Path(__file__).with_name("release_2_6") / "data", "missed-deployment")
+@pytest.fixture(params=list_releases("2.6.0"))
+def deployment(request, memory_path, free_ports):
+    """The recording of a cluster in which node-b has missed the job ``added``, and its store."""
+    recording = read_recording(Path(__file__).with_name(request.param) / "data", "missed-deployment")
     with open_store("directory", memory_path, free_ports) as store:
         store.load(recording["contents"])
         yield recording, store

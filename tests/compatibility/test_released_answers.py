@@ -10,6 +10,7 @@ from cronstable.cli.main import run
 from cronstable.testing.clock import run_virtual
 from cronstable_builtin.remote.client import NodeClient
 from tests.compatibility.release_2_5.answers import play
+from tests.compatibility.replay import list_releases
 
 ADDED = ("added_at", "joined_at", "next_repair", "owed", "to_repair")
 """The fields that later releases have added."""
@@ -26,7 +27,7 @@ VARYING = ("version", "run_id", "last_contact", "expiry", "identity")
 """The fields of which only the type must stay."""
 
 
-@pytest.fixture(scope="module", params=["release_2_5", "release_2_6"])
+@pytest.fixture(scope="module", params=list_releases("2.5.0"))
 def recorded(request):
     return [*map(json.loads, (Path(__file__).parent / request.param / "answers.jsonl").read_text().splitlines())]
 

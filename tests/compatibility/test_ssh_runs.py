@@ -1,17 +1,21 @@
-"""The SSH runners of 2.6 and of the work tree take over each other's runs on a real sshd."""
+"""The SSH runners of each release since 2.6 and of the work tree take over each other's runs on a real sshd."""
 
 import runpy
 import sys
+from collections import defaultdict
+from itertools import dropwhile
 from pathlib import Path
 
 import pytest
 
 from cronstable.api import RunEnd
+from tests.conftest import RELEASES
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 CONFTEST = str(Path(__file__).parents[2] / "plugins/cronstable-ssh/tests/conftest.py")
 CURRENT = runpy.run_path(CONFTEST)
+VERSIONS = [*dropwhile(lambda version: version != "2.6.0", RELEASES)]
 WAIT = "touch began; until [ -e go ]; do sleep 0.1; done"
 
 
@@ -19,10 +23,10 @@ def unload_plugin():
     return {name: sys.modules.pop(name) for name in [*sys.modules] if name.startswith("cronstable_ssh")}
 
 
-@pytest.fixture(scope="module")
-def released(export_release):
-    """The same test support, on the plugin of 2.6."""
-    source, current = export_release("2.6.0") / "plugins/cronstable-ssh/src", unload_plugin()
+@pytest.fixture(scope="module", params=VERSIONS)
+def released(request, export_release):
+    """The same test support, on the plugin of a release."""
+    source, current = export_release(request.param) / "plugins/cronstable-ssh/src", unload_plugin()
     try:
         with pytest.MonkeyPatch.context() as patch:
             patch.syspath_prepend(source)
@@ -36,7 +40,7 @@ def released(export_release):
 
 @pytest.fixture
 async def site(released):
-    """A node of 2.6, a current one, and their target."""
+    """A node of a release, a current one, and their target."""
     with CURRENT["TARGETS"]["open_targets"]() as targets:
         old, new = released["Node"](targets), CURRENT["Node"](targets)
         async with (
@@ -73,14 +77,29 @@ async def test_a_cancel_ends_all_steps(site, order):
     assert (end.exit_code, end.interrupted, db1.find("began")) == (143, True, [])
 
 
+@pytest.mark.parametrize("released", VERSIONS[1:], indirect=True)
+async def test_the_start_and_the_end_of_a_long_output_are_read_as_by_the_release(site, monkeypatch):
+    monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", float("inf"))
+    old, new, _ = site
+    handle = await old.runner("echo first; head -c 17000000 /dev/zero; echo last").start(old.request())
+    await old.follow(old.runner(), handle, defaultdict(bytearray))  # The kept parts change until the run has ended.
+    end, output = await new.follow(new.runner(), handle, defaultdict(bytearray))
+    assert (end.exit_code, bool(end.missing_output)) == (0, True)
+    assert (output["stdout"][:6], output["stdout"][-5:]) == (b"first\n", b"last\n")
+    _, expected = await old.follow(old.runner(), handle, defaultdict(bytearray))
+    assert len(output["stdout"]) == len(expected["stdout"])
+
+
+@pytest.mark.parametrize("released", ["2.6.0"], indirect=True)
 async def test_a_long_output_of_2_6_is_read_whole(site, monkeypatch):
     monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", float("inf"))
     old, new, _ = site
     handle = await old.runner("head -c 17000000 /dev/zero").start(old.request())
-    end, output = await new.follow(new.runner(), handle)
+    end, output = await new.follow(new.runner(), handle, defaultdict(bytearray))
     assert (end, len(output["stdout"])) == (RunEnd(), 17_000_000)
 
 
+@pytest.mark.parametrize("released", ["2.6.0"], indirect=True)
 async def test_2_6_notices_a_timeout_and_the_parts_that_it_cannot_read(site):
     old, new, _ = site
     runner = new.runner("trap 'head -c 5000000 /dev/zero; exit 0' TERM; sleep 700")

@@ -15,7 +15,10 @@ from tests.compatibility.replay import (
     SERVERLESS,
     expect_backup,
     expect_logs,
+    list_recordings,
+    list_releases,
     open_store,
+    read_actions,
     read_time,
     run_daemon,
     run_state_command,
@@ -25,14 +28,13 @@ from tests.daemons import Fleet
 
 pytestmark = pytest.mark.slow
 
-NAMES = [name if name in SERVERLESS else pytest.param(name, marks=pytest.mark.integration) for name in STORES]
 RETRY_DELAY = 60
 PARAMS = (("CITY", "Zürich"),)
 
 
-@pytest.fixture(params=["release_2_2", "release_2_3", "release_2_4", "release_2_5", "release_2_6"])
-def data(request):
-    return Path(__file__).with_name(request.param) / "data"
+@pytest.fixture
+def data(release):
+    return Path(__file__).with_name(release) / "data"
 
 
 @pytest.fixture
@@ -175,6 +177,14 @@ async def expect_moved_line(node, released):
     assert [row.key.run_id for row in await node.read_rows("crontab:2")] == [released["crontab"]["run"]["run_id"]]
 
 
+async def expect_actions(node, released):
+    """The release has listed its actions, and then started ``repaired``."""
+    answer = await read_actions(node)
+    last, *earlier = answer["actions"]
+    assert (last["action"], last["jobs"]) == ("start", ["repaired"])
+    assert answer | {"actions": earlier} == released["actions"]
+
+
 SINCE_2_3 = (expect_pool_wait, expect_free_slot, expect_ended_hold, expect_incident, expect_trimmed_success)
 SINCE_2_4 = (expect_undone_work, expect_moved_line, expect_logs)
 
@@ -187,6 +197,8 @@ def expect_continuation(name, released):
         for job, count in ("backlog", 2), ("export", 1), ("child", 1):
             await until(lambda j=job, n=count: len(list_starts(fleet, j)) >= n, within=100, every=0.1, what=job)
         await until(lambda: list_messages(fleet, "reported"), within=60, every=0.1, what="the report")
+        if "actions" in released:
+            await expect_actions(node, released)
         await expect_pause(node)
         for expect in expect_history, expect_retries, expect_report, expect_backlog, expect_wait, expect_parameters:
             await expect(node, released)
@@ -201,7 +213,8 @@ def expect_continuation(name, released):
     run_state_command("check")
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.integration
+@pytest.mark.parametrize(("release", "name"), list_recordings("2.2.0", STORES, older_on="directory"))
 def test_a_daemon_continues_the_work_of_the_release(name, store, data, released):
     store.load(released["contents"])
     load_files(released["files"])
@@ -209,7 +222,7 @@ def test_a_daemon_continues_the_work_of_the_release(name, store, data, released)
     expect_continuation(name, released)
 
 
-@pytest.mark.parametrize("name", SERVERLESS)
+@pytest.mark.parametrize(("release", "name"), list_recordings("2.2.0", SERVERLESS, older_on="single"))
 def test_a_daemon_continues_from_a_backup(name, store, data, released):
     load_all_but_state(released)
     run_state_command("restore", data / f"{name}.backup.jsonl")
@@ -217,6 +230,7 @@ def test_a_daemon_continues_from_a_backup(name, store, data, released):
 
 
 @pytest.mark.parametrize("name", ["directory"])
+@pytest.mark.parametrize("release", list_releases("2.2.0"))
 def test_the_claim_log_alone_continues_the_report_the_backlog_and_the_pause(name, store, released):
     load_all_but_state(released)
     del store.sections["state"]
@@ -237,7 +251,7 @@ def test_the_claim_log_alone_continues_the_report_the_backlog_and_the_pause(name
 
 
 @pytest.mark.parametrize("name", ["directory"])
-@pytest.mark.parametrize("source", STORES)
+@pytest.mark.parametrize(("release", "source"), list_recordings("2.2.0", STORES, older_on="postgres"))
 def test_each_backup_restores_whole(source, store, data):
     run_state_command("restore", data / f"{source}.backup.jsonl")
     expect_backup(data / f"{source}.backup.jsonl")

@@ -25,6 +25,10 @@ BOOT_ID = "f486e9aa-baa5-4997-a8da-5bfefb06b2fd"
 RETRY_DELAY = 10
 
 
+def keep_in_ci(chosen, names):
+    return [name if name == chosen else pytest.param(name, marks=pytest.mark.release) for name in names]
+
+
 @pytest.fixture
 def store(name, memory_path, free_ports):
     """The empty store ``name``, and its configuration in the working directory."""
@@ -54,7 +58,8 @@ async def expect_state(fleet, node, released):
     assert "paused" not in {run.job for run in fleet.starts}
 
 
-@pytest.mark.parametrize("name", STORES)
+# PostgreSQL has the oldest tables that a daemon must still open.
+@pytest.mark.parametrize("name", keep_in_ci("postgres", STORES))
 def test_a_daemon_goes_on_where_the_release_was_killed(name, store, released):
     store.load(released["contents"])
     if name in WITH_STATE:
@@ -86,7 +91,7 @@ def test_a_daemon_goes_on_where_the_release_was_killed(name, store, released):
 
 
 @pytest.mark.parametrize("name", ["directory"])
-@pytest.mark.parametrize("source", WITH_STATE)
+@pytest.mark.parametrize("source", keep_in_ci("postgres", WITH_STATE))
 def test_each_backup_restores_whole(source, store):
     run_state_command("restore", DATA / f"{source}.backup.jsonl")
     expect_backup(DATA / f"{source}.backup.jsonl")

@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from itertools import product
 from pathlib import Path
 from urllib.parse import quote, urlencode
@@ -17,8 +17,8 @@ from tests.daemons import DUE, get_plugins, virtual
 from tests.scenarios import runners
 from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, job
 
-RELEASED = json.loads((Path(__file__).parents[2] / "compatibility/release_2_6/openapi.json").read_text())
-WRONG_IN_RELEASE = ("/definitions", "/jobs/{name}/definition")
+RELEASED = sorted(Path(__file__).parents[2].glob("compatibility/release_*/openapi.json"))
+WRONG_IN_2_6 = ("/definitions", "/jobs/{name}/definition")
 """2.6 required a `command`, which a job with a runner has never had."""
 AT, LATER, JSON = "2027-01-15T08:00:00Z", "2027-01-15T10:00:00Z", "application/json"
 TOKENS = {"admin": CONTROL, "team": {**CONTROL, "jobs": ["child", "docker", "every*"]}}
@@ -66,14 +66,23 @@ REPLACES = {"all": ("jobs",), "incident": ("scheduledAt",), "from": ("scheduledA
 """The fields that a field takes the place of."""
 
 
+@cache
+def read_released(file):
+    """Return the paths and the schemas of a release's document. Its answers may get further fields."""
+    document = json.loads(file.read_text())
+    paths, schemas = document["paths"], document["components"]["schemas"]
+    if document["info"]["version"] == "2.6.0":
+        paths = {path: each for path, each in paths.items() if path not in WRONG_IN_2_6}
+    return paths, {name: each | {"additionalProperties": True} for name, each in schemas.items()}
+
+
 class Client:
-    """Asks a node, and checks each answer against the node's document and that of the release."""
+    """Asks a node, and checks each answer against the node's document and those of the releases."""
 
     def __init__(self, site, node, token, document):
         self._ask, self.paths = partial(site.ask, node, token), document["paths"]
         self.schemas = close(document["components"]["schemas"])
-        self._checked, released = set(), RELEASED["components"]["schemas"]
-        self._released = {name: each | {"additionalProperties": True} for name, each in released.items()}
+        self._checked = set()
 
     def list_operations(self, method):
         """Return the operations with an answer in JSON, except the one that ends the daemon."""
@@ -89,8 +98,8 @@ class Client:
         if (path, answer.text) in self._checked:
             return answer
         self._checked.add((path, answer.text))
-        for paths, schemas in (self.paths, self.schemas), (RELEASED["paths"], self._released):
-            if path in paths and (paths is self.paths or path not in WRONG_IN_RELEASE):
+        for paths, schemas in (self.paths, self.schemas), *map(read_released, RELEASED):
+            if path in paths:
                 schema = paths[path][method]["responses"]["200"]["content"][JSON]["schema"]
                 schema = schema if answer.status == 200 else {"$ref": "#/components/schemas/Error"}
                 make_validator(schema, schemas).validate(answer.json)
