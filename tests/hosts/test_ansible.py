@@ -16,6 +16,8 @@ from tests.packaging.pages import read_blocks
 
 pytestmark = [pytest.mark.machines, pytest.mark.usefixtures("libraries")]
 
+NEW_VERSION = f"{__version__}.post1"
+"""The version of the work tree in an upgrade, because the last release may have the same number."""
 LONG_RUN = make_job("long", "@manual", then=f"until [ -e {RECORDS}/finish ]; do sleep 1; done")
 
 
@@ -127,11 +129,19 @@ def set_up_last_release(site):
     wait_until_whole(site.nodes)
 
 
+def mark_checkout(site):
+    """Give the laptop's checkout ``NEW_VERSION``, and the event ``new_event``, which no release knows."""
+    site.type_in(f"""sed -i 's/"{__version__}"/"{NEW_VERSION}"/' cronstable/__init__.py""")
+    site.type_in("""sed -i 's/^EVENTS: Final = ($/&"new_event",/' cronstable/builtin/notify.py""")
+
+
 def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     """This uses the newest Ansible, and a full folder of wheels."""
     set_up_postgres(lab)
     site = Site(lab)
     set_up_last_release(site)
+    mark_checkout(site)
+    confirm = f"-e cronstable_confirm=code:{NEW_VERSION}"
     a, b, c = site.nodes
     assert wait_for_leader(site.nodes) is a
     site.type_in("sudo apt-get install -y python3-venv; python3 -m venv ~/env; pip install --quiet ansible-core")
@@ -139,36 +149,36 @@ def test_the_role_adopts_and_upgrades_the_last_release_during_a_long_run(lab):
     site.type_in("echo '    cronstable_wheels: wheels' >> ~/site/inventory.yml")
     site.requests.clear()
     # Only the new version knows this event.
-    site.type_in(f"echo '    - reload_failure' >>{FOLDER}/_common.yaml")
+    site.type_in(f"echo '    - new_event' >>{FOLDER}/_common.yaml")
     before = site.describe_nodes()
     plan = site.deploy("--check --limit node-b")
-    assert f"WARNING (node-b): The code changes from {LAST_RELEASE} (installed by hand) to {__version__}" in plan
+    assert f"NOT CONFIRMED (node-b): The code changes from {LAST_RELEASE} (installed by hand) to {NEW_VERSION}" in plan
     assert site.describe_nodes() == before
 
-    refusal = f"[Service]\nExecStartPre=sh -c 'cronstable --version | grep {LAST_RELEASE}'\n"
+    refusal = f"[Service]\nExecStartPre=sh -c 'cronstable --version | grep -x {LAST_RELEASE}'\n"
     b.write("/etc/systemd/system/cronstable.service.d/broken.conf", refusal)
-    assert f"runs {LAST_RELEASE} again" in site.deploy(fails=True)
+    assert f"runs {LAST_RELEASE} again" in site.deploy(confirm, fails=True)
     assert site.list_versions() == [LAST_RELEASE] * 3
     b.sh("rm -r /etc/systemd/system/cronstable.service.d; systemctl daemon-reload")
 
     c.sh("cronstable run long")
-    assert "still has active runs" in site.deploy("-e cronstable_run_timeout=5", fails=True)
-    assert site.list_versions() == [LAST_RELEASE, __version__, LAST_RELEASE]
+    assert "still has active runs" in site.deploy(f"{confirm} -e cronstable_run_timeout=5", fails=True)
+    assert site.list_versions() == [LAST_RELEASE, NEW_VERSION, LAST_RELEASE]
     assert not c.ask("/drain/status")["drained"]
     c.sh("cronstable cancel long")
 
     a.sh("cronstable run long")
     with ThreadPoolExecutor() as pool:
-        upgrade = pool.submit(site.deploy)
+        upgrade = pool.submit(site.deploy, confirm)
         try:
             wait_until(lambda: upgrade.done() or a.ask("/drain/status").get("drained"), PATIENCE, "the leader's drain")
             time.sleep(20)
-            assert site.list_versions() == [LAST_RELEASE, __version__, __version__]
+            assert site.list_versions() == [LAST_RELEASE, NEW_VERSION, NEW_VERSION]
             assert a.sh("systemctl is-active cronstable") == "active\n"
         finally:
             (RECORDS / "finish").touch()
         upgrade.result()
-    assert site.list_versions() == [__version__] * 3
+    assert site.list_versions() == [NEW_VERSION] * 3
     assert [run["outcome"] for run in b.ask("/jobs/long/runs")["runs"]] == ["success", "cancelled"]
     assert a.sh("find /etc/cronstable.d /var/backups -name outdated.txt") == ""
     site.expect_no_change()

@@ -16,7 +16,7 @@ import pytest
 from cronstable import __version__
 from cronstable.plugin.manager import load_plugins
 from tests.conftest import LAST_RELEASE, RELEASES
-from tests.integration.daemon import wait_for_run_list, wait_until
+from tests.integration.daemon import SLOW_POLL, wait_for_run_list, wait_until
 from tests.live.mesh import Mesh, settle
 
 pytestmark = pytest.mark.integration
@@ -55,21 +55,29 @@ def select_build(build_release, tmp_path_factory):
     """
 
     @cache
+    def unpack(version):
+        """Return the folders of a release's host and plugins. The builds share them, and so their bytecode."""
+        host, plugins = tmp_path_factory.mktemp("host"), tmp_path_factory.mktemp("plugins")
+        for name, wheel in build_release(version).items():
+            shutil.unpack_archive(wheel, host if name == "cronstable" else plugins, "zip")
+        return host, plugins
+
+    def put_first(*folders):
+        return {"PYTHONPATH": os.pathsep.join(filter(None, (*map(str, folders), os.environ.get("PYTHONPATH"))))}
+
+    @cache
     def select(build):
         if build == "new":
             return {}
-        wheels = build_release(LAST_RELEASE if build == "old" else build.removeprefix("plugins-"))
-        site = tmp_path_factory.mktemp("site")
-        for name, wheel in wheels.items():
-            if build == "old" or name != "cronstable":
-                shutil.unpack_archive(wheel, site, "zip")
-        variables = {"PYTHONPATH": os.pathsep.join(filter(None, (str(site), os.environ.get("PYTHONPATH"))))}
-        if build == "old":
-            with (site / "cronstable/__init__.py").open("a") as file:
-                file.write(f"__version__ = {MARKED_RELEASE!r}\n")
-            later = [h.plugin.name for h in load_plugins({}).health if h.plugin.distribution not in wheels]
-            variables["CRONSTABLE_DISABLED_PLUGINS"] = ",".join(later)
-        return variables
+        if build != "old":
+            _, plugins = unpack(build.removeprefix("plugins-"))
+            return put_first(plugins)
+        host, plugins = unpack(LAST_RELEASE)
+        with (host / "cronstable/__init__.py").open("a") as file:
+            file.write(f"__version__ = {MARKED_RELEASE!r}\n")
+        wheels = build_release(LAST_RELEASE)
+        later = [h.plugin.name for h in load_plugins({}).health if h.plugin.distribution not in wheels]
+        return put_first(host, plugins) | {"CRONSTABLE_DISABLED_PLUGINS": ",".join(later)}
 
     return select
 
@@ -156,7 +164,11 @@ def roll(start, restart):
     """
 
     def roll(fleet, plugin_builds, carry=carry_pause):
-        start(fleet, "old")
+        first, second = fleet.nodes
+        start(first, "old")
+        fleet.start_polling()
+        wait_until(first.is_ready, 60, "the first node")  # Otherwise both nodes would compile the release.
+        start(second, "old")
         fleet.wait_until_whole(60)
         fleet.wait_for_next_run()
         leader = fleet.wait_for_leader(30)
@@ -219,7 +231,13 @@ def test_a_server_without_a_state_store_loses_no_run(backend, plugins, roll, mak
 
 
 @pytest.fixture
-def roll_gossip(start, restart, make_fleet, tmp_path, free_ports):
+def slow_polls(monkeypatch):
+    """Spare the daemons the fast polls after each handover, which only ``two_leaders_at`` needs."""
+    monkeypatch.setattr("tests.live.fleet.FAST_POLL", SLOW_POLL)
+
+
+@pytest.fixture
+def roll_gossip(start, restart, make_fleet, tmp_path, free_ports, slow_polls):
     """A function that takes three nodes from the release to the work tree and back. It returns the fleet."""
 
     def roll_gossip(plugin_builds, state=""):
@@ -288,6 +306,7 @@ def hang(tmp_path):
             os.killpg(pid, signal.SIGKILL)
 
 
+@pytest.mark.usefixtures("slow_polls")
 @pytest.mark.parametrize(("lost", "other"), [("old", "new"), pytest.param("new", "old", marks=pytest.mark.release)])
 def test_one_version_reports_and_adopts_the_runs_of_the_other(lost, other, start, hang, make_fleet, receiver, tmp_path):
     url, reports = receiver
