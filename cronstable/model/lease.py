@@ -123,10 +123,13 @@ class Vacant:
     """The lease does not exist or was released. ``fence`` is the last fence known to the store.
 
     ``returned``: ids of runs that the last holder claimed but did not start.
+    ``nonce``: that of the last write, if the store has let the lease expire. Without it, a node cannot notice a restore
+    from a copy of the same term. It is None after a release.
     """
 
     fence: int | None = None
     returned: tuple[str, ...] = ()
+    nonce: str | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

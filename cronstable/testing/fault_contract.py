@@ -227,6 +227,25 @@ class LeaseFaultContract(_FaultContract, suite=True):
         stranger = replace(old, nonce="n9", data=None)
         assert not isinstance(await harness.store().renew(stranger, nonce="n4"), Held)
 
+    async def test_a_lease_that_was_restored_and_has_expired_shows_its_last_write(self, harness: LeaseHarness) -> None:
+        """Nodes notice a restore by the nonce. A vacancy may lack it, but such a store hides restores."""
+        if not isinstance(harness, RollbackHarness):
+            return
+        store = harness.store()
+        grant = expect_held(await store.acquire(A, self.ttl, nonce="n1"))
+        grant = expect_held(await store.renew(grant, nonce="n2"))
+        async with harness.rollback():
+            expect_held(await store.renew(grant, nonce="n3"))
+        if isinstance(harness, ExpiryHarness):
+            await harness.expire_now()
+        match await harness.store().observe():
+            case Seen(record):
+                assert record.nonce == "n2", "the store shows a write that the copy does not end with"
+            case Vacant(nonce=nonce):
+                assert nonce in ("n2", None), "the vacancy's nonce is not that of the last renewal in the copy"
+            case other:
+                pytest.fail(f"the restored lease is neither held nor vacant: {other}")
+
 
 class ClaimFaultContract(_FaultContract, suite=True):
     """The tests of a claim log under lost, late and repeated appends and outside changes to the lease."""

@@ -31,8 +31,13 @@ def make_nonce(random: str, count: int) -> str:
     return f"{random}.{count}"
 
 
+def _read_count(nonce: str) -> int | None:
+    counted = _COUNTED_NONCE.fullmatch(nonce)
+    return int(counted[1]) if counted else None
+
+
 class Version(Struct, frozen=True):
-    """The position of one write of the lease. ``count`` is None for a vacancy and for a nonce without one."""
+    """The position of one write of the lease. ``count`` is None for a release and for a nonce without one."""
 
     fence: int
     token: str = ""
@@ -41,12 +46,17 @@ class Version(Struct, frozen=True):
     @classmethod
     def of(cls, write: Grant | LeaseRecord) -> Version:
         """Return the position of a granted or stored write."""
-        counted = _COUNTED_NONCE.fullmatch(write.nonce)
-        return cls(write.fence, write.holder.token, int(counted[1]) if counted else None)
+        return cls(write.fence, write.holder.token, _read_count(write.nonce))
+
+    def has_term_of(self, other: Version) -> bool:
+        """Return True if both writes belong to one term. A vacancy has no token, so only its fence counts."""
+        if self.token and other.token:
+            return (self.fence, self.token) == (other.fence, other.token)
+        return self.fence == other.fence
 
     def precedes(self, other: Version) -> bool:
         """Return True if this write was certainly made before ``other``."""
-        if (self.fence, self.token) != (other.fence, other.token) or self.count is None or other.count is None:
+        if not self.has_term_of(other) or self.count is None or other.count is None:
             return self.fence < other.fence
         return self.count < other.count
 
@@ -77,9 +87,8 @@ class RollbackWatch(Struct, frozen=True):
                 return replace(self._advance(Version.of(grant), boot), is_own=True)
             case Seen(record) if record.holder.token:
                 version = Version.of(record)
-            case Vacant(fence) if fence:
-                # A vacancy has no count, so the last write of its term says more.
-                version = self.newest if self.newest is not None and self.newest.fence == fence else Version(fence)
+            case Vacant(fence, nonce=nonce) if fence:
+                version = self._locate_vacancy(fence, _read_count(nonce or ""))
             case Seen() | Vacant():
                 # The lease was deleted, or written by another program. Later fences need not continue the old ones.
                 return replace(self, newest=None, older_since=None)
@@ -94,6 +103,14 @@ class RollbackWatch(Struct, frozen=True):
         if not renewing and boot < since + LAG_LIMIT:
             return replace(self, older_since=since)
         return self._go_back(version, since, found_at=boot)
+
+    def _locate_vacancy(self, fence: int, count: int | None) -> Version:
+        """Return the position of the last write before a vacancy."""
+        if self.newest is None or self.newest.fence != fence:
+            return Version(fence, count=count)
+        if count is None:
+            return self.newest  # A release follows all other writes of its term.
+        return replace(self.newest, count=count)
 
     def _advance(self, version: Version, boot: float) -> RollbackWatch:
         """Return the state after a write that is not older than the newest."""

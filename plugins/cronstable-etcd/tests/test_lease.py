@@ -35,7 +35,8 @@ def test_the_value_of_the_key_is_the_name_of_the_leader(model: Any, node: Any) -
             "ttl": 15.0,
             "nonce": grant.nonce,
         }
-        assert json.loads(keys[LEADER + b"/fence"].value) == {"fence": grant.fence, "returned": []}
+        lasting = json.loads(keys[LEADER + b"/fence"].value)
+        assert lasting == {"fence": grant.fence, "returned": [], "nonce": grant.nonce}
         assert keys[LEADER].lease == keys[LEADER + b"/term"].lease == a.store.lease_id
         assert keys[LEADER + b"/fence"].lease == 0
 

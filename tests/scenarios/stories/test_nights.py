@@ -75,7 +75,7 @@ async def test_a_night_in_an_outage_of_the_servers_runs_after_it(setup):
     "setup",
     [
         Guide,
-        unnoticed(Etcd, "the count of writes expires with the lease"),
+        Etcd,
         unnoticed(Split, "only the store of the election is watched"),
         unnoticed(Containers, "the node's file is lost with the container"),
     ],
@@ -98,3 +98,31 @@ async def test_a_restore_of_the_state_repeats_nothing(setup):
         await site.wait_until(2 * NIGHT + 20)
     assert list_nights(site) == [0, 0, 1, 2]
     assert [message.event for message in site.messages].count("store_rollback") == 1
+
+
+@pytest.mark.parametrize("is_old", [True, False], ids=["restore", "move"])
+@pytest.mark.parametrize("nodes", ["running", "followers", "stopped", "killed"])
+@virtual
+async def test_an_expired_lease_tells_a_restore_from_a_move(nodes, is_old):
+    """The server is away over night 2. ``followers`` keep running, but their leader is dead."""
+    async with Etcd(CHARGE, notify=NOTIFY).running() as site:
+        leader, *followers = await site.start_all()
+        await site.wait_until(30)
+        dump = site.state_server.dump()
+        await site.wait_until(2 * NIGHT - 20)
+        for node in (*followers, leader):
+            if nodes == "stopped":
+                await node.stop()
+            elif nodes == "killed" or (nodes == "followers" and node is leader):
+                node.kill()
+        site.state_server.is_down = True
+        site.state_server.restore(dump if is_old else site.state_server.dump())
+        await site.wait_until(2 * NIGHT + 20)
+        site.state_server.is_down = False
+        if not site.running_nodes:
+            await site.start_all()
+        await site.wait_until(2 * NIGHT + 80)
+        # Only a leader that has kept running knows that the forgotten period ends before night 2.
+        is_caught_up = nodes == "running" or not is_old
+        assert list_nights(site) == ([0, 1, 2] if is_caught_up else [0, 1])
+        assert [message.event for message in site.messages] == (["store_rollback"] if is_old else [])

@@ -30,7 +30,7 @@ from cronstable_etcd.client import Client
 from cronstable_etcd.entries import EntryKeys
 from cronstable_etcd.gateway import Denied, Gateway
 from cronstable_etcd.reboot import RebootMarkKeys
-from cronstable_etcd.record import Keys, Snapshot, TermHandle, encode, encode_fence, encode_term
+from cronstable_etcd.record import Keys, Snapshot, TermHandle, encode, encode_fence, encode_release, encode_term
 
 if TYPE_CHECKING:
     from cronstable.api import Host
@@ -277,7 +277,7 @@ class EtcdLeaseStore:
             (
                 wire.put(keys.leader, encode(grant.holder.name), lease),
                 wire.put(keys.term, encode_term(grant), lease),
-                wire.put(keys.fence, encode_fence(grant.fence)),
+                wire.put(keys.fence, encode_fence(grant)),
             ),
             keys.snapshot_reads,
         )
@@ -292,6 +292,7 @@ class EtcdLeaseStore:
                 (
                     wire.put(keys.leader, encode(wanted.holder.name), handle.lease),
                     wire.put(keys.term, encode_term(wanted), handle.lease),
+                    wire.put(keys.fence, encode_fence(wanted)),
                 ),
                 keys.snapshot_reads,
             )
@@ -318,7 +319,7 @@ class EtcdLeaseStore:
             answer = await self._client.transact(
                 handle.compare_last_write(keys),
                 (
-                    wire.put(keys.fence, encode_fence(grant.fence, returned)),
+                    wire.put(keys.fence, encode_release(grant.fence, returned)),
                     wire.delete(keys.leader),
                     wire.delete(keys.term),
                 ),

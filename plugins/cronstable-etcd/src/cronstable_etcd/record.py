@@ -125,11 +125,11 @@ class Snapshot(Struct, frozen=True):
         return tuple(wire.compare_mod(key, 0 if found is None else found.mod) for key, found in pairs)
 
     def to_vacancy(self) -> Vacant:
-        """Return a vacancy with the last fence and the returned run ids. Damage to one does not hide the other."""
+        """Return a vacancy with the last fence, nonce and returned run ids. Damage to one does not hide the others."""
         value = b"" if self.fence is None else self.fence.value
         last, release = _load(value, _Fence), _load(value, _Release)
         returned = tuple(run for run in release.returned if isinstance(run, str)) if release else ()
-        return Vacant(last.fence if last else None, returned)
+        return Vacant(last.fence if last else None, returned, decode_nonce(value))
 
     def to_observation(self, ttl: Seconds) -> Seen | Vacant:
         """Return the state of the lease. ``ttl`` is assumed for a holder that stored none."""
@@ -169,8 +169,13 @@ def encode_term(grant: Grant) -> bytes:
     return _dump({"holder": str(grant.holder), "fence": grant.fence, "ttl": grant.ttl, "nonce": grant.nonce})
 
 
-def encode_fence(fence: int, returned: Sequence[str] = ()) -> bytes:
-    """Return the value of the key ``NAME/fence``."""
+def encode_fence(grant: Grant) -> bytes:
+    """Return the value of the key ``NAME/fence`` during a term. The nonce stays there when the term expires."""
+    return _dump({"fence": grant.fence, "returned": [], "nonce": grant.nonce})
+
+
+def encode_release(fence: int, returned: Sequence[str]) -> bytes:
+    """Return the value of the key ``NAME/fence`` after a release."""
     return _dump({"fence": fence, "returned": list(returned)})
 
 
@@ -182,7 +187,7 @@ def encode_mark(grant: Grant, job_set_id: str, job: str, nonce: str) -> bytes:
 
 
 def decode_nonce(data: bytes) -> str | None:
-    """Return the nonce of a reboot mark, or None if the mark is damaged."""
+    """Return the nonce in a reboot mark or in ``NAME/fence``, or None if it is missing or damaged."""
     return mark.nonce if (mark := _load(data, _Mark)) else None
 
 
