@@ -15,6 +15,8 @@ import httpx
 import psutil
 import pytest
 
+from tests.integration.forks import Fork
+
 DEADLINE = 60.0
 """Seconds for one step on a busy machine."""
 FAST_POLL, SLOW_POLL = 0.02, 0.15
@@ -49,13 +51,15 @@ class Daemon:
 
     As a context manager, it ends with the daemon and its runs killed, and with its log printed.
     ``prefix`` is a command that replaces itself with the daemon, such as ``unshare``.
+    With ``may_fork``, a start without a prefix, variables or Python options is a cheap ``Fork``.
     """
 
-    def __init__(self, directory, port=None, prefix=()):
+    def __init__(self, directory, port=None, prefix=(), *, may_fork=False):
         self.directory, self.port, self.process = directory, port, None
         self.config, self.log, self.socket = directory / "cronstable.yaml", directory / "log", directory / "web.sock"
         self.url = f"http://127.0.0.1:{port}" if port else f"unix://{self.socket}"
         self._prefix, self._children = prefix, []
+        self.may_fork = may_fork
 
     def __enter__(self):
         return self
@@ -78,9 +82,20 @@ class Daemon:
         """Start the daemon, on ``config`` if it is given, and wait until it is ready."""
         if config is not None:
             self.write(config)
+        arguments = ("-c", self.config, *arguments)
+        needs_interpreter = self._prefix or environ or python_options
+        if self.may_fork and not needs_interpreter:
+            self.process = Fork(arguments, stdout=self.log, stderr=self.log, env=os.environ, cwd=self.directory)
+        else:
+            self.process = self._start_interpreter(arguments, environ, python_options)
+        if wait:
+            self.wait_until(self._is_ready, "the daemon to be ready")
+        return self
+
+    def _start_interpreter(self, arguments, environ, python_options):
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [*self._prefix, sys.executable, *python_options, "-m", "cronstable", "-c", self.config, *arguments],
+            return subprocess.Popen(
+                [*self._prefix, sys.executable, *python_options, "-m", "cronstable", *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -88,9 +103,6 @@ class Daemon:
                 cwd=self.directory,
                 env=os.environ | (environ or {}),
             )
-        if wait:
-            self.wait_until(self._is_ready, "the daemon to be ready")
-        return self
 
     def _is_ready(self):
         assert self.process.poll() is None, self.read_log()

@@ -72,6 +72,7 @@ def test_a_job_that_floods_an_unread_pipe_still_ends(tmp_path):
 
 
 def test_sighup_during_startup_does_not_stop_the_daemon(daemon):
+    daemon.may_fork = False  # The signals must arrive during the imports.
     daemon.start("jobs: []", wait=False)
 
     def handles_sighup():

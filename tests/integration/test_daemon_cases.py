@@ -25,7 +25,7 @@ class CaseRunner(Daemon):
     """Each ``do_*`` method implements one kind of step."""
 
     def __init__(self, directory):
-        super().__init__(directory)
+        super().__init__(directory, may_fork=True)
         self.unique = f"sleep 7{os.getpid():06d}.{abs(hash(directory)) % 10_000}"
         self._mark = ""
 

@@ -51,6 +51,7 @@ def test_reboot_runs_once_and_not_again_on_reload(daemon):
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_stop_signal_lets_the_run_end_starts_nothing_more_and_exits_with_0(daemon, number, tmp_path):
+    daemon.may_fork = False  # The interpreter's exit is tested too.
     gate, out = tmp_path / "gate", tmp_path / "out"
     wait_for_gate = f"while [ ! -e {gate} ]; do sleep 0.05; done; echo bye > {out}"
     daemon.start("jobs:\n" + job("long", wait_for_gate) + job("tick", "echo tick", "* * * * * * *"))
@@ -180,6 +181,7 @@ def test_a_daemon_without_a_valid_configuration_exits_with_1_and_every_finding(d
 
 
 def test_a_flood_of_output_neither_stalls_the_daemon_nor_fills_its_memory(daemon):
+    daemon.may_fork = False
     daemon.start("jobs:\n" + job("flood", "yes line | head -n 2000000", extra="    captureStdout: true\n"))
     before = daemon.read_peak_memory()
     daemon.request("POST", "/jobs/flood/start")

@@ -55,7 +55,7 @@ class StatefulDaemon(Daemon):
 
 @pytest.fixture
 def daemon(tmp_path):
-    with StatefulDaemon(tmp_path) as daemon:
+    with StatefulDaemon(tmp_path, may_fork=True) as daemon:
         yield daemon
 
 
@@ -202,6 +202,7 @@ def block_access(directory):
 
 @pytest.mark.skipif(os.geteuid() != 0 or not os.path.exists("/dev/fuse"), reason="mounting needs root and /dev/fuse")
 def test_runs_start_while_the_store_hangs(daemon):
+    daemon.may_fork = False  # The interpreter's exit is tested too.
     daemon.start_jobs(EACH_SECOND)
     daemon.wait_until(lambda: list(daemon.state.glob("records/catchup%2Ftick/*.json")), "the first watermark")
     stamps = daemon.directory / "stamps"

@@ -52,7 +52,7 @@ def environ(tmp_path: Path, scripts: Path) -> dict[str, str]:
     command.write_text(
         "#!/bin/sh\n"
         f'if [ -n "$_CRONSTABLE_COMPLETE" ]; then exec "{sys.executable}" -m cronstable "$@"; fi\n'
-        f'"{sys.executable}" -c \'import json, sys; print("WORDS", json.dumps(sys.argv[1:]), "END")\' "$@"\n'
+        f'"{sys.executable}" -S -c \'import json, sys; print("WORDS", json.dumps(sys.argv[1:]), "END")\' "$@"\n'
     )
     command.chmod(0o755)
     kept = {key: value for key, value in os.environ.items() if "CRONSTABLE" not in key and key != "BASH_ENV"}
@@ -151,7 +151,12 @@ def test_bash_completes_commands_and_options_and_keeps_text_after_the_cursor(
 )
 def test_zsh_completes_a_job_name_as_one_argument(environ: dict[str, str], config: str, line: str, word: str) -> None:
     zsh = shell_or_skip("zsh")
-    lines = ["autoload -U compinit; compinit -D -u", '. "$SCRIPTS/zsh"', f"cronstable run -c {config} {line}{TAB}"]
+    # The dump file spares later shells the scan of all completion functions.
+    lines = [
+        'autoload -U compinit; compinit -u -d "$SCRIPTS/zcompdump"',
+        '. "$SCRIPTS/zsh"',
+        f"cronstable run -c {config} {line}{TAB}",
+    ]
     assert type_lines([zsh, "-f", "-i"], environ, lines) == ["run", "-c", config, word]
 
 

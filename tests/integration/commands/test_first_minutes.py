@@ -12,6 +12,8 @@ import urllib.request
 
 import pytest
 
+from tests.integration.forks import run_forked
+
 pytestmark = pytest.mark.integration
 
 ENV = {key: value for key, value in os.environ.items() if not key.startswith("CRONSTABLE_")}
@@ -31,9 +33,8 @@ def cronstable(tmp_path):
 
 def test_the_starter_has_status_history_and_a_dashboard_and_keeps_control_to_its_owner(cronstable, tmp_path):
     def output(line, code=0):
-        process = cronstable(line)
-        text = process.communicate(timeout=90)[0]
-        assert process.returncode == code, text
+        exit_code, text = run_forked(shlex.split(line)[1:], cwd=tmp_path, env=ENV, timeout=90)
+        assert exit_code == code, text
         return text
 
     said = output("cronstable init 'my $jobs'")

@@ -28,7 +28,7 @@ AUTUMN = ("--from", "2027-10-30T12:00:00Z")
 @pytest.fixture(scope="module")
 def config(tmp_path_factory):
     """The configuration of a running daemon; its socket is beside it."""
-    with Daemon(tmp_path_factory.mktemp("d")) as daemon:
+    with Daemon(tmp_path_factory.mktemp("d"), may_fork=True) as daemon:
         yield daemon.start({"jobs": JOBS}).config
 
 

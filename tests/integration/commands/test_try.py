@@ -19,6 +19,7 @@ from cronstable_builtin.trial.environment import build_environment
 from cronstable_builtin.trial.inputs import check_user
 from tests.daemons import make_job
 from tests.integration.daemon import DEADLINE, Daemon, wait_until
+from tests.integration.forks import run_forked
 from tests.live.backends import create_postgres
 from tests.packaging.pages import REPO
 
@@ -27,6 +28,7 @@ pytestmark = pytest.mark.integration
 AT = "2025-03-30T23:30:00Z"
 IDS = ("CRONSTABLE_RUN_ID", "CRONSTABLE_OCCURRENCE_ID")
 NOTE = 'env -0 >"$OUT/$CRONSTABLE_JOB_NAME"; '
+MINE = {"MINE": "from my shell"}
 NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch users")
 TRY_EACH = """
 import sys
@@ -68,13 +70,12 @@ def write_jobs(folder, *jobs, **sections):
 def start_try(folder, *arguments, **options):
     command = [sys.executable, "-m", "cronstable", "try", *arguments, "-c", "cronstable.yaml"]
     streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT} | options
-    return subprocess.Popen(command, cwd=folder, text=True, env=os.environ | {"MINE": "from my shell"}, **streams)
+    return subprocess.Popen(command, cwd=folder, text=True, env=os.environ | MINE, **streams)
 
 
-def run_try(folder, *arguments, **options):
-    with start_try(folder, *arguments, **options) as process:
-        output = process.communicate(timeout=DEADLINE)[0]
-    return process.returncode, output
+def run_try(folder, *arguments):
+    command = ["try", *arguments, "-c", "cronstable.yaml"]
+    return run_forked(command, cwd=folder, env=os.environ | MINE, timeout=DEADLINE)
 
 
 def take_variables(path):
@@ -221,7 +222,9 @@ def test_a_terminal_asks_first(tmp_path, typed, arguments, code):
     ours, theirs = pty.openpty()
     with open(ours, "wb", buffering=0) as keyboard, open(theirs, "rb") as terminal:
         keyboard.write(typed.encode())
-        assert run_try(tmp_path, "job", *arguments, stdin=terminal)[0] == code
+        with start_try(tmp_path, "job", *arguments, stdin=terminal) as process:
+            process.communicate(timeout=DEADLINE)
+    assert process.returncode == code
     assert (tmp_path / "ran").exists() == (code == 0)
 
 

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from email import message_from_bytes, policy
 from email.message import EmailMessage
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -24,6 +24,8 @@ import trustme
 import yaml
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
+
+from tests.integration.forks import Fork
 
 CASES = Path(__file__).parents[2] / "cases"
 WAIT_TIMEOUT = 60.0
@@ -56,16 +58,19 @@ def case() -> Callable[[str], dict[str, Any]]:
 
 @dataclass
 class Daemon:
-    """A daemon process. ``log``: its stderr so far."""
+    """A daemon process. ``text`` is its stderr so far."""
 
-    process: subprocess.Popen[str]
+    process: subprocess.Popen[bytes] | Fork
     path: Path
-    log: list[str] = field(default_factory=list)
-    reading: threading.Thread | None = None
+    stderr: Path
 
     @property
     def text(self) -> str:
-        return "".join(self.log)
+        return self.stderr.read_text("utf-8", errors="replace")
+
+    @property
+    def log(self) -> list[str]:
+        return self.text.splitlines()
 
     def wait_for(self, text: str) -> None:
         until(lambda: text in self.text, lambda: self.text)
@@ -78,47 +83,35 @@ class Daemon:
     def stop(self) -> int:
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGTERM)
-        code = self.process.wait(WAIT_TIMEOUT)
-        if self.reading is not None:
-            self.reading.join(WAIT_TIMEOUT)
-        return code
+        return self.process.wait(WAIT_TIMEOUT)
 
 
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[Callable[..., Daemon]]:
-    """``daemon(yaml text, level="INFO", **environment)``; stopped at the end whatever happens."""
-    started: list[tuple[Daemon, threading.Thread]] = []
+    """``daemon(yaml text, level="INFO", may_fork=True, **environment)``; stopped at the end whatever happens."""
+    started: list[Daemon] = []
 
-    def start(config: str, *, level: str = "INFO", **environment: str) -> Daemon:
+    def start(config: str, *, level: str = "INFO", may_fork: bool = True, **environment: str) -> Daemon:
         path = tmp_path / f"cronstable-{len(started)}.yaml"
         path.write_text(config, encoding="utf-8")
-        process = subprocess.Popen(
-            [sys.executable, "-m", "cronstable", "-c", str(path), "-l", level],
-            env={**os.environ, **environment},
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        instance = Daemon(process, path)
-
-        def read() -> None:
-            assert process.stderr is not None
-            with process.stderr:
-                instance.log.extend(process.stderr)
-
-        thread = threading.Thread(target=read, daemon=True)
-        thread.start()
-        instance.reading = thread
-        started.append((instance, thread))
-        return instance
+        stderr = path.with_suffix(".log")
+        arguments, env = ["-c", str(path), "-l", level], os.environ | environment
+        with stderr.open("wb") as log:
+            if may_fork:
+                process = Fork(arguments, stdout=os.devnull, stderr=stderr, env=env)
+            else:
+                command = [sys.executable, "-m", "cronstable", *arguments]
+                process = subprocess.Popen(
+                    command, env=env, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=log
+                )
+        started.append(Daemon(process, path, stderr))
+        return started[-1]
 
     yield start
-    for instance, thread in started:
+    for instance in started:
         if instance.process.poll() is None:
             instance.process.kill()
         instance.process.wait(WAIT_TIMEOUT)
-        thread.join(WAIT_TIMEOUT)
         # Shown by pytest when the test failed.
         print(instance.text)
 

@@ -67,7 +67,7 @@ def test_reports_alerts_and_events_arrive_once_and_leak_no_url(daemon, endpoint,
 @pytest.mark.endurance
 def test_a_hanging_service_delays_no_other_url_and_not_the_exit(daemon, endpoint):
     hook = apprise(*(at(endpoint, "json", f"/{path}?rto=600") for path in ("hang/1", "hang/2", "ok")), timeout=1)
-    running = daemon(json.dumps({"jobs": [job("good", "true", onSuccess=hook)]}))
+    running = daemon(json.dumps({"jobs": [job("good", "true", onSuccess=hook)]}), may_fork=False)
     running.wait_for("line 2 of `url`: no answer within 1 s; retrying")
     assert json.loads(endpoint.arrived(1, "/ok")[0].body)["message"] == "Cron job 'good' succeeded"
     assert running.stop() == 0

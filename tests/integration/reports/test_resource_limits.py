@@ -34,6 +34,7 @@ def test_reports_and_check_ins_arrive_after_the_limit(daemon, endpoint, mail_ser
     }
     running = daemon(
         json.dumps({"jobs": [job]}),
+        may_fork=False,  # The imports of the reporters must meet the limit too.
         SSL_CERT_FILE=authority[1],
         DSN=endpoint.url.replace("http://", "http://key@") + "/1",
         APPRISE=endpoint.url.replace("http://", "json://") + "/ok/apprise",

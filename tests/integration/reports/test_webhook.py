@@ -120,7 +120,7 @@ def test_a_hanging_endpoint_blocks_neither_jobs_nor_reports_nor_shutdown(daemon,
     hang = wanted["input"]["report"]["webhook"]
     stuck = webhook(endpoint, hang["path"], timeout=hang["timeout"])
     steady = {"name": "steady", "command": "true", "schedule": "* * * * * * *", "onSuccess": webhook(endpoint)}
-    running = daemon(config(job("bad", "exit 1", onFailure=stuck), steady))
+    running = daemon(config(job("bad", "exit 1", onFailure=stuck), steady), may_fork=False)
     endpoint.arrived(1, "/hang")
     endpoint.arrived(3, "/ok")
     assert wanted["expected"]["other_jobs_on_time"]

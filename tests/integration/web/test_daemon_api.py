@@ -19,8 +19,13 @@ TOKEN = {"Authorization": "Bearer test-token"}
 def daemon(tmp_path, free_ports):
     """A function that starts a daemon with these jobs. The daemon has a client with its token as ``http``."""
     with Daemon(tmp_path, *free_ports(1)) as node, node.connect(headers=TOKEN) as node.http:
-        web = {"authToken": {"value": "test-token"}}
-        yield lambda *jobs: node.start({"jobs": [{"name": "a", **job} for job in jobs], "web": web})
+
+        def start(*jobs, may_fork=True):
+            node.may_fork = may_fork
+            web = {"authToken": {"value": "test-token"}}
+            return node.start({"jobs": [{"name": "a", **job} for job in jobs], "web": web})
+
+        yield start
 
 
 @pytest.fixture
@@ -102,6 +107,7 @@ def test_sigterm_ends_the_daemon_at_once_although_a_client_holds_its_connection(
 
 
 READERS = 200
+ETHERNET_SEGMENT = 1460
 WRITTEN = 3_000_000
 MAX_BYTES_PER_READER = 512 * 1024
 """Bytes of memory allowed per stream, including buffers and Python's overhead."""
@@ -117,13 +123,19 @@ def drain(reader):
 
 def test_two_hundred_stalled_readers_use_bounded_memory(daemon):
     line = "a line of a job that writes a lot for all of those who read along"
-    node = daemon({"schedule": "@yearly", "captureStdout": True, "command": f"yes '{line}' | head -c {WRITTEN}"})
+    job = {"schedule": "@yearly", "captureStdout": True, "command": f"yes '{line}' | head -c {WRITTEN}"}
+    node = daemon(job, may_fork=False)
     first = node.http.post("/jobs/a/start").json()["run_id"]  # measure the cost of the output without readers
     node.wait_until(lambda: node.http.get("/jobs/a/runs").json()["runs"], "the end of the run")
     before = node.read_peak_memory()
     with ExitStack() as open_now:
         address = (node.http.base_url.host, node.http.base_url.port)
-        readers = [open_now.enter_context(socket.create_connection(address, 30)) for _ in range(READERS)]
+        readers = [open_now.enter_context(socket.socket()) for _ in range(READERS)]
+        for reader in readers:
+            # With the large segments of loopback, the kernel takes megabytes before the daemon notices a stall.
+            reader.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, ETHERNET_SEGMENT)
+            reader.settimeout(30)
+            reader.connect(address)
         second = node.http.post("/jobs/a/start").json()["run_id"]
         head = f"GET /jobs/a/logs?run={second} HTTP/1.1\r\nHost: x\r\nAuthorization: {TOKEN['Authorization']}\r\n\r\n"
         for reader in readers:

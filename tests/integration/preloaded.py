@@ -1,0 +1,27 @@
+"""What the server of ``forks.py`` imports before its first fork. Only that server may import this module."""
+
+import gc
+from importlib import import_module
+
+from cronstable.cli import skip_optional_imports
+from cronstable.daemon.features import import_features
+from cronstable.plugin.manager import load_plugins
+
+MODULES = (
+    "anyio._backends._asyncio",
+    "cronstable.cli.main",
+    "cronstable.cli.serve",
+    "cronstable.cli.subcommand",
+    "cronstable_builtin.trial.command",
+    "cronstable_builtin.web.service",
+    "httpcore",
+    "httpx",
+    "jinja2.sandbox",
+)
+
+skip_optional_imports()
+for name in MODULES:
+    import_module(name)
+import_features()
+load_plugins({})
+gc.freeze()  # A collection in a fork would copy each page that it scans.
