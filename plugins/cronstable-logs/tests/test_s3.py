@@ -3,10 +3,12 @@
 import json
 import logging
 from contextlib import asynccontextmanager, contextmanager
+from functools import cache
 
 import pytest
 from anyio.from_thread import start_blocking_portal
 from botocore.config import Config
+from botocore.loaders import create_loader
 from cronstable_logs.connection import _choose_s3_config
 
 from cronstable.testing.clock import until
@@ -21,6 +23,14 @@ LOG = "job/2027-01-15/2027-01-15T080000Z-run.log"
 @pytest.fixture
 def anyio_backend():
     return "asyncio"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def share_api_descriptions():
+    """Let botocore parse its description of S3 once, and not for each client."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("botocore.session.create_loader", cache(create_loader))
+        yield
 
 
 @pytest.fixture

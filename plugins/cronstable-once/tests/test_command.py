@@ -80,11 +80,20 @@ def start(words):
 
 
 @pytest.fixture
-def read_row(once):
-    return lambda: json.loads(once(options=("--list", "--json")).stdout)["runs"][0]
+def read_row(config, monkeypatch):
+    """Return a function that lists the newest record. It runs in this process, whose logging must stay as it is."""
+    monkeypatch.setattr("cronstable_once.command._route_messages", lambda: None)
+
+    def read():
+        result = CliRunner().invoke(
+            once_command, ["job", "-c", str(config), "--list", "--json"], catch_exceptions=False
+        )
+        return json.loads(result.stdout)["runs"][0]
+
+    return read
 
 
-def test_the_winner_passes_everything_on_and_a_loser_is_silent(once, config, read_row):
+def test_the_winner_passes_everything_on_and_a_loser_is_silent(once, config):
     config.write_text(config.read_text().replace("state.db", "state.db, noisy: true"))
     script = 'cat; echo "$@"; echo error >&2; exit 75'
     won = once("sh", "-c", script, "sh", "--list", "--", "-c", "a b", input="input\n")
@@ -98,7 +107,7 @@ def test_the_winner_passes_everything_on_and_a_loser_is_silent(once, config, rea
         "",
         True,
     )
-    row = read_row()
+    row = json.loads(once(options=("--list", "--json")).stdout)["runs"][0]
     assert (row["scheduled_at"], row["outcome"], row["exit_code"], row["node"]) == (
         AT,
         "failure",

@@ -1,8 +1,6 @@
 """Tests the state store on a real Redis: the contract kit, a full server and lost keys."""
 
 import json
-import subprocess
-import sys
 import time
 import uuid
 from contextlib import AsyncExitStack, suppress
@@ -15,6 +13,7 @@ from cronstable_redis.state import RedisStateStore
 from redis.crc import key_slot
 
 from cronstable.api import StoreUnavailable, Won
+from cronstable.cli.main import run
 from cronstable.testing.batch_contract import BatchContract
 from cronstable.testing.cas import CasServerHarness
 from cronstable.testing.clock import VirtualClock
@@ -238,7 +237,8 @@ async def test_sentinel_leads_to_the_primary(make_group, make_state):
         assert primary.call("DBSIZE") == 3
 
 
-async def test_backup_restore_and_migrate_keep_the_data(server, make_state, namespace, tmp_path):
+async def test_backup_restore_and_migrate_keep_the_data(server, make_state, namespace, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     record = b'{"schemaVersion":"v1","data":{}}'
     store = make_state(server.url)
     await store.append("runs/a", record)
@@ -252,8 +252,6 @@ async def test_backup_restore_and_migrate_keep_the_data(server, make_state, name
         "migrate -c restored.yaml --to migrated.yaml",
         "check -c migrated.yaml",
     ):
-        arguments = [sys.executable, "-m", "cronstable", "state", *command.split()]
-        done = await anyio.run_process(arguments, cwd=tmp_path, stderr=subprocess.STDOUT, check=False)
-        assert done.returncode == 0, done.stdout
+        assert await anyio.to_thread.run_sync(run, ["state", *command.split()]) == 0, command
     copy = make_state(server.url, namespace=namespace + "migrated")
     assert (data_of(await copy.read("runs/a")), (await copy.get("d")).data) == ([record], record)

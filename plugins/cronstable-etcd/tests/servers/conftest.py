@@ -44,6 +44,7 @@ class Server:
         command += ["--listen-client-urls", self.url, "--advertise-client-urls", self.url]
         command += ["--listen-peer-urls", self.peer, "--initial-advertise-peer-urls", self.peer]
         command += ["--initial-cluster", initial, "--log-level", "error", *self.extra]
+        command += ["--bcrypt-cost", "4"]  # The default makes each login 64 times as expensive.
         with (self.directory / f"{self.name}.log").open("ab") as log:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
@@ -137,7 +138,7 @@ def make_cluster(etcd_binary: str, tmp_path: Path, free_ports: Ports) -> Iterato
         cluster.stop()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def shared_etcd(etcd_binary: str, tmp_path_factory: pytest.TempPathFactory, free_ports: Ports) -> Iterator[Cluster]:
     """One etcd member, shared by the tests that only need a unique election name."""
     cluster = Cluster(tmp_path_factory.mktemp("etcd"), free_ports(2))
@@ -229,7 +230,7 @@ class UsersCluster(Cluster):
         return await self.call(path, body, timeout=20, headers={"authorization": self.token})
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def shared_users_etcd(
     etcd_binary: str, tmp_path_factory: pytest.TempPathFactory, free_ports: Ports
 ) -> Iterator[UsersCluster]:
