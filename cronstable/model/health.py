@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final, Literal
@@ -37,6 +38,15 @@ class JobHealth:
     def to_repair(self) -> int:
         """The job's share of the number that ``cronstable status`` shows as "to repair"."""
         return sum(series.count for _, series in self.undone) + len(self.unrecovered)
+
+    @property
+    def may_have_run(self) -> Mapping[str | None, int]:
+        """How much of ``to_repair`` may have run, by node."""
+        counts = Counter(node for node, row in self.unrecovered if judge_row(row).may_have_run)
+        for node, series in self.undone:
+            if series.may_have_run:
+                counts[node] += series.count
+        return counts
 
 
 _OK: Final = JobHealth("ok")

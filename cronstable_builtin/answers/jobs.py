@@ -109,6 +109,13 @@ class WaitingAttemptJson(TypedDict):
     detail: str
 
 
+class NodeCountJson(TypedDict):
+    """`node` is null unless each node runs the job for itself."""
+
+    node: str | None
+    count: int
+
+
 class UndoneJson(TypedDict):
     """What is not done, for a job with `onMissed: run-all` and its descendants. `series` has the oldest 10."""
 
@@ -148,6 +155,7 @@ class JobExtrasJson(_Except, total=False):
     health_note: str
     undone: UndoneJson
     to_repair: int
+    may_have_run: list[NodeCountJson]
     next_repair: AuditSeriesJson
     incident: RunJson
 

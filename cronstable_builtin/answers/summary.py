@@ -108,6 +108,7 @@ class SummaryExtrasJson(TypedDict, total=False):
     runs: RunCountsJson
     health: Annotated[dict[str, int], Meta(description="The number of jobs by their `health`.")]
     to_repair: int
+    may_have_run: dict[str, int]
     nodes: NodeCountsJson
     pools: list[PoolUseJson]
 

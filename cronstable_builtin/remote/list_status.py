@@ -57,7 +57,8 @@ class _JobRow(JobJson, total=False):
 
 
 _STATES: Final = {
-    "stuck": BAD, "failed": BAD, "interrupted": BAD, "missed": BAD, "not done": BAD, "retrying": BAD, "blocked": BAD,
+    "stuck": BAD, "failed": BAD, "interrupted": BAD, "may have run": BAD, "missed": BAD, "not done": BAD,
+    "retrying": BAD, "blocked": BAD,
     "running": BUSY, "waiting": BUSY, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING,
     "skipped": DIM, "not known here": DIM, "no run yet": DIM, "disabled": DIM,
 }  # fmt: skip
@@ -65,6 +66,8 @@ _STATES: Final = {
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
 _TROUBLE: Final[tuple[HealthName, ...]] = ("stuck", "failing", "missed", "undone", "retrying", "blocked")
 """The values of a job's health that need a person."""
+_NOT_RUN: Final[tuple[HealthName, ...]] = ("missed", "undone")
+"""The values that would mislead if all the work may have run."""
 _WORDS: Final = {"undone": "not done", "failing": "failed"}
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 """The columns of ``status`` that move below their row first on a narrow terminal."""
@@ -225,6 +228,7 @@ def _select_node(entry: JobJson, part: NodeRunsJson) -> _JobRow:
     waiting = [each for each in to_rows(entry.get("waiting")) if each.get("node") == node]
     row: _JobRow = {**entry, "running": False, "running_on": [], "queued": False, **part, "waiting": waiting}
     row.pop("undone", None)
+    row["may_have_run"] = [each for each in to_rows(entry.get("may_have_run")) if each.get("node") == node]
     if to_object(row.get("retry")).get("node") != node:
         row.pop("retry", None)
     if to_object(entry.get("incident")).get("node") != node:
@@ -252,6 +256,8 @@ def _format_last(entry: JobJson) -> Cell:
 def _get_state(entry: JobJson) -> str:
     """Return the label for the STATE column of a job."""
     last = entry.get("last_run")
+    if _is_only_in_doubt(entry):
+        return "may have run"
     if (health := entry.get("health")) in _TROUBLE:
         outcome = name_outcome(_get_shown_run(entry))
         return _OUTCOME_STATES.get(outcome, outcome) if health == "failing" else _WORDS.get(str(health), str(health))
@@ -275,6 +281,17 @@ def _get_state(entry: JobJson) -> str:
     if is_missed(str(last.get("skip_reason"))):
         return "skipped" if health else "missed"
     return _OUTCOME_STATES.get(outcome, outcome)
+
+
+def _count_doubtful(entry: JobJson) -> int:
+    return sum(each.get("count", 0) for each in to_rows(entry.get("may_have_run")))
+
+
+def _is_only_in_doubt(entry: JobJson) -> bool:
+    """Return True if all that a job has missed or not done may have run."""
+    if entry.get("health") not in _NOT_RUN:
+        return False
+    return _count_doubtful(entry) == entry.get("to_repair")
 
 
 def _get_shown_run(entry: JobJson) -> RunJson:
@@ -365,6 +382,8 @@ def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
 def _describe_undone(entry: JobJson) -> Iterator[str]:
     for undone in to_rows([entry.get("undone")]):
         yield f"{undone.get('count')} to repair"
+    if (count := _count_doubtful(entry)) and not _is_only_in_doubt(entry):
+        yield f"{count} may have run"
 
 
 def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
@@ -412,6 +431,9 @@ def _count_jobs(summary: SummaryJson) -> str:
     active = summary.get("runs") or jobs
     counts = {"running": active.get("running"), "waiting": jobs.get("waiting")}
     counts |= {"failing": jobs.get("failing")} if health is None else {key: health.get(key) for key in _TROUBLE}
+    if doubtful := summary.get("may_have_run"):
+        counts["missed"] = (counts.get("missed") or 0) - doubtful.get("missed", 0)
+        counts["may have run"] = sum(doubtful.get(key, 0) for key in _NOT_RUN)
     counts |= {"paused": jobs.get("paused"), "disabled": jobs.get("disabled")}
     if summary.get("to_repair"):  # It includes the occurrences of the jobs that are undone.
         counts["undone"] = None

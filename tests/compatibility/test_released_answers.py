@@ -12,7 +12,7 @@ from cronstable_builtin.remote.client import NodeClient
 from tests.compatibility.release_2_5.answers import play
 from tests.compatibility.replay import list_releases
 
-ADDED = ("added_at", "joined_at", "next_repair", "owed", "to_repair")
+ADDED = ("added_at", "joined_at", "may_have_run", "next_repair", "owed", "to_repair")
 """The fields that later releases have added."""
 NODE_RETRY = r" nodes \d+ retry "
 """An added field whose name older fields have too."""

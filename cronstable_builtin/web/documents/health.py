@@ -30,7 +30,7 @@ RECENT: Final = 30.0
 
 
 def describe_health(judge: HealthJudge, job: Job, own_node: str) -> JobExtrasJson:
-    """Return the fields ``health``, ``incident``, ``undone``, ``to_repair`` and ``next_repair`` of a job."""
+    """Return the fields ``health`` and ``incident``, and those that say what of a job is to repair."""
     health = judge.judge(job)
     fields: JobExtrasJson = {"health": health.name}
     if health.note:
@@ -40,6 +40,8 @@ def describe_health(judge: HealthJudge, job: Job, own_node: str) -> JobExtrasJso
         fields["undone"] = {"count": sum(series.count for _, series in health.undone), "series": items}
     if health.to_repair:
         fields["to_repair"] = health.to_repair
+        if counts := health.may_have_run:
+            fields["may_have_run"] = [{"node": node, "count": count} for node, count in counts.items()]
         if (entry := judge.advise_next(job)) is not None:
             fields["next_repair"] = describe_undone(entry, own_node)
     if (run := health.incident) is not None:
@@ -49,11 +51,14 @@ def describe_health(judge: HealthJudge, job: Job, own_node: str) -> JobExtrasJso
 
 
 def summarize_health(snapshot: HostSnapshot, node: str | None) -> SummaryExtrasJson:
-    """Return the fields ``health`` and ``to_repair`` of GET /summary."""
+    """Return the fields ``health``, ``to_repair`` and ``may_have_run`` of GET /summary."""
     found = [*map(make_judge(snapshot, node).judge, add_removed(snapshot).jobs.values())]
-    total = sum(each.to_repair for each in found)
-    health = dict(Counter[str](each.name for each in found))
-    return {"health": health, "to_repair": total} if total else {"health": health}
+    fields: SummaryExtrasJson = {"health": dict(Counter[str](each.name for each in found))}
+    if listed := [each for each in found if each.to_repair]:
+        fields["to_repair"] = sum(each.to_repair for each in listed)
+    if doubtful := [each.name for each in listed if sum(each.may_have_run.values()) == each.to_repair]:
+        fields["may_have_run"] = dict(Counter[str](doubtful))
+    return fields
 
 
 def add_delay(summary: SummaryJson, snapshot: HostSnapshot, wall: float) -> SummaryJson:
