@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from cronstable.model.account import JobHistory, Series, Standing, is_forgotten, is_repairable, judge_row
+from cronstable.model.confirmations import ConfirmationPlanner
 from cronstable.model.health import HealthJudge, judge_incident
 from cronstable.model.job import Job
 from cronstable.model.repair_plan import RepairPlan, make_plan, rank_jobs
@@ -18,12 +19,26 @@ class RepairList:
     """Collects what is to repair of the ``jobs``. Only the constructor needs the event loop.
 
     With ``each``, the list has single occurrences: the oldest so many of each job. ``plan`` needs that.
+
+    ``confirms`` has the first and the last Unix time of a period. ``plan`` then confirms what may have run in it.
+    Unless the period begins at 0, that includes the times for which a later run makes up. ``list_entries`` then has
+    only the incidents of the period that are no occurrences.
     """
 
-    def __init__(self, judge: HealthJudge, jobs: Iterable[Job] = (), *, each: int | None = None) -> None:
+    def __init__(
+        self,
+        judge: HealthJudge,
+        jobs: Iterable[Job] = (),
+        *,
+        each: int | None = None,
+        confirms: tuple[int, int] | None = None,
+    ) -> None:
         self._facts = judge._facts
         self._advisor = RepairAdvisor(self._facts)
         self._each = each
+        self._confirmations: ConfirmationPlanner | None = None
+        if confirms is not None:
+            self._confirmations = ConfirmationPlanner(self._facts, *confirms, each or 0)
         self._health = {job.name: (job, health) for job in jobs if (health := judge.judge(job)).to_repair}
         self._undone = {name: list(health.undone) for name, (_, health) in self._health.items()}
         self._incidents = {name: dict(health.unrecovered) for name, (_, health) in self._health.items()}
@@ -39,6 +54,8 @@ class RepairList:
         """Add and return what is to repair in a whole history. It may show more, such as a time without any row."""
         undone = self._take_undone(history)
         found = sorted([*undone, *self._take_incidents(history, undone)], key=lambda each: each.first)
+        if self._confirmations is not None:
+            return self._confirmations.add_history(history, found)
         self.add(history, found if self._each is None else _split(history, found, self._each))
         return found
 
@@ -57,6 +74,8 @@ class RepairList:
         entries += (
             self._advise_incident(name, *each) for name, rows in self._incidents.items() for each in rows.items()
         )
+        if self._confirmations is not None:
+            entries = [each for each in entries if self._confirmations.overlaps(each.series)]
         ranks = rank_jobs(self._facts)
         return sorted(
             entries, key=lambda each: (each.series.first, bool(each.series.blocked_by), ranks.get(each.job.name, 0))
@@ -64,6 +83,8 @@ class RepairList:
 
     def plan(self) -> RepairPlan:
         """Return the reruns that work through the list. That of a time with a pending retry starts the retry."""
+        if self._confirmations is not None:
+            return self._confirmations.plan(self.list_entries())
         retried = {(each.job.name, each.node): each for each in self._retried}
         entries = self.list_entries()
         return make_plan(self._facts, [retried.get((each.job.name, each.node), each) for each in entries])

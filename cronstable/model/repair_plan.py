@@ -16,7 +16,7 @@ _Links: TypeAlias = Mapping[str, Sequence[str]]
 
 @dataclass(frozen=True, slots=True)
 class RepairPlan:
-    """The order of the reruns that work through a ``RepairList``.
+    """The order of the reruns or confirmations that work through a ``RepairList``.
 
     ``queues``: one for each chain or single job, which does not depend on the others. Each of its steps has the entries
     whose repairs are for one time, and begins when the step before it has ended.
@@ -32,7 +32,7 @@ class RepairPlan:
 def make_plan(facts: ClusterFacts, entries: Sequence[RepairEntry]) -> RepairPlan:
     """Return the plan for ``entries``, which are oldest first and parents first."""
     children = _list_children(facts)
-    chains = _name_chains(facts, children)
+    chains = name_chains(facts)
     queues: dict[tuple[str, str | None], dict[int, list[RepairEntry]]] = {}
     left_out = []
     reasons: dict[tuple[str, Repair], str] = {}
@@ -89,8 +89,9 @@ def rank_jobs(facts: ClusterFacts) -> dict[str, int]:
     return ranks
 
 
-def _name_chains(facts: ClusterFacts, children: _Links) -> dict[str, str]:
+def name_chains(facts: ClusterFacts) -> dict[str, str]:
     """Return one name for all jobs that are connected as parents and children."""
+    children = _list_children(facts)
     neighbours = {name: [*facts.list_parents(name), *children.get(name, ())] for name in (*facts.scopes, *children)}
     chains: dict[str, str] = {}
     for first in neighbours:

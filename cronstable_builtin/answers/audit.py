@@ -164,14 +164,27 @@ class UnplannedRepairJson(SpanJson):
     reason: str
 
 
-class RepairPlanJson(TypedDict):
-    """Each queue is a list of steps. Send a step's reruns together, once those of the step before it have ended."""
-
+class PlanJson(TypedDict):
     to_repair: int
     generated_at: Time
     problems: list[str]
-    queues: list[list[list[PlannedRepairJson]]]
     left_out: list[UnplannedRepairJson]
+
+
+class PlannedConfirmationJson(SpanJson):
+    text: str
+
+
+class ConfirmPlanJson(PlanJson):
+    """Confirm the items of a queue one after the other. After a refusal, leave out the rest of that queue."""
+
+    queues: list[list[PlannedConfirmationJson]]
+
+
+class RepairPlanJson(PlanJson):
+    """Each queue is a list of steps. Send a step's reruns together, once those of the step before it have ended."""
+
+    queues: list[list[list[PlannedRepairJson]]]
     paused: dict[str, list[str]]
 
 

@@ -50,6 +50,7 @@ class DismissJson(_Range, total=False):
     reason: Annotated[str, Meta(max_length=300)]
     dryRun: bool
     succeeded: bool
+    onlyUnknown: bool
     incident: bool
     node: _NodeName | None
 

@@ -7,7 +7,6 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.journal.journal import Journal
-from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import Standing
@@ -16,7 +15,7 @@ from cronstable.model.runs import MAX_LABEL, RunRecord
 from cronstable.plugin.contract.commands import CommandOutcome, DismissOccurrences, Done, Refused, Rerun
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.audit.dismissing import NAMED_JOBS, STORE_TIMEOUT, Dismissing, UndoneWork
-from cronstable_builtin.audit.rules.dismissals import make_confirmation
+from cronstable_builtin.audit.rules.dismissals import explain_unconfirmable, make_confirmation
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rerunning import Rerunning
@@ -46,9 +45,8 @@ class Confirming:
             if not isinstance(found := await self._dismissing.find_undone(command), UndoneWork):
                 return found
             series, warnings = found.series[0], [*found.warnings]
-            if (root := series.blocked_by) is not None:
-                subject = f"{command.job} for {format_scheduled_at(series.first)}"
-                return Refused(f"nothing is confirmed, because {subject} waits for {root.job}; repair or confirm that")
+            if refusal := explain_unconfirmable(series, only_unknown=command.only_unknown):
+                return Refused(f"nothing is confirmed, because {refusal}")
             children, reruns = self._current.config.rules.list_blocked(command.job), tuple[Rerun, ...]()
             if command.dry_run:
                 return Done(dismissed=(series,), blocked=children, message="; ".join(warnings) or None)
@@ -57,9 +55,11 @@ class Confirming:
         if not await self._history.wait_stored(STORE_TIMEOUT):
             warnings.append("the state store has not taken the confirmation yet, so a restart may lose it")
         if (job := self._current.jobs.get(command.job)) is not None:
-            started = await self._start_children(row, series.first, by, has_children=bool(children))
+            started = await self._start_children(command, row, by, has_children=bool(children))
             reruns = started or ()
-            if left := [name for name in children if all(each.job != name for each in reruns)]:
+            left = [name for name in children if all(each.job != name for each in reruns)]
+            is_expected = command.only_unknown and started is not None  # The children are usually confirmed next.
+            if left and not is_expected:
                 cause = "the leader has not answered" if started is None else "they may have run or were left out"
                 names = ", ".join(left[:NAMED_JOBS])
                 warnings.append(f"not started, because {cause}: {names}; see `cronstable audit --to-repair`")
@@ -69,14 +69,19 @@ class Confirming:
         return Done(dismissed=(series,), blocked=children, reruns=reruns, message="; ".join(warnings) or None)
 
     async def _start_children(
-        self, row: RunRecord, at: int, by: str, *, has_children: bool
+        self, command: DismissOccurrences, row: RunRecord, by: str, *, has_children: bool
     ) -> tuple[Rerun, ...] | None:
         """Return the descendants that start, or None if the leader has not answered."""
         if not has_children:
             return ()
         if not await self._repairs.tell_leader(row):
             return None
-        return await self._rerunning.repeat_skipped(row.key.job, at, by[:MAX_LABEL], _is_owed)
+        is_wanted = self._is_surely_owed if command.only_unknown else _is_owed
+        return await self._rerunning.repeat_skipped(row.key.job, command.first, by[:MAX_LABEL], is_wanted)
+
+    def _is_surely_owed(self, rerun: Rerun) -> bool:
+        """A restore marks only the skips of counted jobs as "may have run". Another skip can hide a forgotten rerun."""
+        return _is_owed(rerun) and self._undone.is_counted(rerun.job)
 
 
 def _is_owed(rerun: Rerun) -> bool:

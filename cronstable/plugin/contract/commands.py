@@ -103,7 +103,9 @@ class DismissOccurrences:
     If each node runs the job for itself, ``node`` says whose occurrences are meant.
 
     With ``succeeded``, the sender confirms that the work of one occurrence is done, by its run or by hand. The
-    descendants that were skipped for it then start. That needs no ``reason``.
+    descendants that were skipped for it then start. That needs no ``reason``. With ``only_unknown`` too, the command is
+    refused unless the occurrence may have run. It then starts only descendants that need each occurrence, and does not
+    warn of the others.
 
     With ``incident``, both times are 0. The command then closes the job's incident, releases a job that
     ``onlyIfLastSucceeded`` holds, and gives no occurrence up.
@@ -117,6 +119,7 @@ class DismissOccurrences:
     succeeded: bool = field(default=False, repr=False)
     incident: bool = field(default=False, repr=False)
     node: str | None = field(default=None, repr=False)
+    only_unknown: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

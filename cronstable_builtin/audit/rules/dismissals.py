@@ -42,6 +42,16 @@ def _find_order(settled: RunRecord | None, now: float) -> float:
     return now if settled is None else max(now, math.nextafter(settled.order, math.inf))
 
 
+def explain_unconfirmable(series: Series, *, only_unknown: bool) -> str | None:
+    """Return why an occurrence that is not done cannot be confirmed, or None."""
+    subject = f"{series.job} for {format_scheduled_at(series.first)}"
+    if (root := series.blocked_by) is not None:
+        return f"{subject} waits for {root.job}; repair or confirm that"
+    if only_unknown and not series.may_have_run:
+        return f"{subject} has a known result ({series.text})"
+    return None
+
+
 def explain_nothing_undone(job: str, found: Sequence[Series]) -> str:
     """Return why the occurrences of a range, ``found``, need no dismissal."""
     if not found:

@@ -15,7 +15,7 @@ import anyio
 from aiohttp import web
 
 from cronstable.api import HostSnapshot, JobHistory, Json, RunLogs, RunRecord
-from cronstable_builtin.answers.audit import AuditJson, RepairPlanJson, ToRepairJson, UnmatchedJson
+from cronstable_builtin.answers.audit import AuditJson, ConfirmPlanJson, RepairPlanJson, ToRepairJson, UnmatchedJson
 from cronstable_builtin.answers.runs import RunListJson
 from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
 from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
@@ -111,11 +111,21 @@ class PeriodEndpoints:
         document, _ = await self._read_to_repair(request, PLANNED_PER_JOB)
         return await self._context.respond_from_thread(document.describe_plan)
 
-    async def _read_to_repair(self, request: web.Request, each: int | None) -> tuple[ToRepairDocument, UnmatchedJson]:
+    @get("/audit/confirm-plan", "Plan to confirm what may have run", ConfirmPlanJson, 400, 404, 504, query=PERIOD)
+    async def _get_confirm_plan(self, request: web.Request) -> web.Response:
+        period = parse_period(request, self._context.wall, None)
+        document, _ = await self._read_to_repair(request, PLANNED_PER_JOB, period)
+        return await self._context.respond_from_thread(document.describe_confirmations)
+
+    async def _read_to_repair(
+        self, request: web.Request, each: int | None, confirms: tuple[int, int] | None = None
+    ) -> tuple[ToRepairDocument, UnmatchedJson]:
         first, last = parse_period(request, self._context.wall, DAY)
         snapshot = await self._context.refresh_runs()
         names, unmatched = await self._select_with_removed(request, add_removed(snapshot))
-        document = ToRepairDocument(snapshot, names, first, each)
+        document = ToRepairDocument(snapshot, names, first, each, confirms)
+        if confirms is not None and "from" in request.query:
+            document.to_read |= dict.fromkeys(names)  # A job that has recovered may also have run in the period.
         document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
         await self._read(names, last, 1, document.add_newest, only_unsettled=True)
         # One of the other jobs shows whether the store and the other nodes answer.

@@ -81,7 +81,7 @@ def _parse_node(body: dict[str, Json]) -> str | None:
 async def parse_dismissal(request: web.Request) -> DismissOccurrences:
     """Return the command that a request describes, or fail with 400."""
     body = await _read_object(
-        request, ("scheduledAt", "from", "to", "node", "reason", "succeeded", "incident", "dryRun")
+        request, ("scheduledAt", "from", "to", "node", "reason", "succeeded", "onlyUnknown", "incident", "dryRun")
     )
     at, first, last = (_parse_time(key, body.get(key)) for key in ("scheduledAt", "from", "to"))
     if not isinstance(incident := body.get("incident", False), bool):
@@ -95,8 +95,10 @@ async def parse_dismissal(request: web.Request) -> DismissOccurrences:
     reason, dry_run, succeeded = body.get("reason", ""), body.get("dryRun", False), body.get("succeeded", False)
     if not (isinstance(reason, str) and isinstance(dry_run, bool) and isinstance(succeeded, bool)):
         fail(400, "reason must be text, and succeeded and dryRun true or false")
+    if not isinstance(only_unknown := body.get("onlyUnknown", False), bool):
+        fail(400, "onlyUnknown must be true or false")
     return DismissOccurrences(
-        request.match_info["name"], first, last, reason, dry_run, succeeded, incident, _parse_node(body)
+        request.match_info["name"], first, last, reason, dry_run, succeeded, incident, _parse_node(body), only_unknown
     )
 
 

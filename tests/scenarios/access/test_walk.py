@@ -36,7 +36,7 @@ OF_ONE_JOB = {
 }
 OF_ALL_JOBS = {
     *("/actions", "/activity", "/audit", "/audit/repair-plan", "/audit/to-repair", "/calendar.ics", "/definitions"),
-    *("/events", "/jobs", "/runs", "/status", "/summary"),
+    *("/audit/confirm-plan", "/events", "/jobs", "/runs", "/status", "/summary"),
     *(f"/schedule/{end}" for end in ("duplicates", "pressure", "starts", "why")),
 }
 SOMETIMES_OF_JOBS = {"/cluster", "/fleet", "/handover", "/schedule/preview", "/schedule/suggest", "/state"}

@@ -1,13 +1,16 @@
-"""GET /audit/to-repair and GET /audit/repair-plan: what needs a person, and the reruns that repair it."""
+"""GET /audit/to-repair and its two plans: what needs a person, and the reruns or confirmations that settle it."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from cronstable.api import HostSnapshot, JobHistory, RepairEntry, RepairList, make_judge
+from cronstable.api import HostSnapshot, JobHistory, RepairEntry, RepairList, RepairPlan, make_judge
 from cronstable_builtin.answers.audit import (
+    ConfirmPlanJson,
     IncidentJson,
     JobBeginningJson,
+    PlanJson,
+    PlannedConfirmationJson,
     PlannedRepairJson,
     RepairPlanJson,
     ToRepairJson,
@@ -20,15 +23,23 @@ from cronstable_builtin.web.documents.removed_jobs import add_removed
 
 
 class ToRepairDocument:
-    """Describes a ``RepairList``, which documents ``each``. The histories must be whole from ``first`` on.
+    """Describes a ``RepairList``, which documents ``each`` and ``confirms``.
 
+    The histories must be whole from ``first`` on.
     Only the constructor may ask the snapshot's live services, as the rest runs in a worker thread.
     """
 
-    def __init__(self, snapshot: HostSnapshot, names: Collection[str], first: int, each: int | None) -> None:
+    def __init__(
+        self,
+        snapshot: HostSnapshot,
+        names: Collection[str],
+        first: int,
+        each: int | None,
+        confirms: tuple[int, int] | None = None,
+    ) -> None:
         self._snapshot, self._first, self._now = snapshot, first, int(snapshot.at)
         jobs = filter(None, map(add_removed(snapshot).jobs.get, names))
-        self._list = RepairList(make_judge(snapshot), jobs, each=each)
+        self._list = RepairList(make_judge(snapshot), jobs, each=each, confirms=confirms)
         self._found = 0
         self._short: list[JobBeginningJson] = []
         self.problems: dict[str, None] = {}
@@ -92,16 +103,34 @@ class ToRepairDocument:
         """Return the body of GET /audit/repair-plan."""
         plan = self._list.plan()
         return {
+            **self._describe_rest(plan),
+            "queues": [[[*map(_describe_planned, step)] for step in queue] for queue in plan.queues],
+            "paused": {job: [*held] for job, held in plan.paused.items()},
+        }
+
+    def describe_confirmations(self) -> ConfirmPlanJson:
+        """Return the body of GET /audit/confirm-plan."""
+        plan = self._list.plan()
+        rest = self._describe_rest(plan)
+        for job in self._short:
+            if beginning := job["history"]:
+                rest["problems"].append(f"the history of {job['name']} lacks a part of the period: {beginning['text']}")
+        return {**rest, "queues": [[_describe_confirmation(entry) for (entry,) in queue] for queue in plan.queues]}
+
+    def _describe_rest(self, plan: RepairPlan) -> PlanJson:
+        return {
             "to_repair": self._found + sum(not each.repair.first for each in self._list.list_entries()),
             "generated_at": format_time(self._now),
             "problems": [*self.problems],
-            "queues": [[[*map(_describe_planned, step)] for step in queue] for queue in plan.queues],
             "left_out": [
                 {**describe_span(each.job, each.node, [each.series]), "reason": reason}
                 for each, reason in plan.left_out
             ],
-            "paused": {job: [*held] for job, held in plan.paused.items()},
         }
+
+
+def _describe_confirmation(entry: RepairEntry) -> PlannedConfirmationJson:
+    return {**describe_span(entry.job, entry.node, [entry.series]), "text": entry.text}
 
 
 def _describe_planned(entry: RepairEntry) -> PlannedRepairJson:
