@@ -64,7 +64,7 @@ def build_period_query(node: NodeClient, patterns: Sequence[str], first: Bound |
     if last is None and not isinstance(first, TimeArgument):
         return query
     is_local = any(isinstance(each, TimeArgument) and each.instant is None for each in (first, last))
-    entries = [each for each in node.get_rows(JobJson, "/jobs") if _is_selected(each, patterns)] if is_local else []
+    entries = [each for each in node.get_rows(JobJson, "/jobs") if is_selected(each, patterns)] if is_local else []
     now, zone = read_node_time(node), find_common_zone(entries)
     if isinstance(first, TimeArgument):
         start = first.get_spans(now, zone)[0][0]
@@ -76,7 +76,8 @@ def build_period_query(node: NodeClient, patterns: Sequence[str], first: Bound |
     return query
 
 
-def _is_selected(entry: JobJson, patterns: Sequence[str]) -> bool:
+def is_selected(entry: JobJson, patterns: Sequence[str]) -> bool:
+    """Return True if a name or a pattern selects the job, or if there are none."""
     name = str(entry.get("name"))
     return not patterns or name in patterns or any(fnmatchcase(name, pattern) for pattern in patterns)
 

@@ -1,7 +1,8 @@
-"""``cronstable dismiss``, which gives up occurrences that are not done, or confirms that one has succeeded."""
+"""``cronstable dismiss``, which gives up occurrences that are not done, or confirms that they have succeeded."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
@@ -9,6 +10,7 @@ from typing import Final
 
 import click
 
+from cronstable.cli.registry import OK
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.job import Json
@@ -18,9 +20,10 @@ from cronstable_builtin.answers.audit import AuditJobJson, AuditJson
 from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
-from cronstable_builtin.remote.history.period import DAY, fetch_period
-from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.history.period import DAY, Query, fetch_period, is_selected
+from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
 from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.repair.confirm_list import confirm_listed
 from cronstable_builtin.remote.start_options import read_node_time, read_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment
 
@@ -32,7 +35,7 @@ class _RemovedJob(ZonedJson):
 
 
 @click.command("dismiss", epilog=EPILOG)
-@click.argument("job", type=JOB)
+@click.argument("jobs", metavar="JOB...", nargs=-1, required=True, type=JOB)
 @node_options
 @click.option("--scheduled-at", "when", metavar="T", help="Dismiss the occurrence of this time.")
 @click.option("--from", "first", metavar="T", help="The start of a range.")
@@ -44,7 +47,7 @@ class _RemovedJob(ZonedJson):
 @click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
 def dismiss_command(
-    job: str,
+    jobs: tuple[str, ...],
     node: NodeClient,
     when: str | None,
     first: str | None,
@@ -55,7 +58,7 @@ def dismiss_command(
     dry_run: bool,
     yes: bool,
     as_json: bool,
-) -> None:
+) -> int:
     """Give up occurrences of JOB that are not done, so that they are no longer to repair.
 
     The history records who did so and why. Children that were skipped for these occurrences are given up too. Nothing
@@ -63,6 +66,10 @@ def dismiss_command(
 
     With --succeeded, one occurrence counts as done instead, and its children start. Use it after you have checked an
     interrupted run, or have finished a failed one by hand.
+
+    --succeeded also takes several jobs, patterns with * and ?, and a range, as after a restore. It then confirms only
+    what may have run, oldest first and parents first. It leaves out known failures, and starts no child that may have
+    run. The same command goes on after a refusal or Ctrl-C.
 
     Without a time, it closes the job's failure and gives no occurrence up, as after a manual run that has failed.
     That also releases a job that onlyIfLastSucceeded holds.
@@ -73,30 +80,38 @@ def dismiss_command(
     cronstable dismiss invoice --scheduled-at 2026-11-27 --reason "billed by hand"
     cronstable dismiss export --from 2026-11-01 --to 2026-11-30 --reason lost
     cronstable dismiss charge --scheduled-at 2026-11-27 --succeeded
+    cronstable dismiss '*' --from 2026-11-27 --to 2026-11-28 --succeeded
     cronstable dismiss invoice --reason "started by mistake"
 
-    Exit code: 0 on success, 1 if the request fails or finds nothing that is not done, 2 for wrong usage.
+    Exit code: 0 on success, 1 if the request fails or finds nothing that is not done, 2 for wrong usage. When it
+    confirms several, it is 1 if anything of these jobs and times is still to repair, 3 if the list is incomplete or the
+    node warns, and otherwise 0.
     """
-    if (when is not None and first is not None) or (first is None) != (last is None):
-        raise click.UsageError("give either --scheduled-at, or --from and --to")
-    if succeeded and when is None:
-        raise click.UsageError("--succeeded needs --scheduled-at")
-    if not (reason.strip() or dry_run or succeeded):
+    period = _read_period(when, first, last)
+    job, asks = jobs[0], not (dry_run or yes) and can_ask()
+    if succeeded:
+        if period is None:
+            raise click.UsageError("--succeeded needs --scheduled-at, or --from and --to")
+        if when is None or _are_several(node, jobs):
+            if place is not None:
+                raise click.UsageError("--node takes a single job and --scheduled-at; a plan covers all nodes")
+            query = _build_query(node, jobs, period)
+            return confirm_listed(node, query, reason, dry_run=dry_run, asks=asks, as_json=as_json)
+    elif len(jobs) > 1:
+        raise click.UsageError("only --succeeded takes several jobs")
+    elif not (reason.strip() or dry_run):
         raise click.UsageError("say with --reason why the work is given up")
     body: dict[str, Json] = {"reason": reason, **({} if place is None else {"node": place})}
-    asks = not (dry_run or yes) and can_ask()
-    if when is None and first is None:
+    if period is None:
         response = _close_incident(node, job, body | {"incident": True, "dryRun": dry_run}, asks=asks)
         _show(response, _format_incident(response), as_json=as_json)
-        return
+        return OK
     entry, now, path = _fetch_job(node, job), read_node_time(node), build_job_path(job, "/dismiss")
     zone = get_job_zone(entry)
-    if when is not None and entry.get("removed"):
-        begin, end = _parse_range(when, when, now, zone)
-    elif when is not None:
-        begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
+    if when is None or entry.get("removed"):
+        begin, end = _parse_range(*period, now, zone)
     else:
-        begin, end = _parse_range(first or "", last or "", now, zone)
+        begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
     body |= {"from": format_rfc3339(begin), "to": format_rfc3339(end)}
     body |= {"succeeded": True} if succeeded else {}
     if asks:
@@ -108,6 +123,35 @@ def dismiss_command(
         body["to"] = to_rows(plan.get("dismissed"))[-1].get("last")
     response = node.post(DismissedJson, path, body | {"dryRun": dry_run})
     _show(response, _format(response, zone), as_json=as_json)
+    return OK
+
+
+def _read_period(when: str | None, first: str | None, last: str | None) -> tuple[str, str] | None:
+    """Return the first and the last time that the options give, if any."""
+    match when, first, last:
+        case None, None, None:
+            return None
+        case str(at), None, None:
+            return at, at
+        case None, str(begin), str(end):
+            return begin, end
+    raise click.UsageError("give either --scheduled-at, or --from and --to")
+
+
+def _are_several(node: NodeClient, jobs: Sequence[str]) -> bool:
+    return len(jobs) > 1 or is_pattern(node, jobs[0])
+
+
+def _build_query(node: NodeClient, patterns: Sequence[str], period: tuple[str, str]) -> Query:
+    """Return the parameters of a plan. A date must mean the same for all jobs, or it could confirm another night."""
+    now, zones = read_node_time(node), set[tzinfo | None]()
+    if any(parse_moment(each).instant is None for each in period):
+        zones = {get_job_zone(each) for each in node.get_rows(JobJson, "/jobs") if is_selected(each, patterns)}
+    ranges = {_parse_range(*period, now, zone) for zone in zones or [UTC]}
+    if len(ranges) > 1:
+        raise click.UsageError("these jobs have different time zones; give an offset, as in 2026-11-30T02:30:00Z")
+    begin, end = ranges.pop()
+    return [*(("job", each) for each in patterns), ("from", max(0, begin)), ("to", max(0, end))]
 
 
 def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: bool) -> DismissedJson:

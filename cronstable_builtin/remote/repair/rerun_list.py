@@ -9,16 +9,16 @@ from typing import Final, TypeAlias
 
 import click
 
-from cronstable.cli.registry import FAILED, OK
+from cronstable.cli.registry import OK
 from cronstable.cli.terminal import format_time, sanitize, show_json
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import RerunsJson
-from cronstable_builtin.answers.audit import PlannedRepairJson, RepairPlanJson, RerunKeyJson, SpanJson
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
-from cronstable_builtin.remote.history.audit import INCOMPLETE
-from cronstable_builtin.remote.history.period import fetch_period, find_common_zone
+from cronstable_builtin.answers.audit import PlannedRepairJson, RepairPlanJson, RerunKeyJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
+from cronstable_builtin.remote.history.period import find_common_zone
 from cronstable_builtin.remote.polling import MIN_POLL, sleep
+from cronstable_builtin.remote.repair.listed_plans import choose_exit_code, fetch_plan, format_plan, name_span
 from cronstable_builtin.remote.repair.rerun_plans import (
     MAX_FAILURES,
     MAX_POLL,
@@ -35,8 +35,6 @@ from cronstable_builtin.remote.repair.rerun_selection import MAX_JOBS
 
 PATH: Final = "/audit/repair-plan"
 QUEUES_AT_ONCE: Final = 20
-MAX_LINES: Final = 40
-"""The most lines of each part of a plan. A dry run has all."""
 
 _Key: TypeAlias = tuple[str, str, str | None]
 """A job, a time and a node."""
@@ -63,25 +61,11 @@ def rerun_listed(node: NodeClient, patterns: Sequence[str], *, dry_run: bool, as
         hint = ", see `cronstable audit --to-repair`" if plan["to_repair"] and not dry_run else ""
         scope = f" in {sanitize(', '.join(patterns))}" if patterns else ""
         click.echo(f"{plan['to_repair']:,} to repair{scope}{hint}")
-    return OK if dry_run else _choose_exit_code(plan)
-
-
-def _choose_exit_code(plan: RepairPlanJson) -> int:
-    if plan["to_repair"]:
-        return FAILED
-    return INCOMPLETE if plan["problems"] else OK
+    return OK if dry_run else choose_exit_code(plan)
 
 
 def _fetch_plan(node: NodeClient, patterns: Sequence[str]) -> RepairPlanJson:
-    try:
-        plan = fetch_period(node, RepairPlanJson, PATH, [("job", each) for each in patterns])
-    except ErrorResponse as error:
-        if error.document.get("error") != f"there is no {PATH}":
-            raise
-        raise NodeError(f"{node.label} is older than 2.7: upgrade it, or paste the repairs of the audit") from None
-    if not plan.keys() >= RepairPlanJson.__required_keys__:
-        raise NodeError(f"{node.label} has sent no plan: is this the API of a cronstable 2?")
-    return plan
+    return fetch_plan(node, RepairPlanJson, PATH, [("job", each) for each in patterns], too_old="older than 2.7")
 
 
 def _list_planned(plan: RepairPlanJson) -> list[PlannedRepairJson]:
@@ -90,27 +74,15 @@ def _list_planned(plan: RepairPlanJson) -> list[PlannedRepairJson]:
 
 
 def _format_plan(plan: RepairPlanJson, zone: tzinfo | None, *, dry_run: bool) -> Iterator[str]:
-    def name(span: SpanJson) -> str:
-        until = f" to {format_time(span['last'], zone)}" if span["count"] > 1 else ""
-        place = f" on {span['node']}" if span["node"] else ""
-        return f"{span['job']} for {format_time(span['first'], zone)}{until}{place}"
-
-    def shorten(lines: Sequence[str]) -> Iterator[str]:
-        yield from (shown := lines if dry_run else lines[:MAX_LINES])
-        if len(shown) < len(lines):
-            yield f"  and {len(lines) - len(shown):,} more; --dry-run lists them"
-
     planned, lines = _list_planned(plan), []
     listed = {(each["job"], each["first"]) for each in planned}
     for each in planned:
         job, at, _ = _get_key(each["rerun"])
         first = "" if (job, at) in listed else f", after a rerun of {job} for {format_time(at, zone)}"
-        lines.append("  " + sanitize(f"{name(each)} ({each['text']}){first}"))
+        lines.append("  " + sanitize(f"{name_span(each, zone)} ({each['text']}){first}"))
     if planned:
         yield f"the plan has {format_count(len(_collect_keys(plan)), 'occurrence')}, oldest first:"
-    yield from shorten(lines)
-    yield from shorten([sanitize(f"left out: {name(each)} ({each['reason']})") for each in plan["left_out"]])
-    yield from (f"the list is incomplete: {sanitize(each)}" for each in plan["problems"])
+    yield from format_plan(plan, lines, zone, is_whole=dry_run)
 
 
 def _get_key(rerun: RerunKeyJson) -> _Key:

@@ -232,7 +232,7 @@ async def test_an_occurrence_that_a_hold_has_skipped_is_owed_after_the_release()
     async with running("alone", *JOBS["held run-all"]) as (fleet, node):
         plan_runs(fleet, "fail")
         await fleet.wait_until(70)
-        assert (await type_in(node, "dismiss ledger --from 08:00 --to 08:01 --succeeded")).code == 2
+        assert (await type_in(node, "dismiss ledger --succeeded")).code == 2
         assert "would close the failure of ledger (failed" in (await type_in(node, "dismiss ledger --dry-run")).text
         assert RELEASE in (await type_in(node, "status")).text
         await node.do(DismissOccurrences("ledger", DUE, DUE, "by hand", succeeded=True))

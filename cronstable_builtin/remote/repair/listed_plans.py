@@ -1,0 +1,57 @@
+"""Fetches and formats a node's plan for what is to repair. ``rerun`` and ``dismiss`` each carry one out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import tzinfo
+from typing import Final, TypeVar
+
+from cronstable.cli.registry import FAILED, OK
+from cronstable.cli.terminal import format_time, sanitize
+from cronstable_builtin.answers.audit import ConfirmPlanJson, PlanJson, RepairPlanJson, SpanJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError
+from cronstable_builtin.remote.history.audit import INCOMPLETE
+from cronstable_builtin.remote.history.period import Query, fetch_period
+
+MAX_LINES: Final = 40
+"""The most lines of each part of a plan that is not shown whole."""
+
+_Plan = TypeVar("_Plan", RepairPlanJson, ConfirmPlanJson)
+
+
+def fetch_plan(node: NodeClient, kind: type[_Plan], path: str, query: Query, *, too_old: str) -> _Plan:
+    """Return a plan. ``too_old`` describes the releases that lack its ``path``."""
+    try:
+        plan = fetch_period(node, kind, path, query)
+    except ErrorResponse as error:
+        if error.document.get("error") != f"there is no {path}":
+            raise
+        raise NodeError(f"{node.label} is {too_old}: upgrade it, or paste the repairs of the audit") from None
+    if not plan.keys() >= {*PlanJson.__required_keys__, "queues"}:
+        raise NodeError(f"{node.label} has sent no plan: is this the API of a cronstable 2?")
+    return plan
+
+
+def choose_exit_code(plan: PlanJson) -> int:
+    """Return the exit code of a command after which this plan is left."""
+    if plan["to_repair"]:
+        return FAILED
+    return INCOMPLETE if plan["problems"] else OK
+
+
+def name_span(span: SpanJson, zone: tzinfo | None) -> str:
+    """Return the job, the times and the node in words."""
+    until = f" to {format_time(span['last'], zone)}" if span["count"] > 1 else ""
+    place = f" on {span['node']}" if span["node"] else ""
+    return f"{span['job']} for {format_time(span['first'], zone)}{until}{place}"
+
+
+def format_plan(plan: PlanJson, steps: Sequence[str], zone: tzinfo | None, *, is_whole: bool) -> Iterator[str]:
+    """Yield the lines of the ``steps``, what the plan leaves out, and what the node could not read."""
+    left_out = [sanitize(f"left out: {name_span(each, zone)} ({each['reason']})") for each in plan["left_out"]]
+    for lines in steps, left_out:
+        shown = lines if is_whole else lines[:MAX_LINES]
+        yield from shown
+        if len(shown) < len(lines):
+            yield f"  and {len(lines) - len(shown):,} more; --dry-run lists them"
+    yield from (f"the list is incomplete: {sanitize(each)}" for each in plan["problems"])
