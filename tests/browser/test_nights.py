@@ -117,14 +117,20 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
     jobs = [
         {"name": "z-charge", "command": f"echo charge >> {tmp_path}/done; {hold}", "onMissed": "run-all"},
         {"name": "a-mail", "command": f"echo mail >> {tmp_path}/done", "after": "z-charge"},
-        {"name": "m-other", "command": "true"},
+        {"name": "m-other", "command": hold},
+        {"name": "n-other", "command": hold},
     ]
     with running_daemons(tmp_path_factory, free_ports) as start:
         node = start(*(job | {"schedule": f"{night:%M %H} * * *"} for job in jobs), state={"path": f"{tmp_path}/state"})
         node.wait_until_ready()
-        node.request("POST", "jobs/z-charge/rerun", {"force": True})
+        for name in "m-other", "n-other", "z-charge":
+            node.request("POST", f"jobs/{name}/rerun", {"force": True})
         node.wait_for("jobs/a-mail", lambda job: job and job.get("waiting") and (tmp_path / "done").exists())
         node.wait_for("state", lambda state: not state["pending_writes"])
+        # The list of active runs is written a moment after a start.
+        node.wait_until(
+            lambda: "".join(map(Path.read_text, tmp_path.rglob("running*.json"))), lambda text: "z-charge" in text
+        )
         node.signal(signal.SIGKILL)
         node.process.wait(60)
         (tmp_path / "end").touch()
@@ -140,7 +146,14 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
         confirm(page, "It succeeded")
         node.wait_for("audit", lambda audit: audit["done"] == 2)
         expect(series).to_have_count(0)
-        expect(page.locator(".c-name .name")).to_have_text(["m-other", "z-charge", "a-mail"])
+        page.goto(f"{node.url}#/incidents")
+        page.get_by_role("button", name="Confirm all").click()
+        expect(page.get_by_role("dialog").get_by_role("listitem")).to_contain_text(["m-other", "n-other"])
+        confirm(page, "It succeeded")
+        expect(page.locator("#toasts")).to_contain_text("Confirmed 2 occurrences")
+        expect(page.get_by_role("button", name="Confirm all")).to_be_hidden()
+        page.goto(f"{node.url}#/")
+        expect(page.locator(".c-name .name")).to_have_text(["m-other", "n-other", "z-charge", "a-mail"])
         page.goto(f"{node.url}#/timeline")
         page.locator('[data-job="z-charge"] .f-repaired').click()
         expect(page.get_by_role("group", name="This occurrence")).to_contain_text("confirmed by anonymous")

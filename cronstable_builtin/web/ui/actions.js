@@ -4,6 +4,7 @@ import { jobPath } from "./api.js";
 import {
   askCancel,
   askConfirm,
+  askConfirmations,
   askDismiss,
   askDismissIncident,
   askForce,
@@ -17,7 +18,7 @@ import {
 import { h, renderButton, renderIcon, setText } from "./dom.js";
 import { capitalize, formatCount } from "./format.js";
 import { canCancel } from "./health.js";
-import { Repairing } from "./incidents/repairing.js";
+import { Confirming, Repairing } from "./incidents/repairing.js";
 
 const MAX_NAME_BYTES = 6_000; // a request to pause jobs takes about 7 KiB of names
 const PROGRESS_AFTER_MS = 300;
@@ -114,12 +115,8 @@ export class JobActions {
   /** Rerun what is to repair of the jobs with these `names`, or of all, after showing the plan. */
   async rerunListed(names) {
     if (this.#isRefused()) return;
-    const [repairing, text] = [new Repairing(this.#api, names), h("span")];
-    const stop = () => {
-      repairing.isStopped = true;
-      toast.remove();
-    };
-    const toast = h("p", { class: "toast" }, renderIcon("waiting"), text, renderButton(null, "Stop", stop));
+    const repairing = new Repairing(this.#api, names);
+    const { toast, text, stop } = createStopToast(repairing);
     try {
       const plan = await showProgress("Planning…", repairing.fetchPlan());
       const answer = await askReruns(plan);
@@ -132,6 +129,29 @@ export class JobActions {
       else showToast(`Repaired ${formatCount(plan.to_repair, "occurrence")}`);
     } catch (error) {
       showFailure("Rerun", error);
+    } finally {
+      stop();
+    }
+  }
+
+  /** Confirm what may have run of the jobs with these `names`, or of all, after showing the plan. */
+  async confirmListed(names) {
+    if (this.#isRefused()) return;
+    const confirming = new Confirming(this.#api, names);
+    const { toast, text, stop } = createStopToast(confirming);
+    try {
+      const answer = await askConfirmations(await showProgress("Planning…", confirming.fetchPlan()));
+      if (!answer?.queues) return;
+      document.getElementById("toasts").append(toast);
+      const all = answer.queues.flat().length;
+      const report = (count) => setText(text, `Confirming: ${count} of ${all}. Keep this page open.`);
+      const { to_repair: left, problems } = await confirming.carryOut(answer, report);
+      const doubts = [...confirming.warnings, ...problems].slice(0, 1);
+      if (left) doubts.unshift(`${left} still to repair`);
+      const done = `Confirmed ${formatCount(confirming.count, "occurrence")}`;
+      showToast([done, ...doubts].join("; "), doubts.length ? "doubt" : "ok");
+    } catch (error) {
+      showFailure(`Stopped after ${formatCount(confirming.count, "confirmation")}`, error);
     } finally {
       stop();
     }
@@ -264,6 +284,17 @@ function describeJobs(names) {
 function showFailure(subject, error) {
   if (error.status === 0) showToast(`${subject}: ${error.message}; the command may have taken effect`, "doubt");
   else showToast(`${subject}: ${error.message}`, error.status >= 500 ? "doubt" : "error");
+}
+
+/** Return a `toast` for the progress of a plan, its `text`, and `stop`, which ends both the toast and the `work`. */
+function createStopToast(work) {
+  const text = h("span");
+  const stop = () => {
+    work.isStopped = true;
+    toast.remove();
+  };
+  const toast = h("p", { class: "toast" }, renderIcon("waiting"), text, renderButton(null, "Stop", stop));
+  return { toast, text, stop };
 }
 
 /** Show `text` until `request` is answered, and return the answer. */

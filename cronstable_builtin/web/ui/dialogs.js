@@ -176,7 +176,59 @@ export function askRerun(name, { node, occurrences, spared = [], warning, repeat
 }
 
 /** Show the answer of GET /audit/repair-plan, and ask whether to carry it out. Resolves to {reason}, or to null. */
-export function askReruns({ queues, left_out: leftOut, problems }) {
+export function askReruns(plan) {
+  const planned = plan.queues.flat(2).sort((a, b) => a.rerun.scheduledAt.localeCompare(b.rerun.scheduledAt));
+  const notes = renderPlanNotes(plan);
+  if (!planned.length) return showDialog({ title: "Nothing can be rerun", body: notes, yes: "Close", no: null });
+  const { elements, read } = createReasonField();
+  return showDialog({
+    title: `Rerun ${formatCount(planned.length, "occurrence")}?`,
+    body: [h("p", {}, "The oldest come first, and their children follow:"), renderPlan(planned), ...notes, elements],
+    yes: "Rerun",
+    cautious: true,
+    answer: read,
+  });
+}
+
+/** Show the answer of GET /audit/confirm-plan, and ask for the period. Resolves to {queues, reason}, or to null. */
+export function askConfirmations(plan) {
+  const times = [...new Set(plan.queues.flat().map(({ first }) => first))].sort();
+  const notes = renderPlanNotes(plan);
+  if (!times.length) return showDialog({ title: "Nothing can be confirmed", body: notes, yes: "Close", no: null });
+  const list = h("div");
+  const isChosen = ({ first }) => from.value <= first && first <= to.value;
+  const choose = () => plan.queues.map((queue) => queue.filter(isChosen));
+  const draw = () => {
+    const chosen = choose().flat();
+    chosen.sort((a, b) => a.first.localeCompare(b.first));
+    to.setCustomValidity(chosen.length ? "" : "The period ends before it begins.");
+    list.replaceChildren(
+      h("p", {}, `This confirms ${formatCount(chosen.length, "occurrence")}, parents first:`),
+      renderPlan(chosen.map((each) => ({ ...each, reason: each.text }))),
+    );
+  };
+  const renderOptions = () => times.map((at) => h("option", { value: at }, formatOccurrence(at)));
+  const from = h("select", { id: "confirm-from", on: { change: draw } }, renderOptions());
+  const to = h("select", { id: "confirm-to", on: { change: draw } }, renderOptions());
+  to.value = times.at(-1);
+  draw();
+  const reason = h("input", { id: "confirm-reason", maxlength: 300, autocomplete: "off" });
+  return showDialog({
+    title: "Has this work succeeded?",
+    body: [
+      h("p", {}, "Check it first. Blocked children in a run-all chain then start, unless they may have run."),
+      [h("label", { for: from.id }, "From"), from, h("label", { for: to.id }, "To"), to],
+      [h("label", { for: reason.id }, "What you have checked (optional)"), reason],
+      list,
+      notes,
+    ],
+    yes: "It succeeded",
+    cautious: true,
+    answer: () => ({ queues: choose(), reason: reason.value.trim() }),
+  });
+}
+
+function renderPlan(items) {
   const renderDue = (at) => renderTime(at, formatOccurrence(at));
   const renderItem = ({ first, last, rerun, reason, ...each }) => [
     [h("b", {}, nameJob(each)), " for ", renderDue(first)],
@@ -184,24 +236,15 @@ export function askReruns({ queues, left_out: leftOut, problems }) {
     rerun && rerun.job !== each.job && `, after a rerun of ${rerun.job}`,
     reason && [": ", renderMessage(reason)],
   ];
-  const renderList = (items) => {
-    const shown = items.slice(0, MAX_PLAN_LINES).map((each) => h("li", {}, ...renderItem(each)));
-    return h("ul", {}, shown, items.length > shown.length && h("li", {}, `and ${items.length - shown.length} more`));
-  };
-  const planned = queues.flat(2).sort((a, b) => a.rerun.scheduledAt.localeCompare(b.rerun.scheduledAt));
-  const notes = [
-    ...(leftOut.length ? [h("p", {}, "Left out:"), renderList(leftOut)] : []),
+  const shown = items.slice(0, MAX_PLAN_LINES).map((each) => h("li", {}, ...renderItem(each)));
+  return h("ul", {}, shown, items.length > shown.length && h("li", {}, `and ${items.length - shown.length} more`));
+}
+
+function renderPlanNotes({ left_out: leftOut, problems }) {
+  return [
+    ...(leftOut.length ? [h("p", {}, "Left out:"), renderPlan(leftOut)] : []),
     ...problems.map((text) => h("p", { class: "error" }, `The list is incomplete: ${text}.`)),
   ];
-  if (!planned.length) return showDialog({ title: "Nothing can be rerun", body: notes, yes: "Close", no: null });
-  const { elements, read } = createReasonField();
-  return showDialog({
-    title: `Rerun ${formatCount(planned.length, "occurrence")}?`,
-    body: [h("p", {}, "The oldest come first, and their children follow:"), renderList(planned), ...notes, elements],
-    yes: "Rerun",
-    cautious: true,
-    answer: read,
-  });
 }
 
 function nameJob({ job, node }) {

@@ -31,6 +31,7 @@ const actions = {
   run: (name) => commands.run(name),
   rerun: (name, earlier) => commands.rerun(name, earlier),
   rerunListed: (names) => commands.rerunListed(names),
+  confirmListed: (names) => commands.confirmListed(names),
   repair: (series) => commands.repair(series),
   dismiss: (series) => commands.dismiss(series),
   dismissIncident: (incident) => commands.dismissIncident(incident),

@@ -26,10 +26,13 @@ export class IncidentList {
       this.#hovered = type === "pointerenter";
     };
     this.element = h("ol", { class: "decisions incidents", on: { pointerenter: track, pointerleave: track } });
-    this.#selection = new Selection([["again", "Rerun…", (...names) => this.#actions.rerunListed(names)]], () =>
-      this.#drawCards(),
-    );
+    const buttons = [
+      ["again", "Rerun…", (...names) => this.#actions.rerunListed(names)],
+      ["ok", "Confirm…", (...names) => this.#actions.confirmListed(names)],
+    ];
+    this.#selection = new Selection(buttons, () => this.#drawCards());
     this.bar = this.#selection.bar;
+    this.confirmAll = renderButton("ok", "Confirm all…", () => this.#actions.confirmListed([]), { hidden: true });
     this.rerunAll = renderButton("again", "Rerun all…", () => this.#actions.rerunListed([]), { hidden: true });
   }
 
@@ -42,6 +45,7 @@ export class IncidentList {
   draw(incidents, limit) {
     [this.#incidents, this.#limit] = [incidents, limit];
     this.rerunAll.hidden = !this.#canRerunTogether(incidents);
+    this.confirmAll.hidden = !this.#canConfirmTogether(incidents);
     this.#selection.limitTo(listNames(incidents.slice(0, limit)));
     this.#drawCards();
   }
@@ -53,6 +57,11 @@ export class IncidentList {
   #canRerunTogether(incidents) {
     const own = incidents.filter(({ job }) => !job.next_repair || this.#model.mayRepair(job.next_repair));
     return this.#model.rights.mayControl && own.reduce((sum, { job }) => sum + (job.to_repair ?? 0), 0) > 1;
+  }
+
+  #canConfirmTogether(incidents) {
+    const doubts = incidents.flatMap(({ job }) => job.may_have_run ?? []);
+    return this.#model.rights.mayControl && doubts.reduce((sum, { count }) => sum + count, 0) > 1;
   }
 
   #drawCards() {

@@ -1,4 +1,4 @@
-// Carries out the node's repair plan step by step, as `cronstable rerun --to-repair` does.
+// Carries out the node's plans step by step, as `cronstable rerun --to-repair` and `dismiss --succeeded` do.
 
 import { jobPath } from "../api.js";
 
@@ -14,7 +14,7 @@ export class Repairing {
   refused = new Map(); // the reasons by job
   isStopped = false;
   #api;
-  #path;
+  #names;
   #until = null;
   #reason;
   #onProgress = null;
@@ -25,11 +25,11 @@ export class Repairing {
   /** Without `names`, it repairs all jobs. */
   constructor(api, names) {
     this.#api = api;
-    this.#path = `audit/repair-plan?${new URLSearchParams(names.map((name) => ["job", name]))}`;
+    this.#names = names;
   }
 
   fetchPlan() {
-    return this.#api.get(this.#path, AbortSignal.timeout(PLAN_TIMEOUT_MS));
+    return fetchPlan(this.#api, "audit/repair-plan", this.#names);
   }
 
   /** Return the plan of what is left. `onProgress` gets the numbers of the ended and of all occurrences. */
@@ -104,6 +104,52 @@ export class Repairing {
   #report() {
     this.#onProgress(this.#ended.size, this.#expected.size);
   }
+}
+
+/** Sends the confirmations that the user has seen, and no others. */
+export class Confirming {
+  count = 0;
+  warnings = new Set();
+  isStopped = false;
+  #api;
+  #names;
+
+  /** Without `names`, it plans for all jobs. */
+  constructor(api, names) {
+    this.#api = api;
+    this.#names = names;
+  }
+
+  fetchPlan() {
+    return fetchPlan(this.#api, "audit/confirm-plan", this.#names);
+  }
+
+  /** Return the plan of what is left. A refusal ends only its own queue. */
+  async carryOut({ queues, reason }, onProgress) {
+    for (const queue of queues) {
+      await this.#followQueue(queue, reason, onProgress).catch((error) => {
+        if (![404, 409].includes(error.status)) throw error;
+        this.warnings.add(error.message);
+      });
+    }
+    return this.fetchPlan();
+  }
+
+  async #followQueue(queue, reason, onProgress) {
+    for (const { job, first, node } of queue) {
+      if (this.isStopped) return;
+      onProgress(this.count);
+      const body = { scheduledAt: first, node, reason, succeeded: true, onlyUnknown: true };
+      const { warning } = await this.#api.post(jobPath(job, "/dismiss"), body);
+      if (warning) this.warnings.add(warning);
+      this.count += 1;
+    }
+  }
+}
+
+function fetchPlan(api, path, names) {
+  const query = new URLSearchParams(names.map((name) => ["job", name]));
+  return api.get(`${path}?${query}`, AbortSignal.timeout(PLAN_TIMEOUT_MS));
 }
 
 function identify({ job, scheduledAt, node }) {

@@ -41,7 +41,7 @@ export class IncidentsView {
     this.more = renderButton(null, "Show more", () => this.#showMore(), { hidden: true });
     this.tail = h("div", { class: "tail" });
     queueMicrotask(() => this.refresh("jobs"));
-    const bar = h("div", { class: "bar" }, this.verdict, this.list.rerunAll, this.copy);
+    const bar = h("div", { class: "bar" }, this.verdict, this.list.confirmAll, this.list.rerunAll, this.copy);
     return h("section", { "aria-label": "To repair" }, bar, this.list.element, this.more, this.tail, this.list.bar);
   }
 
