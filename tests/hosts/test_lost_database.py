@@ -61,7 +61,7 @@ def test_no_night_is_charged_twice_and_the_next_one_runs(lab):
     print(listed := leader.sh(audit))
     assert "may have run" in listed
     assert forgotten in listed
-    print(leader.sh(confirm.replace("2026-11-27T03:00:00Z", forgotten)))
+    print(leader.sh(re.sub(r"2026-\S+Z", forgotten, confirm)))
     assert forgotten not in leader.sh(audit)
     wait_for_night()
     for step in STEPS:
