@@ -19,10 +19,12 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+import psutil
 import yaml
 from click.testing import CliRunner
 
 from tests.integration.daemon import FAST_POLL, SLOW_POLL, wait_until
+from tests.integration.forks import Fork
 
 SLACK = 10.0
 """Extra seconds for a busy machine. The timeouts only prevent hangs and do not measure speed."""
@@ -61,10 +63,16 @@ class Node:
     port: int
     config: Path
     log: Path
-    process: subprocess.Popen[bytes] | None = None
+    process: subprocess.Popen[bytes] | Fork | None = None
     answers: list[Answer] = field(default_factory=list)
 
     def start(self) -> None:
+        """Start the daemon as a fork, unless PYTHONPATH selects other code, which needs a fresh interpreter."""
+        environ = {**os.environ, "NODE": self.name}
+        self.log.touch()
+        if "PYTHONPATH" not in environ:
+            self.process = Fork(["-c", self.config], stdout=self.log, stderr=self.log, env=environ)
+            return
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [sys.executable, "-m", "cronstable", "-c", str(self.config)],
@@ -72,7 +80,7 @@ class Node:
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
-                env={**os.environ, "NODE": self.name},
+                env=environ,
             )
 
     def send(self, number: int) -> None:
@@ -86,7 +94,15 @@ class Node:
             for mutex in Path(path).glob("**/leases/*.lock") if path else ():
                 fcntl.flock(held.enter_context(mutex.open()), fcntl.LOCK_EX)
             self.send(signal.SIGSTOP)
-            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            wait_until(self._is_frozen, 30, f"{self.name} to freeze")
+
+    def _is_frozen(self) -> bool:
+        """Linux stops the threads one by one, and the last of them could still take the mutex."""
+        threads = [int(path.name) for path in Path(f"/proc/{self.process.pid}/task").glob("*")]
+        try:
+            return all(psutil.Process(pid).status() == psutil.STATUS_STOPPED for pid in (self.process.pid, *threads))
+        except psutil.NoSuchProcess:  # A thread has just ended.
+            return False
 
     def wait(self, timeout: float) -> int:
         assert self.process is not None

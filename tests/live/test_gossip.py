@@ -1,15 +1,13 @@
 """Gossip clusters of real daemons under kills, partitions and changes of certificates and members."""
 
 import json
-import os
 import signal
-import subprocess
-import sys
 from datetime import datetime
 
 import pytest
 import trustme
 
+from cronstable.cli.main import run
 from tests.integration.daemon import wait_until
 from tests.live.fleet import ROUNDS, STAMP, Fleet, call
 from tests.live.mesh import BOUND, INTERVAL, LONG_TIMEOUT, SLACK, TIMEOUT, Mesh, settle
@@ -106,7 +104,7 @@ class TestThreeNodes:
         assert fleet.two_leaders_at() == []
         assert fleet.find_duplicates() == []
 
-    def test_a_node_returns_the_decisions_of_all_and_names_a_killed_node(self, fleet):
+    def test_a_node_returns_the_decisions_of_all_and_names_a_killed_node(self, fleet, capsys):
         name, due = fleet.wait_for_next_run()
         wanted = {node.name: "run" if node.name == name else "skip" for node in fleet.nodes}
 
@@ -119,12 +117,13 @@ class TestThreeNodes:
             lambda: [query(node) for node in fleet.nodes] == [wanted] * len(fleet.nodes), 30, "each to tell for all"
         )
         first, *_, last = [node for node in fleet.nodes if node.name != name]
-        command = [sys.executable, "-m", "cronstable", "why", "tick", due, "--url", f"http://127.0.0.1:{first.port}"]
-        output = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
-        lines = output.stdout.splitlines()
-        assert (output.returncode, output.stderr, lines[0]) == (0, "", f"tick, due {due}")
+        command = ("why", "tick", due, "--url", f"http://127.0.0.1:{first.port}")
+        code = run(command)
+        output = capsys.readouterr()
+        lines = output.out.splitlines()
+        assert (code, output.err, lines[0]) == (0, "", f"tick, due {due}")
         assert lines[1].startswith(f"  ran on {name}")
-        assert [node for node in wanted if node != name and node in output.stdout] == []
+        assert [node for node in wanted if node != name and node in output.out] == []
         last.kill()
         found = call(first, DECISIONS)
         assert found["channel"] == "gossip"
@@ -134,8 +133,9 @@ class TestThreeNodes:
         (problem,) = [node["problem"] for node in found["nodes"] if not node["answered"]]
         assert problem
         assert {row["node"] for row in found["decisions"]} == {node.name for node in fleet.nodes if node is not last}
-        output = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
-        assert [line for line in output.stdout.splitlines() if line.startswith(f"no answer from {last.name}: ")]
+        run(command)
+        output = capsys.readouterr()
+        assert [line for line in output.out.splitlines() if line.startswith(f"no answer from {last.name}: ")]
 
 
 def test_a_cut_off_leader_steps_down_and_the_majority_goes_on(make_fleet, make_mesh):
@@ -153,7 +153,7 @@ def test_a_cut_off_leader_steps_down_and_the_majority_goes_on(make_fleet, make_m
     assert fleet.find_duplicates() == []
 
 
-def test_a_node_with_a_certificate_of_another_ca_is_untrusted_and_leads_nothing(make_fleet, make_mesh):
+def test_a_node_with_a_certificate_of_another_ca_is_untrusted_and_leads_nothing(make_fleet, make_mesh, capsys):
     mesh = make_mesh()
     fleet = make_fleet(backend_of=mesh.cluster_of)
     mesh.certificates.issue("node-a", ca=trustme.CA())
@@ -173,10 +173,9 @@ def test_a_node_with_a_certificate_of_another_ca_is_untrusted_and_leads_nothing(
     wait_until(lambda: "node-c-cert.pem" in (fleet.nodes[2].cluster() or {}).get("error", ""), 30, "the failed start")
     for node, cause in ((fleet.nodes[1], "is untrusted: [SSL"), (fleet.nodes[2], "node-c-cert.pem")):
         for words, code in ((["status"], 0), (["health", "--strict"], 1)):
-            command = [sys.executable, "-m", "cronstable", *words, "--url", f"http://127.0.0.1:{node.port}"]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-            said = done.stdout + done.stderr
-            assert (done.returncode, cause in said, "store" in said) == (code, True, False), said
+            returned = run((*words, "--url", f"http://127.0.0.1:{node.port}"))
+            said = "".join(capsys.readouterr())
+            assert (returned, cause in said, "store" in said) == (code, True, False), said
 
 
 def test_a_mesh_beside_a_lease_shows_the_fleet_and_its_edit_keeps_the_leader(make_fleet, make_mesh, tmp_path):

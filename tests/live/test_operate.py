@@ -1,6 +1,7 @@
 """Sends each command to each real node in turn, with tokens on."""
 
 import json
+import os
 import pkgutil
 import signal
 import subprocess
@@ -12,6 +13,7 @@ from click.testing import CliRunner
 
 from cronstable.cli.registry import list_commands
 from tests.integration.daemon import wait_until
+from tests.integration.forks import Fork
 from tests.live.backends import on_backends
 from tests.live.mesh import Mesh
 
@@ -97,14 +99,17 @@ class Operator:
             wait_until(lambda: self.is_cancelled(other, run_id), 30, "the end")
             return
         wait_until(lambda: run_id in self.send(node, "list", "slow", "--json"), 30, "the run")
-        command = [sys.executable, "-m", "cronstable", "logs", "-f", "slow", "--run", run_id, *self.address(node)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as logs:
-            try:
-                assert logs.stdout.readline() == "begun [redacted]\n"
-                assert self.send(node, "cancel", "slow") == f"cancelled slow: 1 run on {other.name}\n"
-                assert logs.wait(30) == 0
-            finally:
-                logs.kill()
+        output = self.fleet.stamps.with_name("followed")
+        output.write_text("")
+        command = ["logs", "-f", "slow", "--run", run_id, *self.address(node)]
+        logs = Fork(command, stdout=output, stderr=node.log, env=os.environ)
+        try:
+            wait_until(lambda: "\n" in output.read_text(), 60, "the first line")
+            assert output.read_text() == "begun [redacted]\n"
+            assert self.send(node, "cancel", "slow") == f"cancelled slow: 1 run on {other.name}\n"
+            assert logs.wait(30) == 0
+        finally:
+            logs.kill()
         wait_until(lambda: all(self.is_cancelled(each, run_id) for each in self.nodes), 30, "the end")
 
     def why(self, node, other):

@@ -245,7 +245,7 @@ FOR_RELEASES = [pytest.param(key, marks=pytest.mark.release) for key in ("docker
 def test_the_reference_has_each_runners_answers(key, shared, tmp_path, request):
     expected, make_section = read_table()[key], request.getfixturevalue(key)
     answers = dict.fromkeys(QUESTIONS, NOT_ASKED)
-    with Daemon(tmp_path) as daemon:
+    with Daemon(tmp_path, may_fork=True) as daemon:
         daemon.start({"jobs": [], "state": {"path": "state"}})
         for question, ask in QUESTIONS.items():
             if expected[question] != NOT_ASKED:
