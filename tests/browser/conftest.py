@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
+import re
 import select
 import shutil
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -16,12 +17,14 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 from zoneinfo import ZoneInfo
 
 import pytest
 import yaml
 from playwright.sync_api import Browser, ConsoleMessage, Page, Request, ViewportSize, expect, sync_playwright
+
+from tests.integration.daemon import SLOW_POLL
+from tests.integration.forks import Fork
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))), None)
 """The headless shell comes first. The full browser spends a second of CPU on the toolbar of each window."""
@@ -47,7 +50,7 @@ class Daemon:
 
     config: Path
     port: int
-    process: subprocess.Popen[bytes] | None = None
+    process: Fork | None = None
     headers: dict[str, str] = field(default_factory=dict)
 
     @property
@@ -58,10 +61,8 @@ class Daemon:
         self.config.write_text(yaml.safe_dump(config, sort_keys=False), encoding="utf-8")
 
     def start(self) -> None:
-        with self.config.with_suffix(".log").open("ab") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, "-m", "cronstable", "-c", str(self.config)], stdout=log, stderr=log
-            )
+        log = self.config.with_suffix(".log")
+        self.process = Fork(["-c", self.config], stdout=log, stderr=log, env=os.environ)
 
     def wait_until_ready(self) -> None:
         deadline = time.monotonic() + DEADLINE
@@ -69,7 +70,7 @@ class Daemon:
             assert self.process is not None
             assert self.process.poll() is None, self.log
             assert time.monotonic() < deadline, self.log
-            select.select([], [], [], 0.05)
+            select.select([], [], [], SLOW_POLL)
 
     def get(self, path: str) -> Any:
         return self.request("GET", path)
@@ -86,7 +87,7 @@ class Daemon:
         deadline = time.monotonic() + DEADLINE
         while not holds(found := ask()):
             assert time.monotonic() < deadline, found
-            select.select([], [], [], 0.05)
+            select.select([], [], [], SLOW_POLL)
 
     def request(self, method: str, path: str, body: Any = None) -> Any:
         """Return the API's response, or None if the request fails."""
@@ -186,13 +187,12 @@ def spring_occurrences() -> list[datetime]:
     return [due for due in found if due > now][:10]
 
 
-@pytest.fixture(scope="session")
-def node(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[Daemon]:
+@pytest.fixture(scope="module")
+def node(daemons: Callable[..., Daemon]) -> Daemon:
     """A daemon that runs alone, with a job of each kind; tests change their own job only."""
-    with running_daemons(tmp_path_factory, free_ports) as start:
-        one = start(*JOBS)
-        one.wait_until_ready()
-        yield one
+    one = daemons(*JOBS)
+    one.wait_until_ready()
+    return one
 
 
 def launch_chromium(playwright) -> Browser:
@@ -212,6 +212,11 @@ def browser() -> Iterator[Browser]:
 def confirm(page: Page, button: str = "Run") -> None:
     """Click a button of the open dialog."""
     page.get_by_role("dialog").get_by_role("button", name=button, exact=True).click()
+
+
+def match_path(path: str) -> re.Pattern[str]:
+    """Match the URLs with this path and any query. With a function, each request would pass through the test."""
+    return re.compile(rf"^https?://[^/]+/{re.escape(path)}([?#]|$)")
 
 
 class PageErrors:
@@ -246,10 +251,7 @@ def mock_response() -> Callable[[Page, str, Any], None]:
 
     def fulfil(page: Page, path: str, value: Any) -> None:
         body = json.dumps(value)
-        page.route(
-            lambda url: urlsplit(url).path == f"/{path}",
-            lambda route: route.fulfill(body=body, content_type="application/json"),
-        )
+        page.route(match_path(path), lambda route: route.fulfill(body=body, content_type="application/json"))
 
     return fulfil
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import Page, Route, expect
+
+from tests.browser.conftest import match_path
 
 
 class HeldRequests:
@@ -16,7 +17,7 @@ class HeldRequests:
     def __init__(self, page: Page, path: str) -> None:
         self.routes: list[Route] = []
         self.open = False
-        page.route(lambda url: urlsplit(url).path == f"/{path}", self._held)
+        page.route(match_path(path), self._held)
 
     def _held(self, route: Route) -> None:
         if self.open:
@@ -102,7 +103,8 @@ def test_whoami_is_retried_until_it_succeeds(fault: str, node: Any, open_page: A
         else:
             route.abort()
 
-    page.route(lambda url: urlsplit(url).path in ("/whoami", "/ui/reasons.json"), refuse)
+    for path in ("whoami", "ui/reasons.json"):
+        page.route(match_path(path), refuse)
     page.goto(f"{node.url}#/jobs/job/a/details")
     run = page.get_by_role("button", name="Run a", exact=True)
     expect(run).to_have_attribute("title", "your permissions are still loading")

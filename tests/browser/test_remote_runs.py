@@ -2,16 +2,18 @@
 
 import json
 import queue
-import subprocess
-import sys
 import threading
+from contextlib import redirect_stdout
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from io import StringIO
 from types import SimpleNamespace
 
 import pytest
 import yaml
 from jsonschema import validate
 from playwright.sync_api import expect
+
+from cronstable.cli.main import run
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -55,8 +57,9 @@ def cluster(daemons, free_ports, tmp_path_factory):
 
 
 def run_cli(node, *arguments):
-    command = [sys.executable, "-m", "cronstable", *arguments, "--url", node.url]
-    return subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=60, check=False).stdout
+    with redirect_stdout(StringIO()) as output:
+        run((*arguments, "--url", node.url))
+    return output.getvalue()
 
 
 def test_the_api_names_runner_and_handle_only_where_they_apply(cluster):
