@@ -170,7 +170,7 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
         "ERR_SOCKET_NOT_CONNECTED",  # killed just after it accepted a connection
         "ERR_CONTENT_LENGTH_MISMATCH",  # killed in the middle of an answer
     )
-    shared = {"backend": "filesystem", "filesystem": {"path": str(tmp_path), "ttl": 60}}
+    shared = {"backend": "filesystem", "filesystem": {"path": str(tmp_path), "ttl": 900}}
     job = {"name": "a", "clusterPolicy": "Leader", "schedule": "* * * * * * *"}
     first = daemons(job, name="first", cluster={**shared, "nodeName": "first"})
     first.wait_until_ready()
@@ -193,7 +193,7 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     first.signal(signal.SIGKILL)
     first.process.wait(30)
     # Takeover comes long before the ttl ends, because the process lock proves that the leader is dead.
-    expect(page.locator("#lead")).to_have_text("this node leads", timeout=15_000)
+    expect(page.locator("#lead")).to_have_text("this node leads")
     expect(page.get_by_label("Cluster")).to_contain_text("second leads")
     expect(page.get_by_label("Cluster")).to_contain_text("a: started late")
     expect(page.get_by_label("Cluster")).to_contain_text(re.compile(r"won[1-9]\d*Claims not won\d+Late starts\D+[1-9]"))

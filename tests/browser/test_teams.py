@@ -25,19 +25,26 @@ def teams(daemons, tmp_path_factory):
         {"label": "shop", "value": "shop", "scopes": ["start"], "jobs": ["web-sync"]},
         {"label": "guest", "value": "guest", "scopes": ["view"]},
     ]
-    node = daemons({"name": "idle"}, name="teams", web={"authTokens": tokens}, state={"path": str(folder / "state")})
-    node.headers = {"Authorization": "Bearer ops"}
-    node.wait_until_ready()
-    once = {"schedule": f"{datetime.now(UTC) + timedelta(seconds=4):%S %M %H %d %m * %Y}", "command": "exit 3"}
+    night = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(hours=12)
+    failing = {"schedule": f"{night:%M %H} * * *", "command": "exit 3"}
     jobs = [
-        {"name": "db-dump", **once},
+        {"name": "db-dump", **failing},
         {"name": "db-hold", "schedule": "@manual", "command": "sleep 300", "pool": "db"},
-        {"name": "web-own", **once},
-        {"name": "web-report", **once, "after": ["db-dump"], "pool": "db"},
+        {"name": "web-own", **failing},
+        {"name": "web-report", **failing, "after": ["db-dump"], "pool": "db"},
         {"name": "web-sync", "schedule": "@yearly", "command": "sleep 300"},
     ]
-    node.write(**yaml.safe_load(node.config.read_text()) | {"jobs": jobs, "pools": {"db": {"limit": 1}}})
-    node.signal(signal.SIGHUP)
+    state = {"path": str(folder / "state")}
+    node = daemons(*jobs, name="teams", web={"authTokens": tokens}, state=state, pools={"db": {"limit": 1}})
+    node.headers = {"Authorization": "Bearer ops"}
+    node.wait_until_ready()
+    node.wait_until(
+        lambda: node.request("POST", "jobs/db-dump/rerun", {"dryRun": True, "force": True}),
+        lambda plan: "occurrences" in plan and "refusal" not in plan,
+    )
+    for name in ("web-own", "db-dump"):
+        node.request("POST", f"jobs/{name}/rerun", {"scheduledAt": night.isoformat(), "force": True})
+        node.wait_for(f"jobs/{name}", lambda job: job["health"] == "failing")
     node.wait_for("jobs/web-report", lambda job: job.get("undone"))
     node.request("POST", "jobs/db-hold/start")
     yield node

@@ -20,25 +20,30 @@ def follower(daemons, tmp_path_factory):
     folder = tmp_path_factory.mktemp("trouble")
     cluster = {"backend": "filesystem", "filesystem": {"path": str(folder / "election")}}
     state = {"path": str(folder / "state"), "topology": "shared"}
+    backup = {"name": "backup", "command": "echo copying >&2; sleep 300", "schedule": "* * * * * * *", "killTimeout": 1}
+    backup |= {"concurrencyPolicy": "Forbid", "pool": "database"}
+    pools = {"database": {"limit": 1}}
     nodes = []
     for name in ("node-a", "node-b", "node-c"):
-        nodes.append(daemons({"name": "idle"}, name=name, cluster={**cluster, "nodeName": name}, state=state))
+        nodes.append(daemons(backup, name=name, cluster={**cluster, "nodeName": name}, state=state, pools=pools))
         nodes[-1].wait_for("cluster", lambda view: view and view.get("leader") == "node-a")
+    # The backup must hold the pool before the export is due.
+    nodes[0].wait_for("jobs/backup", lambda job: job.get("running"))
     due = f"{datetime.now(UTC) + timedelta(seconds=8):%S %M %H} * * * *"
     jobs = [
-        {"name": "backup", "command": "echo copying >&2; sleep 300", "schedule": "* * * * * * *", "killTimeout": 1},
+        backup,
         {"name": "export", "command": "true", "schedule": due, "pool": "database", "startingDeadlineSeconds": 2},
         {"name": "payout", "command": "echo 503 >&2; false", "schedule": due, "onFailure": RETRY},
         {"name": "payout-receipt", "command": "true", "after": ["payout"]},
         *({"name": f"a-healthy-{n}", "command": "true", "schedule": "0 9 * * mon-fri"} for n in range(12)),
     ]
-    jobs[0] |= {"concurrencyPolicy": "Forbid", "pool": "database"}
     for node in nodes:
-        node.write(**yaml.safe_load(node.config.read_text()) | {"jobs": jobs, "pools": {"database": {"limit": 1}}})
+        node.write(**yaml.safe_load(node.config.read_text()) | {"jobs": jobs})
         node.signal(signal.SIGHUP)
     nodes[1].wait_for("summary", lambda summary: summary["nodes"]["up"] == 3)
     nodes[2].signal(signal.SIGKILL)
-    nodes[1].wait_for("jobs/backup", lambda job: job.get("health") == "stuck")
+    for name, health in HEALTH.items():
+        nodes[1].wait_for(f"jobs/{name}", lambda job, health=health: job.get("health") == health)
     nodes[1].wait_for("summary", lambda summary: summary["nodes"]["up"] == 2)
     yield nodes[1]
     nodes[1].stop()
