@@ -22,6 +22,9 @@ from tests.wheels import build_source_archive, build_wheel
 Wheels = Mapping[str, Path]
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 
+PIP = (sys.executable, "-m", "pip", "--disable-pip-version-check")
+"""The pip of the tests. Installing another into a fresh venv takes several seconds."""
+
 
 def clean_environment() -> dict[str, str]:
     """Return the environment without variables that point to the checkout or select plugins."""
@@ -71,8 +74,8 @@ def environment(wheels: Wheels, tmp_path_factory: pytest.TempPathFactory) -> Pat
     """A fresh venv with the host and plugins, installed in one command as documented."""
     place = tmp_path_factory.mktemp("empty")
     venv = place / "venv"
-    succeed([sys.executable, "-m", "venv", venv], cwd=place)
-    pip: list[str | Path] = [venv / "bin" / "python", "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+    succeed([sys.executable, "-m", "venv", "--without-pip", venv], cwd=place)
+    pip: list[str | Path] = [*PIP, "--python", venv, "install", "--quiet"]
     succeed([*pip, "--no-compile", *wheels.values()], cwd=place)
     return venv
 

@@ -5,12 +5,14 @@ Each machine is a directory and a port. Shell functions stand in for ``sudo``, `
 The steps by hand take the place of the playbook, which ``tests/hosts`` runs on whole machines.
 """
 
+import json
 import os
 import re
 import sys
+from contextlib import closing
+from http.client import HTTPConnection
 
-import httpx
-
+from tests.integration.daemon import wait_until
 from tests.packaging.pages import REPO, read_blocks
 
 NODES = ("node-a", "node-b", "node-c")
@@ -82,9 +84,23 @@ class Reader:
         self._shell.run("cd")
 
     def get(self, node, path):
+        return self._request("GET", node, path)
+
+    def wait_until_rerun_is_accepted(self, node, job):
+        """A new cluster refuses each rerun during its first seconds. A reader does not type that fast."""
+
+        def is_accepted():
+            plan = self._request("POST", node, f"/jobs/{job}/rerun", json.dumps({"dryRun": True, "force": True}))
+            return "occurrences" in plan and "refusal" not in plan
+
+        wait_until(is_accepted, 60, "the cluster to accept a rerun")
+
+    def _request(self, method, node, path, body=None):
         token = (self._home / self._folder / "secrets/token").read_text().strip()
-        url = f"http://127.0.0.1:{self._ports[node]}{path}"
-        return httpx.get(url, headers={"Authorization": f"Bearer {token}"}, trust_env=False).json()
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        with closing(HTTPConnection("127.0.0.1", self._ports[node], timeout=60)) as connection:
+            connection.request(method, path, body, headers)
+            return json.load(connection.getresponse())
 
     def find_leader(self, nodes=NODES):
         return next((node for node in nodes if self.get(node, "/cluster")["is_leader"]), None)

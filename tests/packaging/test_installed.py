@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from cronstable import __version__
+from tests.packaging.conftest import PIP, succeed
 
 pytestmark = pytest.mark.integration
 
@@ -40,9 +41,8 @@ def test_the_installed_package_is_this_project(run: Run, environment: Path, repo
     assert hashlib.sha256(Path(api).read_bytes()).digest() == ours
 
 
-def test_installed_dependencies_are_consistent(run: Run) -> None:
-    done = run("python", "-m", "pip", "check", "--disable-pip-version-check")
-    assert done.returncode == 0, done.stdout
+def test_installed_dependencies_are_consistent(environment: Path, tmp_path: Path) -> None:
+    succeed([*PIP, "--python", environment, "check"], cwd=tmp_path)
 
 
 def test_the_drivers_that_celery_loads_on_demand_are_installed(run: Run) -> None:

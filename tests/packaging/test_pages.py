@@ -1,6 +1,6 @@
 """Runs the commands of the README and the install pages as a new user would."""
 
-import contextlib
+import json
 import os
 import re
 import shutil
@@ -9,11 +9,11 @@ import sys
 import threading
 import time
 
-import httpx
 import pytest
 
 from cronstable import __version__
 from tests.conftest import LAST_RELEASE
+from tests.live.fleet import get
 from tests.packaging.pages import REPO, read_blocks, slow_install
 from tests.wheels import build_wheel
 
@@ -79,9 +79,10 @@ def wait_until_a_run_is_stored(port):
     """Return just after the follower has seen a run end, since a kill during a run rightly causes a warning."""
 
     def count_successes():
-        with contextlib.suppress(httpx.TransportError):
-            runs = httpx.get(f"http://127.0.0.1:{port}/jobs/tick/runs", trust_env=False).json()["runs"]
+        if answer := get(port, "/jobs/tick/runs"):
+            runs = json.loads(answer[1])["runs"]
             return sum(run["outcome"] == "success" for run in runs)
+        return None
 
     deadline, counts = time.monotonic() + 60, set()
     while len(counts - {None}) < 2:

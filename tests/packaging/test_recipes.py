@@ -67,9 +67,7 @@ class Recipe:
         cluster.write_text(re.sub(r"cluster:.*?(?=^logs:)", STORE, cluster.read_text(), flags=re.DOTALL | re.MULTILINE))
         production.follow("Copy the files")
         production.follow("Start")
-        # A new cluster refuses each rerun during its first seconds. A reader does not type that fast.
-        probe = "cronstable rerun export --force --dry-run && echo accepted || true"
-        wait_until(lambda: "accepted" in shell.run(probe), 60, "the cluster to accept a rerun")
+        production.wait_until_rerun_is_accepted("node-a", "export")
 
     def set_up(self):
         """Install the page's file, with another time of day and short delays. Return the output of the trial run."""
