@@ -25,14 +25,6 @@ pytestmark = pytest.mark.integration
 REPO = Path(__file__).parents[2]
 DEMO = [sys.executable, str(REPO / "example" / "demo" / "demo.py")]
 RUNNERS_DEMO = [sys.executable, str(REPO / "example" / "demo" / "runners.py")]
-SKIP_THE_START = f"""
-import sys
-sys.path.insert(0, {str(REPO / "example" / "demo")!r})
-import demo
-demo.Fleet.start_all = lambda fleet: None
-sys.exit(demo.main())
-"""
-DEMO_WITHOUT_DAEMONS = [sys.executable, "-c", SKIP_THE_START]
 TIMEOUT = 120.0
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 
@@ -230,7 +222,7 @@ def test_three_nodes_grow_to_five_that_all_agree(gossip: dict[str, str]) -> None
 
 
 def test_a_lease_backend_refuses_gossip_commands_and_omits_their_help() -> None:
-    done = run_script("drift", demo=DEMO_WITHOUT_DAEMONS)
+    done = run_script("drift")
     assert done.returncode == 1
     assert "drift needs --backend gossip" in done.stderr
     assert "kill -9 the leader        another node takes over" in done.stdout
@@ -260,7 +252,7 @@ def test_kubernetes_demo_survives_a_store_outage() -> None:
 
 
 def test_the_away_command_is_refused_for_a_directory() -> None:
-    done = run_script("away", demo=DEMO_WITHOUT_DAEMONS)
+    done = run_script("away")
     assert done.returncode == 1
     assert "only a store that is a server can be taken away" in done.stderr
     assert_nothing_is_left(done.stdout)
