@@ -14,6 +14,8 @@ import psutil
 import pytest
 from hypothesis import HealthCheck, settings
 
+from cronstable.cli import skip_optional_imports
+
 ORDER = (
     "tests/live/",
     "tests/packaging/",
@@ -41,7 +43,8 @@ settings.load_profile("cronstable")
 
 
 def pytest_sessionstart() -> None:
-    """Collect garbage as rarely as the daemon does."""
+    """Save CPU time as the daemon does: collect garbage rarely, and keep httpx from searching for missing modules."""
+    skip_optional_imports()
     gc.set_threshold(*GC_THRESHOLDS)
 
 

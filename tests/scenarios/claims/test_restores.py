@@ -310,7 +310,8 @@ async def test_stopped_nodes_tell_a_move_from_a_restore(is_old, has_log):
         for node in site.up:
             await node.stop()
         lease, state = dump if is_old else await site.dump(0)
-        await site.restore((lease if has_log else MemoryLease(), state), 2 * NIGHT + 70, "restarted", "a")
+        empty = MemoryLease(last_fence=DUE)  # A real store's first fence is the Unix time.
+        await site.restore((lease if has_log else empty, state), 2 * NIGHT + 70, "restarted", "a")
         await site.wait_until(2 * NIGHT + 150)
         doubtful = [] if not is_old else [1, 2] if has_log else [1]
         assert site.count("charge") == dict.fromkeys(range(2 if 2 in doubtful else 3), 1)
