@@ -10,6 +10,9 @@ PLUGIN_DIRS := $(PLUGINS:/pyproject.toml=)
 SOURCES := cronstable cronstable_builtin $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
 CHECK_PYTHON := $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=...")'
+PIP := $(BIN)/python -m pip
+# Most installed modules are never imported, so pip does not compile them.
+PIP_INSTALL := install --quiet --disable-pip-version-check --no-compile
 PYTEST_ARGS ?=
 # The number of test files that run at once. Tests with real daemons and servers mostly wait.
 WORKERS ?= 6
@@ -36,14 +39,13 @@ help: ## list the targets
 venv: $(READY) ## create .venv, or complete it; it is updated when a pyproject.toml changes
 
 # A working environment is kept, because `uv sync` may have made it. One that uv has made may lack pip.
-# Older versions of pip cannot read [dependency-groups], so the list is extracted first.
-# Most installed modules are never imported, so pip does not compile them.
+# An older pip cannot read [dependency-groups], and takes twice as long.
 $(READY): pyproject.toml $(PLUGINS)
 	test -x $(BIN)/python || { $(CHECK_PYTHON) && $(PYTHON) -m venv --clear $(VENV); }
-	$(BIN)/python -m pip --version >/dev/null 2>&1 || $(BIN)/python -m ensurepip
-	$(BIN)/python -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["dependency-groups"]["dev"], sep="\n")' > $(VENV)/tools.txt
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile -r $(VENV)/tools.txt
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --no-build-isolation -e . $(addprefix -e ./,$(PLUGIN_DIRS))
+	$(PIP) --version >/dev/null 2>&1 || $(BIN)/python -m ensurepip
+	$(PIP) $(PIP_INSTALL) 'pip>=25.1'
+	$(PIP) $(PIP_INSTALL) --group dev
+	$(PIP) $(PIP_INSTALL) --no-build-isolation -e . $(addprefix -e ./,$(PLUGIN_DIRS))
 	touch $@
 
 lint: $(READY) ## run ruff, mypy --strict, the import contracts and the limit on complexity
@@ -58,8 +60,8 @@ ANSIBLE := $(VENV)/ansible
 ROLE := packaging/ansible/roles/cronstable
 
 $(ANSIBLE)/bin/ansible-lint: $(READY)
-	$(BIN)/python -m venv $(ANSIBLE)
-	$(ANSIBLE)/bin/pip install --quiet --disable-pip-version-check --no-compile 'ansible-lint>=26.11,<26.12'
+	$(BIN)/python -m venv --without-pip $(ANSIBLE)
+	$(PIP) --python $(ANSIBLE) $(PIP_INSTALL) 'ansible-lint>=26.11,<26.12'
 	touch $@
 
 lint-ansible: $(ANSIBLE)/bin/ansible-lint ## run ansible-lint and mypy --strict on the Ansible role
@@ -231,7 +233,7 @@ NODES ?= 3
 
 # The demos have their own environment. Each adds only its plugins, and no linter or test tool.
 DEMO := .demo
-DEMO_INSTALL := $(DEMO)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile
+DEMO_INSTALL := $(DEMO)/bin/python -m pip $(PIP_INSTALL)
 
 $(DEMO)/.ready: pyproject.toml
 	@echo "installing cronstable into $(DEMO)"
@@ -278,8 +280,8 @@ ZENSICAL := $(VENV)/zensical
 MANUAL := build/manual
 
 $(ZENSICAL)/bin/zensical: $(READY)
-	$(BIN)/python -m venv $(ZENSICAL)
-	$(ZENSICAL)/bin/pip install --quiet --disable-pip-version-check --no-compile 'zensical>=0.1.6,<0.2'
+	$(BIN)/python -m venv --without-pip $(ZENSICAL)
+	$(PIP) --python $(ZENSICAL) $(PIP_INSTALL) 'zensical>=0.1.6,<0.2'
 	touch $@
 
 site: $(ZENSICAL)/bin/zensical ## build the manual as a website in build/manual/html; it fails on a broken link
