@@ -2,11 +2,9 @@
 
 from collections import defaultdict
 from contextlib import asynccontextmanager
-from dataclasses import replace
 
 import pytest
 
-from cronstable.leadership import LeaseTiming
 from tests.daemons import DUE, REPORT, Fleet
 from tests.scenarios.runners import Engine
 
@@ -35,14 +33,6 @@ def pytest_collection_modifyitems(items):
             for position, item in enumerate(by_setup.values()):
                 if position % turns != turn:
                     item.add_marker(pytest.mark.release)
-
-
-@pytest.fixture
-def poll_rarely(monkeypatch):
-    """Halve the CPU time of an idle cluster. A node then needs up to two seconds to notice a new leader."""
-    for_ttl = LeaseTiming.for_ttl
-    monkeypatch.setattr(LeaseTiming, "for_ttl", lambda *arguments: replace(for_ttl(*arguments), poll=1.5))
-    monkeypatch.setattr("cronstable.election.manager.POLL_INTERVAL", 2.0)
 
 
 class OneJobFleet(Fleet):

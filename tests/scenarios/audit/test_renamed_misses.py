@@ -14,6 +14,7 @@ def make_chain(parent="invoice", child="charge", schedule=NIGHTLY, **keys):
     return job(parent, schedule, command="make-invoices", **keys), job(child, after=[parent], command="charge-cards")
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone", "shared store"])
 @pytest.mark.parametrize("how", ["reload", "restart"])
 @pytest.mark.parametrize("ending", ["the repair", "dismiss bill --reason needless", "run bill"])
@@ -34,6 +35,7 @@ async def test_a_night_that_an_outage_has_cost(setup, how, ending):
         assert [start.job for start in fleet.starts] == ([] if "dismiss" in ending else ["bill"])
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", ["shared", "local"])
 @pytest.mark.parametrize("on_missed", ["run-all", "skip"])
 @pytest.mark.parametrize("names", [("bill", "charge"), ("invoice", "collect"), ("bill", "collect")], ids="-".join)

@@ -87,6 +87,7 @@ async def test_a_failure_stays_an_incident_after_later_successes(setup, remedy):
         assert not [name for each in fleet.stores.values() for name in each.documents if name.startswith("alerts/")]
 
 
+@pytest.mark.rotate("setup")
 @with_stores
 @pytest.mark.parametrize("policy", ["Leader", "EveryNode"])
 @virtual

@@ -31,6 +31,7 @@ async def apply_edit(world, name, how):
         await world.start(name, wait=0)
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("distribution", ["single-leader", "spread"])
 @pytest.mark.parametrize("order", ["abc", "cba", "bac"])
 @pytest.mark.parametrize(

@@ -23,6 +23,7 @@ async def succeed(node, line):
     assert result.code == 0, result.text
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("line", REPAIRS)
 @pytest.mark.parametrize("state", ["local", "shared"])
 @pytest.mark.parametrize(("event", "left"), [("kill", 1), ("stop", 0)])

@@ -188,6 +188,7 @@ async def test_output_is_discarded_once_a_known_end_is_stored(fleet, engine, tea
         assert stored == ([] if end.lost else [code])
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "single local", "log shared"])
 @pytest.mark.parametrize("retries", [0, 2])
 @pytest.mark.parametrize("lasts", [5, 60])

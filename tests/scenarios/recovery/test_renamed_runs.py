@@ -258,6 +258,7 @@ async def test_a_failure_under_the_old_name_is_to_repair(setup, lasts, how, end)
         await expect("ok", 0)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "log shared", "gossip"])
 @pytest.mark.parametrize("edit", [{}, {"engine": {"lasts": 2}}], ids=["rename", "removal"])
 @virtual

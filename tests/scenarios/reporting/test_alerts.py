@@ -12,12 +12,6 @@ from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 
 
-@pytest.fixture(autouse=True)
-def poll_rarely(monkeypatch):
-    """Polling takes most of the CPU time of a virtual hour."""
-    monkeypatch.setattr("cronstable.election.manager.POLL_INTERVAL", 10.0)
-
-
 class AlertingNode(Node):
     async def reach_election(self, point, operation):
         self.election_down = self.fleet.lease_down
@@ -46,7 +40,7 @@ class World(Fleet):
         job = {"name": "sync", "command": "sync", "schedule": "* * * * *", "alert": REPORT, **keys}
         heartbeat = {"url": {"value": "https://monitor.example/sesame"}}
         super().__init__(job, election=election, state=state, at=DUE + 30, lasts=1.0, heartbeat=heartbeat)
-        self.timing = LeaseTiming(ttl=15, renew_every=10, round_deadline=4, op_timeout=2, poll=5)
+        self.timing = LeaseTiming(ttl=15, renew_every=10, round_deadline=4, op_timeout=2)
         self.failing_nodes = ""
         self.store_down = self.lease_down = self.receiver_down = False
 

@@ -8,6 +8,7 @@ from tests.daemons import virtual
 from tests.scenarios.retry.world import ALONE, ELECTED, FENCED, World, reported_job
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [ALONE, ELECTED, FENCED], ids=["alone", "elected", "fenced"])
 @pytest.mark.parametrize(
     ("codes", "outcome"),

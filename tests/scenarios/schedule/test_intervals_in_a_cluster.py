@@ -9,6 +9,7 @@ from tests.daemons import DUE, Fleet, virtual
 EVERY, AT, END = 7, 30, 120
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.slow
 @pytest.mark.parametrize("state", [None, "shared"])
 @pytest.mark.parametrize("killed_at", [AT - 12.5, AT - 1.5, AT + 0.5])

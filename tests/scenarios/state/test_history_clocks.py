@@ -12,11 +12,6 @@ JOB = {"name": "job", "command": "true", "schedule": "0 0 31 2 *"}
 ERRORS = pytest.mark.parametrize("error", [30, HOUR, YEAR, -HOUR, -YEAR])
 
 
-@pytest.fixture(autouse=True)
-def poll_rarely(monkeypatch):
-    monkeypatch.setattr("cronstable.election.manager.POLL_INTERVAL", 10.0)
-
-
 async def run_job(node, *, fails):
     node.fleet.failing = {"job"} if fails else set()
     await node.do(StartRun("job"))

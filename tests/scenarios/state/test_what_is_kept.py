@@ -108,8 +108,8 @@ def make_failing_fleet(count, receiver, **keys):
     ("election", "state", "end"),
     [
         (None, "local", "stop"),
-        ("lease", "shared", "stop"),
-        ("claims", "local", "stop"),
+        pytest.param("lease", "shared", "stop", marks=pytest.mark.release),
+        pytest.param("claims", "local", "stop", marks=pytest.mark.release),
         ("claims", "shared", "stop"),
         ("claims", "shared", "kill"),
     ],
