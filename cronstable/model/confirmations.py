@@ -17,6 +17,7 @@ from cronstable.model.runs import Outcome
 MAX_UNLISTED: Final = 100
 """The longest series that is confirmed although it is not to repair. Each time adds a row to a limited history."""
 _TOO_MANY: Final = "too many for one command, so confirm them with another"
+_FAILED: Final = "an attempt has failed; if a later one has succeeded, confirm this job alone with --scheduled-at"
 _NEEDLESS: Final = f"more than {MAX_UNLISTED} times in a row that are not to repair"
 
 
@@ -28,6 +29,7 @@ class ConfirmationPlanner:
         self._first, self._last, self._limit = first, last, limit
         self._planned: list[RepairEntry] = []
         self._left_out: list[tuple[RepairEntry, str]] = []
+        self._failed: dict[tuple[str, str | None], set[EpochSeconds | None]] = {}  # by job and node
 
     def overlaps(self, series: Series) -> bool:
         """Return True if a series reaches into the period."""
@@ -88,19 +90,40 @@ class ConfirmationPlanner:
             self._leave_out(history, series, reason)
             return 0
         before, times = len(self._planned), _list_times(history, series, limit + 1)
-        failed = {row.key.nominal_time for row in history.rows if row.outcome is Outcome.FAILURE}
         for at in times[:limit]:
             single = replace(series, first=at, last=at, count=1)
-            if ancestor := _find_undone_ancestor(history, at):
+            if ancestor := self._find_undone_ancestor(history, at):
                 self._leave_out(history, single, f"it comes after {ancestor}, which has not succeeded")
-                continue
-            entry = self._advisor.advise(history, single)
-            if at in failed:
-                entry = replace(entry, text=f"{entry.text}; an earlier attempt has failed")
-            self._planned.append(entry)
+            elif self._has_failed(history, at):
+                self._leave_out(history, single, _FAILED)
+            else:
+                self._planned.append(self._advisor.advise(history, single))
         if len(times) > limit:
             self._leave_out(history, replace(series, first=times[limit], count=series.count - limit), _TOO_MANY)
         return len(self._planned) - before
+
+    def _find_undone_ancestor(self, history: JobHistory, at: EpochSeconds) -> str | None:
+        """Return an ancestor that has failed or has not run for a time. The job then cannot have run by itself."""
+        queue, seen = [(history, at)], {history.job.name}
+        for child, time in queue:
+            for parent in child.get_version(time).parents:
+                if parent.job.name in seen:
+                    continue
+                seen.add(parent.job.name)
+                found = parent._judge_newest(time)
+                if found is None or found.standing is Standing.DONE:
+                    continue
+                if not found.may_have_run or self._has_failed(parent, found.last):
+                    return parent.job.name
+                queue.append((parent, found.last))
+        return None
+
+    def _has_failed(self, history: JobHistory, at: EpochSeconds) -> bool:
+        """Return True if any attempt for that time has failed, whatever may have followed it."""
+        key = history.job.name, history.node
+        if key not in self._failed:
+            self._failed[key] = {row.key.nominal_time for row in history.rows if row.outcome is Outcome.FAILURE}
+        return at in self._failed[key]
 
     def _leave_out(self, history: JobHistory, series: Series, reason: str) -> None:
         self._left_out.append((self._advisor.advise(history, series), reason))
@@ -120,20 +143,3 @@ def _list_times(history: JobHistory, series: Series, limit: int) -> list[EpochSe
     if series.count == 1:
         return [series.first]
     return [each.first for each in history.judge_each(series.first, series.last, limit)]
-
-
-def _find_undone_ancestor(history: JobHistory, at: EpochSeconds) -> str | None:
-    """Return an ancestor that is known not to have succeeded for a time. The job then cannot have run by itself."""
-    queue, seen = [(history, at)], {history.job.name}
-    for child, time in queue:
-        for parent in child.get_version(time).parents:
-            if parent.job.name in seen:
-                continue
-            seen.add(parent.job.name)
-            found = parent._judge_newest(time)
-            if found is None or found.standing is Standing.DONE:
-                continue
-            if not found.may_have_run:
-                return parent.job.name
-            queue.append((parent, found.last))
-    return None

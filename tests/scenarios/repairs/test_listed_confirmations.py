@@ -94,13 +94,15 @@ async def test_other_nights_and_children_are_neither_confirmed_nor_started(keys)
 
 
 @virtual
-async def test_a_remembered_failure_is_left_out_and_an_older_one_is_pointed_out():
+async def test_a_failure_in_memory_or_in_the_dump_is_left_out_with_its_children():
     async with restored(*BILLING, failing=["invoice"], restarts=False) as node:
-        done, text = await confirm(node, "'*' --from 08:01 --to 08:02 --succeeded", code=1)
+        done, text = await confirm(node, f"'*' {PERIOD}", code=1)
         assert (done, node.fleet.starts) == ([], [])
         assert re.search(r"left out: invoice .*\(failed", text)
-        assert "an earlier attempt has failed" in (await confirm(node, f"invoice {PERIOD} --dry-run"))[1]
+        assert re.search(r"left out: invoice .*\(an attempt has failed", text)
         assert "3 to repair; 1 may have run" in (await type_in(node, "status invoice")).text
+        await confirm(node, "invoice --scheduled-at 08:00 --succeeded")
+        assert (await confirm(node, f"'*' {PERIOD}", code=1))[0] == [("charge", 0), ("receipts", 0)]
 
 
 @virtual
