@@ -6,6 +6,7 @@ import math
 import anyio
 import pytest
 
+from cronstable.testing.clock import VirtualClock
 from cronstable_builtin.cluster_view.runs.store_feed import KEPT, STREAM
 from cronstable_builtin.web.documents.admission import find_waiting
 from tests.daemons import DUE, virtual
@@ -54,6 +55,8 @@ async def test_a_follower_sees_each_step_of_a_drain_within_two_seconds(source):
 async def test_a_queue_costs_no_store_traffic_while_it_waits():
     async def measure(count):
         async with make_cluster(count=count).running() as fleet:
+            # A timer that fires a rounding error before its tick runs twice, which would add calls.
+            fleet.clock = VirtualClock(wall=fleet.at, time=lambda: round(anyio.current_time(), 6))
             for name in "ab":
                 await fleet.start(name, wait=2)
             await fleet.wait_until(30)
