@@ -74,7 +74,7 @@ class GossipCluster(SetUp, Gossip):
 
 
 class ClientNode(Node):
-    """A node whose election and state are on the fleet's servers."""
+    """A node whose election and state are on the fleet's servers. Use their ``is_down``, not ``election_down``."""
 
     def make_election(self, config, context, host):
         return self.fleet.election_server.make_election(self, context, host)
