@@ -15,7 +15,7 @@ from cronstable.plugin.hints import INSTALL_WITH
 def format_findings(findings: Iterable[Finding], fmt: Literal["text", "json"] = "text") -> str:
     """Format findings as one line each or as a JSON list, without a trailing newline."""
     if fmt == "json":
-        return json.dumps([_to_json(finding) for finding in findings], indent=2, ensure_ascii=False)
+        return json.dumps([finding_to_json(finding) for finding in findings], indent=2, ensure_ascii=False)
     return "\n".join(_format_lines(list(findings)))
 
 
@@ -55,7 +55,8 @@ def _format_line(finding: Finding) -> str:
     return "  ".join([*parts, message, f"[{finding.owner}]"])
 
 
-def _to_json(finding: Finding) -> dict[str, object]:
+def finding_to_json(finding: Finding) -> dict[str, object]:
+    """Return the fields of a finding, as ``--format json`` shows them."""
     return {
         "file": finding.file,
         "line": finding.line,
