@@ -242,6 +242,7 @@ from cronstable.plugin.contract.system import Processes as Processes
 from cronstable.plugin.contract.system import Rng as Rng
 from cronstable.plugin.contract.system import Started as Started
 from cronstable.plugin.contract.system import Threads as Threads
+from cronstable.plugin.delivery import check_delivery as check_delivery
 from cronstable.plugin.descriptors import API_VERSION as API_VERSION
 from cronstable.plugin.descriptors import CalendarSource as CalendarSource
 from cronstable.plugin.descriptors import Capability as Capability
@@ -267,7 +268,6 @@ from cronstable.plugin.hookspecs import hookimpl as hookimpl
 from cronstable.plugin.judging import make_judge as make_judge
 from cronstable.plugin.keepalive import list_keepalive_options as list_keepalive_options
 from cronstable.plugin.network import explain_connection_error as explain_connection_error
-from cronstable.plugin.network import load_system_cas as load_system_cas
 from cronstable.plugin.network import with_proxy as with_proxy
 from cronstable.plugin.reloading import Reloading as Reloading
 from cronstable.plugin.retry_after import parse_retry_after as parse_retry_after
@@ -278,4 +278,7 @@ from cronstable.plugin.tls import TlsLoader as TlsLoader
 from cronstable.plugin.tls import load_key_pair as load_key_pair
 from cronstable.plugin.tls_files import TlsFiles as TlsFiles
 from cronstable.plugin.transfer_limit import TransferLimit as TransferLimit
+from cronstable.plugin.trust import describe_cas as describe_cas
+from cronstable.plugin.trust import export_system_cas as export_system_cas
+from cronstable.plugin.trust import load_system_cas as load_system_cas
 from cronstable.plugin.variables import template_variables as template_variables

@@ -99,25 +99,27 @@ class Heartbeat:
         self._settings = settings
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Ping until cancelled. A series of failures is logged once."""
+        """Ping until cancelled. In a series of failures, each reason is logged once."""
         task_status.started()
-        interval, failing = self._settings.interval, False
+        interval, reasons = self._settings.interval, set[str]()
         while True:
             began, delay = host.clock.now().boot, min(interval, RETRY_DELAY)
             if may_ping(host.snapshot(), every_node=self._settings.every_node):
                 error = await self._ping(host)
-                if error and not failing:
-                    host.log.warning("heartbeat: the ping failed: %s", error)
-                elif failing and not error:
-                    host.log.info("heartbeat: the ping works again")
                 # Only the first failure is retried early, so that a rate limit is not made worse.
-                delay = delay if error and not failing else interval
-                failing = error is not None
+                if reasons or not error:
+                    delay = interval
+                if error and error not in reasons:
+                    host.log.warning("heartbeat: the ping failed: %s", error)
+                    reasons.add(error)
+                elif reasons and not error:
+                    host.log.info("heartbeat: the ping works again")
+                    reasons.clear()
             await host.clock.sleep(began + delay - host.clock.now().boot)
 
     async def _ping(self, host: Host) -> str | None:
         """Send one ping, unless the URL is empty. Return the error, if any."""
-        from cronstable.api import explain_connection_error, with_proxy
+        from cronstable.api import NotDelivered, check_delivery, explain_connection_error, with_proxy
 
         body = self._settings.body
         http = with_proxy(host.http) if self._settings.proxy_from_environment else host.http
@@ -132,10 +134,11 @@ class Heartbeat:
                 content=(body or "").encode("utf-8", "replace"),
                 timeout=TIMEOUT,
             )
-        except InvalidSettings as error:
+            check_delivery(answer, f"HTTP {answer.status}", host.clock.now().wall)
+        except (InvalidSettings, NotDelivered) as error:
             return str(error)
         except TimeoutError:
             return f"no answer within {TIMEOUT:g} s"
         except (OSError, ValueError) as error:
             return f"the server cannot be reached: {explain_connection_error(error)}"
-        return f"HTTP {answer.status}" if answer.status >= 300 else None
+        return None

@@ -1,13 +1,12 @@
-"""The ``sentry`` reporter. It uses Sentry's SDK, which the extra ``cronstable[sentry]`` installs."""
+"""The ``sentry`` reporter. The SDK of the extra ``cronstable[sentry]`` packs an event, and the host sends it."""
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 from collections.abc import Iterable, Mapping
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
@@ -20,16 +19,15 @@ if TYPE_CHECKING:
     from sentry_sdk.envelope import Envelope
     from sentry_sdk.types import Event
 
-    from cronstable.api import Host, Message, Notifier
+    from cronstable.api import Host, HttpResponse, Message, Notifier
     from cronstable_builtin.templating import Templates
 
 SEND_TIMEOUT: Final[Seconds] = 20.0
 """Timeout for delivering one event, in seconds."""
+PACK_TIMEOUT: Final[Seconds] = 10.0
 DEFAULT_PAUSE: Final[Seconds] = 60.0
 """The pause after a status 429 that names none. Sentry's protocol sets it."""
 _MIN_LENGTH_WITH_START: Final = 32
-_RETRYABLE_STATUSES: Final = frozenset({408, 425, 429})
-"""HTTP statuses that are retried, in addition to 5xx."""
 _REMEDIES: Final = {401: "; check `dsn`", 403: "; check `dsn`", 404: "; check `dsn`", 413: "; lower `maxStringLength`"}
 
 _paused_until: Final[dict[str, float]] = {}
@@ -81,11 +79,12 @@ class SentrySettings(Struct, frozen=True):
     templates: tuple[tuple[str, str], ...]
 
 
-class _Answer(Struct, frozen=True):
-    """Sentry's answer to an event. The names of the headers are in lower case."""
+class _Request(Struct, frozen=True):
+    """The HTTP request that delivers one event. The URL and the headers hold parts of the DSN."""
 
-    status: int
+    url: str
     headers: Mapping[str, str]
+    content: bytes
 
 
 @hookimpl
@@ -144,15 +143,13 @@ def make(settings: object, host: Host) -> Notifier:
     from cronstable_builtin.templating import Templates
 
     assert isinstance(settings, SentrySettings)
-    # urllib3 logs request URLs, which reveal part of the DSN. The host already logs failed deliveries.
-    logging.getLogger("urllib3").setLevel(logging.ERROR)
     return Sentry(settings, host, Templates(dict(settings.templates)))
 
 
 class Sentry:
     """Sends reports to Sentry. Implements ``Notifier`` and ``HasSendTimeout``."""
 
-    longest_send = SEND_TIMEOUT + 15.0
+    longest_send = PACK_TIMEOUT + SEND_TIMEOUT + 5.0
 
     def __init__(self, settings: SentrySettings, host: Host, templates: Templates) -> None:
         self._settings = settings
@@ -161,25 +158,36 @@ class Sentry:
 
     async def send(self, message: Message) -> str:
         """Deliver the message as one Sentry event."""
-        from cronstable.api import NotDelivered, template_variables
+        from cronstable.api import NotDelivered, check_delivery, template_variables
 
         event = self.build_event(template_variables(message, os.environ))
         dsn = await self._settings.dsn.reveal(self._host)
         clock = self._host.clock
         if (pause := _paused_until.get(dsn, 0.0) - clock.now().boot) > 0:
             raise NotDelivered(f"Sentry's rate limit lasts another {pause:.0f} s", retry=True, after=pause)
+        answer = await self._post(dsn, event)
+        if pause := _find_pause(answer, clock.now().wall):
+            _paused_until[dsn] = clock.now().boot + pause
+        reason = f"the event was not accepted (status_{answer.status}){_REMEDIES.get(answer.status, '')}"
         try:
-            answer = await self._host.threads.run(
-                lambda: self._capture(dsn, event), timeout=SEND_TIMEOUT + 5.0, lane="sentry"
+            check_delivery(answer, reason, clock.now().wall)
+        except NotDelivered as error:
+            raise NotDelivered(reason, retry=error.retry, after=pause or None) from None
+        return f"Sentry answers {answer.status}"
+
+    async def _post(self, dsn: str, event: Event) -> HttpResponse:
+        """Send one event, and return the answer. Raise ``NotDelivered`` if there is none."""
+        from cronstable.api import NotDelivered, explain_connection_error, with_proxy
+
+        try:
+            request = await self._host.threads.run(lambda: self._pack(dsn, event), timeout=PACK_TIMEOUT, lane="sentry")
+            return await with_proxy(self._host.http).request(
+                "POST", request.url, headers=request.headers, content=request.content, timeout=SEND_TIMEOUT
             )
         except TimeoutError:
             raise NotDelivered(f"no answer within {SEND_TIMEOUT:g} s", retry=True) from None
-        if pause := _find_pause(answer, clock.now().wall):
-            _paused_until[dsn] = clock.now().boot + pause
-        if not 200 <= (status := answer.status) < 300:
-            reason = f"the event was not accepted (status_{status}){_REMEDIES.get(status, '')}"
-            raise NotDelivered(reason, retry=status >= 500 or status in _RETRYABLE_STATUSES, after=pause or None)
-        return f"Sentry answers {status}"
+        except OSError as error:
+            raise NotDelivered(f"the event was not accepted ({explain_connection_error(error)})", retry=True) from None
 
     def build_event(self, variables: Mapping[str, Json]) -> Event:
         """Build the Sentry event from the template variables of a message."""
@@ -218,50 +226,29 @@ class Sentry:
         machine = environment.get("HOSTNAME") if isinstance(environment, dict) else None
         return ["cronstable", str(machine or ""), str(variables["name"])]
 
-    def _capture(self, dsn: str, event: Event) -> _Answer:
-        """Send one event, and return the answer. Raise ``NotDelivered`` if there is none.
+    def _pack(self, dsn: str, event: Event) -> _Request:
+        """Let the SDK complete an event and put it into an envelope.
 
         Blocks. Each event gets its own client, so the SDK's global state is not used.
         """
+        import gzip
+
         import sentry_sdk
-        import urllib3
-        from sentry_sdk.transport import HttpTransport
-        from sentry_sdk.utils import BadDsn
+        from sentry_sdk.utils import Dsn
 
-        from cronstable.api import NotDelivered, explain_connection_error, load_system_cas
+        from cronstable.api import NotDelivered
 
-        dropped: list[str] = []
-        answers: list[_Answer] = []
+        envelopes: list[Envelope] = []
 
-        class Transport(HttpTransport):
-            TIMEOUT = 5
-
-            def _get_pool_options(self) -> dict[str, object]:
-                # A redirect would leak the event and the key. Retries are the host's job.
-                no_retries = urllib3.Retry(0, redirect=0, raise_on_redirect=False)
-                # The SDK's own file of CAs is added to this context.
-                tls = {"ssl_context": load_system_cas()} if dsn.lower().startswith("https:") else {}
-                return {**super()._get_pool_options(), "retries": no_retries, **tls}
-
+        class Collector(sentry_sdk.Transport):
             def capture_envelope(self, envelope: Envelope) -> None:
-                # The SDK would send from a thread of its own, and lose the event in silence if that cannot start.
-                try:
-                    self._send_envelope(envelope)
-                except Exception as error:  # noqa: BLE001 - its text may quote the DSN
-                    reason = explain_connection_error(error)
-                    raise NotDelivered(f"the event was not accepted ({reason})", retry=True) from None
-
-            def on_dropped_event(self, _reason: str) -> None:
-                dropped.append(_reason)
-
-            def _update_rate_limits(self, response: Any) -> None:
-                headers = {name.lower(): value for name, value in response.headers.items()}
-                answers.append(_Answer(response.status, headers))
+                envelopes.append(envelope)
 
         try:
+            auth = Dsn(dsn).to_auth(f"sentry.python/{sentry_sdk.VERSION}")
             client = sentry_sdk.Client(
                 dsn=dsn,
-                transport=Transport,
+                transport=Collector,
                 environment=self._settings.environment,
                 max_value_length=self._settings.max_length,
                 default_integrations=False,
@@ -269,15 +256,21 @@ class Sentry:
                 auto_session_tracking=False,
                 send_client_reports=False,
             )
-        except BadDsn:
+        except ValueError:
             raise NotDelivered("the DSN is not one that Sentry's SDK understands") from None
         try:
             client.capture_event(event)
         finally:
-            client.close(timeout=SEND_TIMEOUT)
-        if not answers:
-            raise NotDelivered(f"the event was not accepted ({', '.join(dropped) or 'dropped by the SDK'})", retry=True)
-        return answers[0]
+            client.close()
+        if not envelopes:
+            raise NotDelivered("the event was not accepted (dropped by the SDK)", retry=True)
+        headers = {
+            "User-Agent": str(auth.client),
+            "X-Sentry-Auth": auth.to_header(),
+            "Content-Type": "application/x-sentry-envelope",
+            "Content-Encoding": "gzip",
+        }
+        return _Request(auth.get_api_url(), headers, gzip.compress(envelopes[0].serialize()))
 
 
 def _fit(text: str, limit: int) -> str:
@@ -290,7 +283,7 @@ def _fit(text: str, limit: int) -> str:
     return head.decode("utf-8", "ignore") + data[len(head) - limit :].decode("utf-8", "ignore")
 
 
-def _find_pause(answer: _Answer, now: float) -> Seconds:
+def _find_pause(answer: HttpResponse, now: float) -> Seconds:
     """Return the time for which an answer forbids further events. An accepted event can also announce a limit."""
     from cronstable.api import parse_retry_after
 

@@ -89,6 +89,7 @@ class SmtpSession(Struct, frozen=True):
     def _describe_tls(self, error: ssl.SSLError) -> str:
         if isinstance(error, ssl.SSLCertVerificationError):
             remedy = "check `smtpHost`, name a private CA in SSL_CERT_FILE, or set `validate_certs: false`"
-            return f"the certificate is not trusted ({error.verify_message.rstrip('.')}); {remedy}"
+            fault = f"the certificate is not trusted ({error.verify_message.rstrip('.')})"
+            return "; ".join([fault, *getattr(error, "__notes__", ()), remedy])  # A note names the trusted CAs.
         remedy = "if this port begins without TLS, set `starttls: true` in place of `tls`"
         return f"the TLS handshake fails ({error.reason}){f'; {remedy}' if self.tls else ''}"

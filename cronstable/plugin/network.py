@@ -1,17 +1,14 @@
-"""What all senders of messages share: the trusted CAs, the choice of a proxy, and the words for a failed connection."""
+"""What all senders of messages share: the choice of a proxy, and the words for a failed connection."""
 
 from __future__ import annotations
 
 import os
 import socket
 import ssl
-from contextlib import suppress
-from typing import Final, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from cronstable.plugin.contract.system import Http
-
-_UNKNOWN_ISSUER: Final = frozenset({2, 18, 19, 20, 21})
-"""OpenSSL's codes for a certificate that leads to no trusted CA."""
+from cronstable.plugin.trust import UNKNOWN_ISSUER
 
 
 class ProxyFault(OSError):
@@ -31,26 +28,6 @@ def with_proxy(http: Http) -> Http:
     return http.with_proxy() if isinstance(http, _HasProxy) else http
 
 
-def load_system_cas(*, with_certifi: bool = False) -> ssl.SSLContext:
-    """Return a context that trusts the system's CAs, or those of ``SSL_CERT_FILE`` and ``SSL_CERT_DIR``.
-
-    It verifies the chain and the host name. This blocks. Raise ``OSError`` at the limit of open files.
-    """
-    context = ssl.create_default_context()
-    # OpenSSL ignores a file that it cannot open, and the context would never trust a server. This call raises instead.
-    if not context.cert_store_stats()["x509"] and (path := ssl.get_default_verify_paths().cafile) is not None:
-        # The other sources can stand in for a file that is empty or forbidden.
-        with suppress(ssl.SSLError, PermissionError):
-            context.load_verify_locations(path)
-    if with_certifi:
-        import certifi
-
-        context.load_verify_locations(certifi.where())
-    # Python 3.13 would refuse a private CA that has no key identifier.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    return context
-
-
 def explain_connection_error(error: BaseException, ca_setting: str = "SSL_CERT_FILE") -> str:
     """Name the cause of a failed connection, such as an expired certificate. The error's own text may contain a URL.
 
@@ -60,8 +37,10 @@ def explain_connection_error(error: BaseException, ca_setting: str = "SSL_CERT_F
         case ProxyFault():
             return str(error)
         case ssl.SSLCertVerificationError():
-            remedy = f"; for a private CA, set {ca_setting}" if error.verify_code in _UNKNOWN_ISSUER else ""
-            return f"its certificate is not trusted ({error.verify_message.rstrip('.')}){remedy}"
+            parts = [f"its certificate is not trusted ({error.verify_message.rstrip('.')})"]
+            if error.verify_code in UNKNOWN_ISSUER:
+                parts += [*getattr(error, "__notes__", ()), f"for a private CA, set {ca_setting}"]
+            return "; ".join(parts)
         case ssl.SSLError():
             return f"the TLS handshake failed ({error.reason or 'the connection was closed'})"
         case socket.gaierror():

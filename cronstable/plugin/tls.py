@@ -11,6 +11,7 @@ from cronstable.plugin.errors import PluginError
 from cronstable.plugin.mounts import FILE_LANE
 from cronstable.plugin.reloading import Reloading
 from cronstable.plugin.tls_files import TlsFiles
+from cronstable.plugin.trust import load_ca_file, load_system_cas
 
 if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host
@@ -83,11 +84,10 @@ class TlsLoader:
         files = self._files
         watch(path for path in (files.ca, files.cert, files.key) if path is not None)
         try:
-            context = ssl.create_default_context(cafile=files.ca)
+            context = load_ca_file(files.ca) if files.ca else load_system_cas()
         except (OSError, ValueError) as error:
-            raise PluginError(f"{self._where}.ca: {files.ca} cannot be used: {_describe(error)}") from None
-        # Python 3.13's strict mode rejects CAs that servers accept, such as those without a key identifier.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+            source = files.ca or "the system's CAs"
+            raise PluginError(f"{self._where}.ca: {source} cannot be used: {_describe(error)}") from None
         if files.cert is not None:
             try:
                 load_key_pair(context, files.cert, files.key)

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import HttpByteStream, HttpResponse, HttpStream
 from cronstable.plugin.keepalive import PROBES, list_keepalive_options
-from cronstable.plugin.network import explain_connection_error, load_system_cas
+from cronstable.plugin.network import explain_connection_error
+from cronstable.plugin.trust import load_system_cas
 from cronstable.system.proxies import Proxy, find_proxy
 
 if TYPE_CHECKING:

@@ -23,9 +23,9 @@ from cronstable.api import (
     RunKey,
     RunRecord,
     Seconds,
+    check_delivery,
     explain_connection_error,
     make_judge,
-    parse_retry_after,
     with_proxy,
 )
 from cronstable_builtin.check_ins.settings import Monitor, RunVariables, join_url, parse_monitor, render_template
@@ -36,8 +36,6 @@ FLUSH_TIMEOUT: Seconds = 5.0
 MAX_BODY_BYTES = 10_000
 """The most bytes sent with a check-in."""
 MAX_REASON_LENGTH = 500
-_RETRYABLE_STATUSES = frozenset({408, 425, 429})
-"""HTTP statuses that are retried, in addition to 5xx."""
 
 
 def make_run_uuid(run_id: str) -> str:
@@ -171,10 +169,7 @@ class CheckIns(Observer):
             raise NotDelivered("no answer in time", retry=True) from None
         except OSError as error:
             raise NotDelivered(f"the server cannot be reached: {explain_connection_error(error)}", retry=True) from None
-        if answer.status >= 300:
-            retry = answer.status >= 500 or answer.status in _RETRYABLE_STATUSES
-            after = parse_retry_after(answer.headers, self._host.clock.now().wall)
-            raise NotDelivered(f"HTTP {answer.status}", retry=retry, after=after)
+        check_delivery(answer, f"HTTP {answer.status}", self._host.clock.now().wall)
 
     async def _find_url(self, monitor: Monitor, signal: str, run: RunVariables) -> str | None:
         """Return the address of a check-in, or None if it needs ``url`` and that is empty."""

@@ -22,6 +22,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.plugin.keepalive import list_keepalive_options
 from cronstable.plugin.text_files import read_leniently
+from cronstable.plugin.trust import UNKNOWN_ISSUER, describe_cas, load_system_cas
 from cronstable_builtin.answers.common import Answer, ErrorJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
 
@@ -116,7 +117,7 @@ class _TlsConnection(_TcpConnection):
                     raise
             else:
                 return
-        self._connect_with(ssl.create_default_context())
+        self._connect_with(load_system_cas())
 
     def _connect_with(self, context: ssl.SSLContext) -> None:
         # Python 3.13's strict mode rejects a private CA without a key identifier.
@@ -305,6 +306,8 @@ class NodeClient:
             hint = "; use --url with a name that the certificate has, and name a private CA in SSL_CERT_FILE"
             if error.verify_code in _DATE_ERRORS:
                 hint = "; renew the certificate, or correct the clock"
+            elif error.verify_code in UNKNOWN_ISSUER:
+                hint = f"; {describe_cas()}{hint}"
         return ConnectionLost(f"{self.label} cannot be reached: {error or type(error).__name__}{hint}")
 
 

@@ -80,7 +80,7 @@ class Http(Protocol):
     """An HTTP client that ignores the environment's proxies and credentials and does not follow redirects.
 
     Use it instead of importing a library: tests can replace it, and the daemon loads httpx only on first use.
-    Without ``tls``, it trusts the system's CAs and certifi's. ``with_proxy`` gives a client that uses the proxies.
+    Without ``tls``, it uses ``load_system_cas(with_certifi=True)``. ``with_proxy`` gives a client that uses proxies.
     """
 
     async def request(

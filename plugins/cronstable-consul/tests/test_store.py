@@ -39,7 +39,7 @@ async def test_tls_verifies_both_sides(make_server, free_ports, tls, connect):
     with make_server(options):
         expect_held(await connect(f"https://127.0.0.1:{port}", tls=tls).acquire(A, 15, nonce="n"))
         for name, files, reason in [
-            ("127.0.0.1", None, "certificate verify failed"),
+            ("127.0.0.1", None, "certificate verify failed.*trusted CAs: the system's"),
             ("localhost", tls, "mismatch"),
             ("127.0.0.1", {"ca": tls["ca"]}, None),
             ("127.0.0.1", {"ca": tls["ca"] + ".absent"}, "cluster.consul.tls"),

@@ -131,7 +131,7 @@ async def test_an_object_that_cannot_be_deleted_does_not_end_the_sweep(server, o
         ({"secretAccessKey": {"value": "hunter2"}}, "the secret access key is wrong"),
         ({"secretAccessKey": {"fromFile": "/absent"}}, "a credential is missing"),
         ({"options": {"pasword": "hunter2"}}, "check logs.options"),
-        ({"endpoint": "https"}, "give a private CA as logs.ca"),
+        ({"endpoint": "https"}, "give a private CA as logs.ca; trusted CAs: "),
     ],
 )
 async def test_a_mistake_is_named_before_the_first_run(server, open_node, caplog, change, reason):
@@ -158,3 +158,12 @@ async def test_a_private_ca_and_a_corrected_secret_are_used(server, open_node, t
         secret.write_text(right)
         await wait_for_keys(server, section, ".index/job/run", LOG)
         await until(lambda: node.store.problem is None, within=120)
+
+
+async def test_ssl_cert_file_adds_a_ca(server, open_node, monkeypatch):
+    monkeypatch.delenv("AWS_CA_BUNDLE", raising=False)
+    monkeypatch.setenv("SSL_CERT_FILE", str(server.ca))
+    section = server.build_section() | {"endpoint": f"https://127.0.0.1:{server.tls_port}"}
+    async with open_node(**section) as node:
+        node.start(texts=["text"]).close()
+        await wait_for_keys(server, section, ".index/job/run", LOG)

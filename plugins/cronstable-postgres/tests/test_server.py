@@ -1,6 +1,7 @@
 """Tests logins, rights, notifications and ordering on a real server."""
 
 import socket
+import ssl
 import subprocess
 import time
 from contextlib import AsyncExitStack
@@ -104,9 +105,22 @@ async def test_tls_verifies_both_sides(make, server, tmp_path):
     for keys, reason in [
         ({"username": "by_cert", "tls": tls}, "valid client certificate"),
         ({"url": f"{server.url}?hostaddr=127.0.0.1", "host": "localhost", "tls": tls}, "does not match host name"),
-        ({"tls": {}}, "certificate verify failed"),
+        ({"tls": {}}, "certificate verify failed.*; trusted CAs: the system's"),
     ]:
         with pytest.raises(StoreUnavailable, match=reason):
+            await make(**keys).check()
+
+
+async def test_ssl_cert_file_adds_to_the_systems_cas(make, server, tmp_path, monkeypatch):
+    right, other = str(server.directory / "data/ca.pem"), str(tmp_path / "other.pem")
+    trustme.CA().cert_pem.write_to_path(other)
+    for system, added in (right, other), (other, right):
+        paths = ssl.get_default_verify_paths()._replace(openssl_cafile=system)
+        monkeypatch.setattr(ssl, "get_default_verify_paths", lambda paths=paths: paths)
+        monkeypatch.setenv("SSL_CERT_FILE", added)
+        await make(tls={}).check()
+    for keys in {"tls": {"ca": other}}, {"url": f"{server.url}?sslmode=verify-full&sslrootcert={other}"}:
+        with pytest.raises(StoreUnavailable, match=f"trusted CAs: only {other}"):
             await make(**keys).check()
 
 

@@ -242,7 +242,10 @@ class Request:
 
 
 class Endpoint(ThreadingHTTPServer):
-    """Answers by the first word of the path: ``ok``, ``busy`` (503 once), ``away`` (302), ``no`` (403), ``hang``."""
+    """Answers by the first word of the path: ``ok``, ``busy`` (503 once), ``away`` (302), ``no`` (403), ``hang``.
+
+    ``deleted`` gets the answer of healthchecks.io for a check that does not exist.
+    """
 
     daemon_threads = True
     block_on_close = False
@@ -279,8 +282,10 @@ class Handler(BaseHTTPRequestHandler):
         self.send_response(status)
         if status == 302:
             self.send_header("Location", f"{self.server.url}/ok/redirected")
-        self.send_header("Content-Length", "0")
+        text = b"OK (not found)" if word == "deleted" else b""
+        self.send_header("Content-Length", str(len(text)))
         self.end_headers()
+        self.wfile.write(text)
 
     do_PUT = do_GET = do_POST
 

@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from tests.integration.forks import run_forked
+
 pytestmark = pytest.mark.integration
 
 
@@ -43,3 +45,16 @@ def test_an_alert_survives_a_restart_and_every_ping_arrives(daemon, endpoint, ma
     assert (tmp_path / "told").read_text() == "a/b c 3 failing\na/b c 0 recovered\n"
     assert (ping.method, ping.body) == ("POST", b"[]")
     assert "could not be told" not in first.text + second.text
+
+
+def test_each_sender_tells_of_a_ping_that_is_ignored(daemon, endpoint, wait_until, tmp_path):
+    address, fault = {"url": {"value": f"{endpoint.url}/deleted/sesame"}}, "the service has no such check"
+    job = {"name": "a", "command": "false", "schedule": "@reboot", "monitor": address}
+    job["onFailure"] = {"report": {"webhook": address}}
+    running = daemon(json.dumps({"jobs": [job], "heartbeat": address}))
+    for sender in ("webhook", "check-in", "heartbeat"):
+        wait_until(lambda s=sender: any(s in line and fault in line for line in running.log), lambda: running.text)
+    code, said = run_forked(["test-alert", "-c", str(running.path)], cwd=tmp_path, env={}, timeout=90)
+    assert code == 1
+    assert fault in said
+    assert "sesame" not in running.text + said

@@ -116,6 +116,24 @@ def test_sentry_trusts_a_folder_of_cas(daemon, endpoint, encrypt, authority, tmp
     endpoint.arrived(1, "/api/1/envelope")
 
 
+@pytest.mark.parametrize(("exempt", "tunnels"), [("example.org", 1), ("127.0.0.0/8", 0)])
+def test_sentry_follows_the_same_proxy_rules(daemon, endpoint, encrypt, authority, proxy, exempt, tunnels):
+    dsn = encrypt(authority[0].issue_cert("127.0.0.1")).replace("//", "//key@") + "/1"
+    job = {"name": "a", "command": "false", "schedule": "@reboot"}
+    job["onFailure"] = {"report": {"sentry": {"dsn": {"value": dsn}}}}
+    daemon(json.dumps({"jobs": [job]}), REQUESTS_CA_BUNDLE=authority[1], ALL_PROXY=proxy.url, NO_PROXY=exempt)
+    endpoint.arrived(1, "/api/1/envelope")
+    assert proxy.count() == tunnels
+
+
+def test_apprise_trusts_the_same_cas(daemon, endpoint, encrypt, authority):
+    url = encrypt(authority[0].issue_cert("127.0.0.1")).replace("https", "jsons") + "/ok"
+    job = {"name": "a", "command": "false", "schedule": "@reboot"}
+    job["onFailure"] = {"report": {"apprise": {"url": {"value": url}}}}
+    daemon(json.dumps({"jobs": [job]}), SSL_CERT_FILE=authority[1], REQUESTS_CA_BUNDLE=certifi.where())
+    endpoint.arrived(1, "/ok")
+
+
 async def fail(url, timeout=30):
     client = HttpxClient()
     with pytest.raises(OSError) as caught:

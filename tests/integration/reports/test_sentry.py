@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.plugin.contract.notifier import LeaderChange
 from cronstable.system.clock import SystemClock
-from cronstable.testing.host import FakeHost
+from cronstable.testing.host import FakeHost, RealHttp
 from cronstable_builtin import sentry
 
 pytestmark = pytest.mark.integration
@@ -25,7 +25,7 @@ def config(**keys):
 
 
 def parse_event(request):
-    body = gzip.decompress(request.body) if request.headers.get("Content-Encoding") == "gzip" else request.body
+    body = gzip.decompress(request.body) if request.headers.get("content-encoding") == "gzip" else request.body
     lines = [json.loads(line) for line in body.splitlines()]
     return next(line for line in lines if "event_id" in line and "logger" in line)
 
@@ -41,6 +41,7 @@ def test_an_event_has_the_reason_output_and_configured_extras(daemon, endpoint):
     running = daemon(text, level="DEBUG", DSN=dsn)
     (request,) = endpoint.arrived(1, "/api/1/envelope")
     assert running.stop() == 0
+    assert "sentry_key=sesame" in request.headers["x-sentry-auth"]
     event = parse_event(request)
     assert (event["level"], event["environment"], event["fingerprint"]) == ("warning", "production", ["cron", "loud"])
     message = event.get("message") or event["logentry"]["message"]
@@ -95,6 +96,6 @@ async def test_an_event_needs_no_thread_of_the_sdk(endpoint, monkeypatch):
     # This is what the SDK does when a thread cannot start.
     monkeypatch.setattr(BackgroundWorker, "start", lambda self: None)
     dsn = endpoint.url.replace("http://", "http://sesame@") + "/1"
-    notifier = sentry.make(sentry.parse({"dsn": {"value": dsn}}), FakeHost(SystemClock()))
+    notifier = sentry.make(sentry.parse({"dsn": {"value": dsn}}), FakeHost(SystemClock(), http=RealHttp()))
     await notifier.send(LeaderChange("a", True, "a", 0.0, "elected", "host"))
     assert len(endpoint.requests) == 1

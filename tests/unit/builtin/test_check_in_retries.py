@@ -22,6 +22,8 @@ JOB = Job("a", "true", Schedule.parse("@daily", job_name="a", zone=UTC), OPTIONS
     [
         ([503, 429, TimeoutError("sesame"), OSError("sesame")], False, 5),
         ([404], False, 1),
+        ([b"OK (rate limited)", b"OK (rate limited)\n", b"OK"], False, 3),
+        ([b"OK (not found)"], False, 1),
         ([302], False, 1),
         pytest.param([503] * 9, True, 4, id="another node may run the next occurrence"),
         pytest.param([503] * 100, False, 65, id="an hour"),
@@ -35,6 +37,8 @@ def test_a_passing_failure_is_retried(answers, is_cluster, tries):
         answer = [*answers, 200][len(sent) - 1]
         if isinstance(answer, Exception):
             raise answer
+        if isinstance(answer, bytes):
+            return HttpResponse(200, {}, answer)
         return HttpResponse(answer, {}, b"")
 
     async def main():

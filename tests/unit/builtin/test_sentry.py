@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import pytest
-import urllib3
 
+from cronstable.api import HttpResponse
 from cronstable.model.job import Json
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Report
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
@@ -93,13 +94,14 @@ def test_the_end_of_a_nodes_problem_is_only_information(fake_host: FakeHost, nam
 def test_refusals_and_pauses_are_respected(monkeypatch, make_report, status, headers, retry, pause) -> None:
     clock, times = VirtualClock(), []
 
-    def answer(*args, **options):
+    async def answer(*args, **options):
         times.append(clock.now().wall)
-        return urllib3.HTTPResponse(status=status, headers=headers)
+        return HttpResponse(status, {name.lower(): value for name, value in headers.items()}, b"")
 
     async def send():
+        host = FakeHost(clock, http=SimpleNamespace(request=answer))
         # The host creates a new notifier after each idle period.
-        notifier = sentry.make(sentry.parse({"dsn": {"value": "http://sesame@127.0.0.1:1/1"}}), FakeHost(clock))
+        notifier = sentry.make(sentry.parse({"dsn": {"value": "http://sesame@127.0.0.1:1/1"}}), host)
         try:
             await notifier.send(make_report())
         except NotDelivered as error:
@@ -114,8 +116,6 @@ def test_refusals_and_pauses_are_respected(monkeypatch, make_report, status, hea
             clock.advance(1)
         await send()
 
-    monkeypatch.setattr(urllib3.PoolManager, "urlopen", answer)
-    monkeypatch.setattr(urllib3.ProxyManager, "urlopen", answer)
     monkeypatch.setattr(sentry, "_paused_until", {})
     run_virtual(main)
     assert times == [times[0], times[0] + pause]

@@ -94,7 +94,7 @@ async def test_an_untrusted_certificate_is_named(fail):
     trustme.CA().issue_cert("127.0.0.1").configure_cert(context)
     async with serve({}, context) as port:
         error = await fail(port, tls=True)
-    assert "the certificate is not trusted (unable to get local issuer certificate)" in str(error)
+    assert "the certificate is not trusted (unable to get local issuer certificate); trusted CAs: the" in str(error)
 
 
 async def test_a_closed_port_is_named(fail):

@@ -38,7 +38,7 @@ SCHEMA: Final[JsonSchema] = {
             "default": None,
         },
         "token": build_secret_schema("An ACL token with write access to the key prefix."),
-        "tls": build_tls_schema("Certificates for an https:// URL; the default trusts public CAs."),
+        "tls": build_tls_schema("Certificates for an https:// URL; the default trusts the system's and public CAs."),
     },
     "examples": [
         {"url": "http://127.0.0.1:8500"},

@@ -110,7 +110,8 @@ def explain_connection(address: Address, error: BaseException) -> str:
             return f"the daemon's user may not open {address}; {remedy}"
         if isinstance(cause, ssl.SSLCertVerificationError):
             remedy = "name its CA in `tls.ca`, or set DOCKER_CERT_PATH"
-            return f"the certificate of {address} is not trusted ({cause.verify_message}); {remedy}"
+            fault = f"the certificate of {address} is not trusted ({cause.verify_message})"
+            return "; ".join([fault, *getattr(cause, "__notes__", ()), remedy])  # A note names the trusted CAs.
         if isinstance(cause, ssl.SSLError):
             return f"TLS with {address} failed ({cause.reason}); check its port and the client certificate"
         cause = cause.__cause__ or cause.__context__

@@ -15,7 +15,7 @@ from typing import Final
 import anyio
 from anyio.abc import TaskGroup
 
-from cronstable.api import Host, PluginError, Seconds, TlsFiles, TlsLoader
+from cronstable.api import Host, PluginError, Seconds, TlsFiles, TlsLoader, load_system_cas
 from cronstable_docker.address import Address, choose_address
 from cronstable_docker.cleanup import Cleanup
 from cronstable_docker.client import TIMEOUT, Engine
@@ -73,7 +73,7 @@ class Shared:
             self._loaders[address.tls] = TlsLoader(address.tls, self._host, "docker")
         if (context := await self._loaders[address.tls].get_context()) is not None:
             return context
-        return await self._host.threads.run(ssl.create_default_context, timeout=TIMEOUT, lane=LANE)
+        return await self._host.threads.run(load_system_cas, timeout=TIMEOUT, lane=LANE)
 
     async def open_project(self, settings: Settings, engine: Engine) -> Project:
         """Return the project that the job names, else that of the environment, else that of the daemon's container."""

@@ -355,7 +355,7 @@ async def test_mutual_tls_is_verified(make_cluster: Any, real: Any, authority: A
             await one.store.release(grant, ())
     stranger = real(cluster.urls, files=Authority(tmp_path / "others").files)
     await stranger.tls.load()
-    with pytest.raises(StoreUnavailable, match="CERTIFICATE_VERIFY_FAILED"):
+    with pytest.raises(StoreUnavailable, match=r"CERTIFICATE_VERIFY_FAILED.*trusted CAs"):
         await stranger.store.observe()
     anonymous = real(cluster.urls, files=TlsFiles(ca=authority.files.ca))
     await anonymous.tls.load()

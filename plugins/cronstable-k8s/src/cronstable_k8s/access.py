@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from cronstable.api import Host, PluginError, Reloading, Seconds, load_key_pair, read_text_file
+from cronstable.api import Host, PluginError, Reloading, Seconds, load_key_pair, load_system_cas, read_text_file
 from cronstable_k8s import kubeconfig
 from cronstable_k8s.kubeconfig import Material, Target
 from cronstable_k8s.settings import KubernetesSettings
@@ -174,7 +174,7 @@ def build_context(target: Target) -> ssl.SSLContext:
     """Load the target's certificates into a TLS context. Raises ``PluginError``."""
     ca = target.ca
     try:
-        context = ssl.create_default_context(cafile=ca.path, cadata=ca.data)
+        context = ssl.create_default_context(cafile=ca.path, cadata=ca.data) if ca else load_system_cas()
     except (OSError, ValueError) as error:
         raise PluginError(f"the CA {ca.path or 'in the kubeconfig'} cannot be used: {_describe(error)}") from None
     # Python 3.13's strict mode rejects CAs that kubectl accepts, such as those without a key identifier.

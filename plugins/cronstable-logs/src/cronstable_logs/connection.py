@@ -16,7 +16,7 @@ from typing import Any, Final
 import anyio
 from msgspec import Struct
 
-from cronstable.api import Host, InvalidSettings, Seconds
+from cronstable.api import Host, InvalidSettings, Seconds, describe_cas, export_system_cas
 from cronstable_logs.failures import StoreFailure, describe, find_code
 from cronstable_logs.settings import S3_SCHEMES, Remote
 
@@ -56,6 +56,7 @@ class Connection:
         self._files: Any = None
         self._root = ""
         self._is_closed = False
+        self._cas = ""
 
     async def refresh(self) -> None:
         """Connect, or connect again if a secret has changed."""
@@ -78,11 +79,12 @@ class Connection:
         # At the level DEBUG, these libraries log each request with its credentials.
         for library in ("aiobotocore", "botocore", "fsspec", "s3fs"):
             logging.getLogger(library).setLevel(logging.WARNING)
-        with _hide_errors():
+        with _hide_errors(self._cas):
             import fsspec
 
             if self._is_s3:
                 options["config_kwargs"] = _choose_s3_config() | options.get("config_kwargs", {})
+                options["client_kwargs"] = self._add_cas(options)
             files, root = fsspec.url_to_fs(self._remote.url, **options)
             if self._is_s3:
                 # Otherwise, the garbage collector would close the client, on whichever event loop it interrupts.
@@ -93,6 +95,20 @@ class Connection:
         self._disconnect(earlier)
         if self._is_closed:
             self._disconnect(files)
+
+    def _add_cas(self, options: Mapping[str, Any]) -> dict[str, object]:
+        """Return the arguments of the S3 client, with the host's CAs unless the user has chosen others."""
+        arguments = dict(options.get("client_kwargs", {}))
+        ca = arguments.get("verify")
+        if ca is None:
+            session = import_module("botocore.session").Session(profile=options.get("profile"))
+            ca = session.get_config_variable("ca_bundle")  # AWS_CA_BUNDLE, or the profile's setting
+        if ca in (None, True):
+            arguments["verify"] = export_system_cas(with_certifi=True)
+            self._cas = describe_cas(with_certifi=True)
+        elif ca:
+            self._cas = describe_cas(ca)
+        return arguments
 
     async def close(self) -> None:
         """End the requests that are under way, and refuse new ones."""
@@ -106,7 +122,7 @@ class Connection:
         if files is not None and self._is_s3:
             from fsspec.asyn import sync
 
-            with _hide_errors():
+            with _hide_errors(self._cas):
                 sync(files.loop, files.s3.close)
 
     @contextmanager
@@ -116,7 +132,7 @@ class Connection:
         if (files := self._files) is None or self._is_closed:
             raise StoreFailure(self._error)
         try:
-            with _hide_errors():
+            with _hide_errors(self._cas):
                 yield files, f"{self._root}/{path}".rstrip("/")
         except StoreFailure:
             if not files.async_impl:  # A client with one socket, such as that of SFTP, does not reconnect.
@@ -188,13 +204,15 @@ def _choose_s3_config() -> dict[str, object]:
 
 
 @contextmanager
-def _hide_errors() -> Iterator[None]:
-    """Replace a library's errors, whose text may quote credentials."""
+def _hide_errors(cas: str) -> Iterator[None]:
+    """Replace a library's errors, whose text may quote credentials. ``cas`` describes the trusted CAs."""
     try:
         yield
     except Exception as error:  # noqa: BLE001 - each file system has its own errors
         if isinstance(error, FileNotFoundError) and find_code(error) != "NoSuchBucket":
             raise FileNotFoundError(errno.ENOENT, "no such file") from None
+        if cas and "certificate verify failed" in str(error):
+            raise StoreFailure(f"{describe(error)}; {cas}") from None
         raise StoreFailure(describe(error)) from None
 
 

@@ -20,7 +20,7 @@ S3_KEYS: Final[dict[str, JsonSchema]] = {
     "region": _text("The bucket's region.", "eu-central-1"),
     "accessKeyId": build_secret_schema("The ID of the access key. By default, AWS's variables, files and roles apply."),
     "secretAccessKey": build_secret_schema("The secret of the access key."),
-    "ca": _text("File with the CA that signed the S3 server's certificate. By default, public CAs.", "/certs/ca.pem"),
+    "ca": _text("File with the CA of the S3 server. By default, the system's and public CAs.", "/certs/ca.pem"),
 }
 """The keys that need an ``s3://`` URL."""
 

@@ -9,7 +9,7 @@ from typing import Final
 from apprise import Apprise, AppriseAsset, NotifyBase, NotifyFormat, URLBase
 from apprise.manager_plugins import NotificationManager
 
-from cronstable.api import NotDelivered, Seconds
+from cronstable.api import NotDelivered, Seconds, describe_cas, export_system_cas
 from cronstable_notify_apprise.incidents import Notice, Paging, Purpose
 from cronstable_notify_apprise.logs import withhold_logs
 from cronstable_notify_apprise.text import compose
@@ -78,6 +78,9 @@ class _Session:
         service = self.service = open_service(url)
         self.paging = Paging(service, url)
         self.has_sent = False
+        if service.verify_certificate:
+            cas = export_system_cas(with_certifi=True)
+            service.verify_certificate = cas  # type: ignore[assignment]  # it goes to requests, which also takes a file
         # Apprise waits 4 s unless the URL says otherwise. A slower server would get the message again with each retry.
         if service.socket_read_timeout == URLBase.socket_read_timeout:
             service.socket_read_timeout = timeout
@@ -110,6 +113,8 @@ def deliver(url: str, line: int, notice: Notice, timeout: Seconds) -> str | None
         session = _idle_sessions.pop((url, timeout), None) or _Session(url, timeout)
     except WrongUrl as error:
         raise NotDelivered(f"line {line} of `url` {error}; {error.remedy}") from None
+    except OSError as error:
+        raise NotDelivered(f"the trusted CAs cannot be read: {error.strerror}", retry=True) from None
     where = f"line {line} of `url` ({session.service.service_name})"
     is_closing = notice.purpose in (Purpose.CLOSE, Purpose.CLOSE_SAMPLE)
     if session.paging.is_wanted(notice):
@@ -151,5 +156,6 @@ def _send(session: _Session, key: tuple[str, Seconds], notice: Notice, where: st
         retry = clues.status >= 500 or clues.status in _RETRYABLE_STATUSES or has_expired
         raise NotDelivered(f"{where} answers {clues.status}", retry=retry)
     if clues.error is not None:
-        raise NotDelivered(f"{where} cannot be reached ({clues.error})", retry=True)
+        cas = f"; {describe_cas(with_certifi=True)}" if clues.error == "SSLError" else ""
+        raise NotDelivered(f"{where} cannot be reached ({clues.error}){cas}", retry=True)
     raise NotDelivered(f"{where} did not accept the message; `apprise -vv` shows why", retry=True)

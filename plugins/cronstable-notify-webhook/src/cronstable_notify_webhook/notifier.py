@@ -17,16 +17,14 @@ from cronstable.api import (
     NotDelivered,
     Notifier,
     Seconds,
+    check_delivery,
     explain_connection_error,
-    parse_retry_after,
     template_variables,
     with_proxy,
 )
 from cronstable_notify_webhook.body import Body, BodyError, render_default
 from cronstable_notify_webhook.settings import BODYLESS_METHODS, WebhookSettings
 
-_RETRYABLE_STATUSES: Final = frozenset({408, 425, 429})
-"""HTTP statuses that are retried, in addition to 5xx."""
 _SECRETS_TIMEOUT: Final[Seconds] = 20.0
 
 
@@ -50,7 +48,7 @@ class Webhook:
         return self._settings.timeout + _SECRETS_TIMEOUT
 
     async def send(self, message: Message) -> str:
-        """Send one request. Raises ``NotDelivered`` unless the answer is 2xx."""
+        """Send one request. Raises ``NotDelivered`` unless the server accepts it."""
         content = self._render_body(template_variables(message, os.environ))
         url = await self._settings.url.reveal(self._host)
         server = _parse_hostname(url)
@@ -113,12 +111,6 @@ def _parse_hostname(url: str) -> str:
 
 def _check_status(server: str, response: HttpResponse, now: float) -> None:
     status = response.status
-    if 200 <= status < 300:
-        return
     if 300 <= status < 400:
         raise NotDelivered(f"{server} answers {status}; redirects are not followed")
-    raise NotDelivered(
-        f"{server} answers {status}",
-        retry=status >= 500 or status in _RETRYABLE_STATUSES,
-        after=parse_retry_after(response.headers, now),
-    )
+    check_delivery(response, f"{server} answers {status}", now)

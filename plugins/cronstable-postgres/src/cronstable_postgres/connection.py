@@ -17,7 +17,15 @@ from psycopg.abc import ConnDict, PQGen
 from psycopg.conninfo import conninfo_attempts_async, conninfo_to_dict, make_conninfo
 from psycopg.rows import TupleRow
 
-from cronstable.api import InvalidSettings, Seconds, StoreUnavailable, TlsFiles, load_key_pair
+from cronstable.api import (
+    InvalidSettings,
+    Seconds,
+    StoreUnavailable,
+    TlsFiles,
+    describe_cas,
+    export_system_cas,
+    load_key_pair,
+)
 from cronstable_postgres.settings import Settings
 from cronstable_postgres.tables import SETUP_HINT, ensure_tables
 
@@ -26,7 +34,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-KEY_TIMEOUT: Final[Seconds] = 5.0
+FILE_TIMEOUT: Final[Seconds] = 5.0
 HEAD_START: Final[Seconds] = 0.2
 """How long one of several hosts has before the next is tried too."""
 PROBE_TIMEOUT: Final[Seconds] = 1.0
@@ -101,7 +109,13 @@ class Connection:
 async def connect(settings: Settings, host: Host) -> Connection:
     """Connect to a writable server, and create the tables if the database is new."""
     attempts = await conninfo_attempts_async(conninfo_to_dict(await _build_conninfo(settings, host)))
-    connection = await (_open(attempts[0]) if len(attempts) == 1 else _open_first(attempts))
+    try:
+        connection = await (_open(attempts[0]) if len(attempts) == 1 else _open_first(attempts))
+    except (psycopg.Error, StoreUnavailable) as error:
+        if "certificate verify failed" not in str(error):
+            raise
+        cas = await host.threads.run(lambda: describe_cas(_choose_ca(settings)), timeout=FILE_TIMEOUT, lane="tls")
+        raise StoreUnavailable(f"{describe_error(error)}; {cas}") from None
     connection.has_alternatives = len(attempts) > 1
     try:
         await ensure_tables(connection.run, settings, host)
@@ -186,8 +200,8 @@ async def _build_conninfo(settings: Settings, host: Host) -> str:
         except InvalidSettings as error:
             raise StoreUnavailable(f"password: {error}") from None
     if (tls := settings.tls) is not None:
-        # The OpenSSL inside psycopg's wheel may not know where this system keeps its CAs.
-        ca = tls.ca or options.get("sslrootcert") or ssl.get_default_verify_paths().cafile or "system"
+        # libpq takes only one file, and the OpenSSL inside psycopg's wheel may not know where the system's CAs are.
+        ca = _choose_ca(settings) or await host.threads.run(export_system_cas, timeout=FILE_TIMEOUT, lane="tls")
         options.update(sslmode="verify-full", sslrootcert=ca)
         if tls.cert is not None:
             options.update(sslcert=tls.cert, sslkey=tls.key)
@@ -201,6 +215,15 @@ async def _build_conninfo(settings: Settings, host: Host) -> str:
         # libpq also finds keys by itself. With a wrong passphrase, it reports an encrypted one instead of prompting.
         options["sslpassword"] = "none"
     return make_conninfo("", **options)
+
+
+def _choose_ca(settings: Settings) -> str | None:
+    """Return the file of CAs that verifies the server, or None for the system's CAs."""
+    conninfo = make_conninfo(settings.url, **settings.parameters)
+    if settings.tls is None:
+        return _complete(conninfo)["sslrootcert"] or "~/.postgresql/root.crt"  # libpq's own rules apply.
+    ca = settings.tls.ca or conninfo_to_dict(conninfo).get("sslrootcert")
+    return None if ca in (None, "system") else str(ca)
 
 
 def _complete(conninfo: str) -> dict[str, str]:
@@ -221,7 +244,7 @@ async def _refuse_encrypted_key(tls: TlsFiles, host: Host) -> None:
         with suppress(OSError):
             await host.threads.run(
                 lambda: load_key_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), cert, tls.key),
-                timeout=KEY_TIMEOUT,
+                timeout=FILE_TIMEOUT,
                 lane="tls",
             )
     except ValueError as error:

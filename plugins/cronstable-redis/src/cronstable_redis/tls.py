@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from redis.asyncio.connection import SSLConnection
 
-from cronstable.api import TlsLoader
+from cronstable.api import TlsLoader, load_system_cas
 from cronstable_redis.settings import TlsSettings
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class Tls:
         """Load the files if they are new or changed."""
         context = await self._loader.get_context() or self._loaded
         if context is None:
-            context = await self._host.threads.run(ssl.create_default_context, timeout=5, lane="tls")
+            context = await self._host.threads.run(load_system_cas, timeout=5, lane="tls")
         if context is not self._loaded:
             self._configure(context)
             self._loaded = context

@@ -9,6 +9,8 @@ import ssl
 from collections.abc import Iterator
 from typing import Final
 
+from cronstable.api import describe_cas
+
 _BY_NAME: Final = {
     "AuthenticationError": "the login was refused",
     "AccessRefused": "access was refused",
@@ -39,7 +41,8 @@ def explain(error: BaseException) -> str:
             case Failure():
                 return str(cause)
             case ssl.SSLCertVerificationError():
-                return f"its certificate is not trusted ({cause.verify_message})"
+                fault = f"its certificate is not trusted ({cause.verify_message})"
+                return f"{fault}; {describe_cas()}, unless `tls.ca`, the URL or the app names others"
             case ssl.SSLError():
                 return f"the TLS handshake failed ({cause.reason})"
             case socket.gaierror():

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from kombu.utils.url import parse_url
 
-from cronstable.api import TlsFiles, load_key_pair
+from cronstable.api import TlsFiles, export_system_cas, load_key_pair
 from cronstable_celery.client.errors import Failure
 
 
@@ -28,6 +28,10 @@ def build_tls_options(url: str, files: TlsFiles, configured: object) -> dict[str
         _refuse_encrypted_key(cert, options[f"{prefix}keyfile"])
     if options[f"{prefix}cert_reqs"] in (ssl.CERT_NONE, None, "none", "CERT_NONE"):
         return options
+    if not any(options.get(prefix + key) for key in ("ca_certs", "ca_path", "ca_data")):
+        # Without any CA, the driver reports the failed verification.
+        with suppress(OSError):
+            options[f"{prefix}ca_certs"] = export_system_cas()
     return {"ssl_check_hostname": True, **options} if prefix else {"server_hostname": urlsplit(url).hostname, **options}
 
 
