@@ -1,12 +1,12 @@
 # CI runs `make test` and `make test-slow`. Both work on a fresh checkout. `make help` lists the other targets.
-# PYTHON is the interpreter for .venv, version 3.11 or newer.
+# PYTHON is the interpreter for .venv and `make install`, version 3.11 or newer.
 
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
-PLUGINS := $(sort $(wildcard plugins/*/pyproject.toml))
-PLUGIN_DIRS := $(PLUGINS:/pyproject.toml=)
+PLUGIN_PROJECTS := $(sort $(wildcard plugins/*/pyproject.toml))
+PLUGIN_DIRS := $(PLUGIN_PROJECTS:/pyproject.toml=)
 SOURCES := cronstable cronstable_builtin $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
 CHECK_PYTHON := $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=...")'
@@ -31,16 +31,21 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
+.PHONY: help install venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
+
+# make passes the variables of its command line on in the environment.
+install: ## install or upgrade cronstable for you, or as root for all; takes PLUGINS, EXTRAS, PACKAGES and PREFIX
+	@$(CHECK_PYTHON)
+	@$(PYTHON) -I packaging/install.py
 
 venv: $(READY) ## create .venv, or complete it; it is updated when a pyproject.toml changes
 
 # A working environment is kept, because `uv sync` may have made it. One that uv has made may lack pip.
 # An older pip cannot read [dependency-groups], and takes twice as long.
-$(READY): pyproject.toml $(PLUGINS)
+$(READY): pyproject.toml $(PLUGIN_PROJECTS)
 	test -x $(BIN)/python || { $(CHECK_PYTHON) && $(PYTHON) -m venv --clear $(VENV); }
 	$(PIP) --version >/dev/null 2>&1 || $(BIN)/python -m ensurepip
 	$(PIP) $(PIP_INSTALL) 'pip>=25.1'

@@ -44,7 +44,15 @@ jobs:
   - name: hello
     command: echo "hello, it is $(date -u +%H:%M) UTC"
     schedule: "*/5 * * * *"     # minute hour day-of-month month day-of-week
+"""
 
+_WELCOME: Final = """
+  - name: welcome               # gives the dashboard a first run to show
+    command: echo "cronstable works"
+    schedule: "@reboot"
+"""
+
+_EXAMPLES: Final = """
   # A job that must not overlap itself and is ended after an hour:
   # - name: nightly-backup
   #   command: ["/usr/local/bin/backup", "--all"]
@@ -111,7 +119,8 @@ def write_starter(directory: str, port: int | None, *, has_store: bool, has_logs
     state = "/var/lib/cronstable/state" if port is None else os.path.join(os.path.abspath(directory), "state")
     logs = "/var/log/cronstable" if port is None else os.path.join(os.path.abspath(directory), "logs")
     with open(path, "x", encoding="utf-8") as file:
-        file.write(_STARTER + _STATE.format("" if has_store else "# ", _quote_path(state)))
+        file.write(_STARTER if port is None else _STARTER + _WELCOME)
+        file.write(_EXAMPLES + _STATE.format("" if has_store else "# ", _quote_path(state)))
         file.write(_LOGS.format("" if has_logs else "# ", _quote_path(logs)))
         file.write(_SERVICE_WEB if port is None else _WEB.format(port))
     if port is not None and not os.path.lexists(token := os.path.join(directory, TOKEN_FILE_NAME)):

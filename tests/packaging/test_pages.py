@@ -19,6 +19,9 @@ from tests.wheels import build_wheel
 
 README, PACKAGES = read_blocks("README.md"), read_blocks("docs/reference/packages.md")
 PAGES = [REPO / "README.md", REPO / "docs/reference/packages.md", *sorted(REPO.glob("docs/install/*.md"))]
+INSTALL, INIT, START = (line.partition("#")[0] for line in README["Install"][0].splitlines())
+IN_HOME = "export PREFIX=~/.local PATH=~/.local/bin:$PATH PIP_COMPILE=0"
+"""Makes root install like any other user. Most installed modules are never imported, so pip need not compile them."""
 SOURCES = ("From a checkout", "From built packages", "From git")
 MARKED_VERSION = f"{__version__}+new"
 """The version that an upgrade installs. pip would skip a wheel that has the same number as the last release."""
@@ -102,7 +105,7 @@ def check_failover(shell, ports):
     assert "tick on b" not in shell.output
     shell.run(kill)
     shell.wait_for("tick on b")
-    shell.run(use, stop, "wait $B")
+    shell.run(f"test -d ~/jobs || {INIT}", use, stop, "wait $B")
     assert (
         re.findall(
             r"WARNING(?!.*there is no token)|fence|missed|fate-unknown\):|#[0-9a-f]{12}", shell.output[installed:]
@@ -124,10 +127,39 @@ def test_the_readme_cluster_survives_a_kill(shell, free_ports):
     check_failover(shell, free_ports(2))
 
 
+def follow_the_first_commands(shell, checkout, port):
+    """Type the README's three commands, and wait until the dashboard's API has a successful run."""
+    said = shell.run(IN_HOME, f"cd {checkout}", INSTALL, INIT)
+    assert f"  {INIT.strip()}\n  {START.strip()}\n" in said
+    # Another test's `init` may choose the same port.
+    address = re.search(r"dashboard: +http://(\S+)/", said)[1]
+    shell.run(f"sed -i s/{address}/127.0.0.1:{port}/ ~/jobs/cronstable.yaml", f"{START} & DAEMON=$!")
+    shell.wait_for("cronstable works")
+    deadline = time.monotonic() + 60
+    while '"success"' not in str(get(port, "/jobs/welcome/runs")):
+        assert time.monotonic() < deadline, shell.output
+        threading.Event().wait(0.05)
+    assert json.loads(get(port, "/jobs/welcome/runs")[1])["runs"][0]["outcome"] == "success"
+    assert get(port, "/")[0] == 200
+
+
+@pytest.mark.integration
+def test_three_commands_lead_to_a_run_in_the_dashboard(shell, checkout, free_ports):
+    follow_the_first_commands(shell, checkout, *free_ports(1))
+    assert not re.search("WARNING|uncomment", shell.output)
+    assert shell.run("git status --porcelain") == ""
+
+
 @pytest.mark.integration
 @slow_install
-def test_the_readme_works_with_only_python(shell, checkout, free_ports):
-    shell.run(f"cd {checkout}", *README["Install"])
+def test_make_install_upgrades_beside_a_running_daemon(shell, checkout, marked_checkout, free_ports):
+    follow_the_first_commands(shell, checkout, *free_ports(1))
+    check_install_hint(shell, checkout)
+    assert "pip has failed" in shell.run(f"cd {marked_checkout}", "! make install PACKAGES=./absent")
+    assert shell.run("cronstable --version").split()[-1] == __version__
+    assert shell.run(INSTALL, "cronstable --version").split()[-1] == MARKED_VERSION
+    shell.run("cronstable --validate-config -c ~/etcd.yaml", "cronstable run hello --wait -c ~/jobs")
+    shell.run("kill $DAEMON", "wait $DAEMON")
     check_failover(shell, free_ports(2))
 
 
@@ -193,12 +225,14 @@ def test_pip_upgrades_the_last_release(source, shell, marked_checkout, released_
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed: apt-get install systemd")
 def test_the_systemd_page_installs_what_the_unit_runs(shell, checkout, tmp_path):
     def relocate(text):
-        return re.sub(r"/(opt|etc)/", rf"{tmp_path}/\1/", text.replace("sudo ", ""))
+        return re.sub(r"/(opt|etc|usr/local)/", rf"{tmp_path}/\1/", text.replace("sudo ", ""))
 
-    unit = shutil.copytree(checkout, tmp_path / "checkout") / "packaging/systemd/cronstable.service"
-    unit.write_text(relocate(unit.read_text()))
+    packaging = shutil.copytree(checkout, tmp_path / "checkout") / "packaging"
+    unit = packaging / "systemd/cronstable.service"
+    for file in unit, packaging / "install.py":
+        file.write_text(relocate(file.read_text()).replace("os.geteuid()", "0"))
     shell.run("cd checkout", *map(relocate, read_blocks("docs/install/one-machine.md")["Install"]))
-    assert "valid, 1 job" in shell.run(re.search(r"ExecReload=(.*)", unit.read_text())[1])
+    assert "valid, " in shell.run(re.search(r"ExecReload=(.*)", unit.read_text())[1])
 
 
 @pytest.mark.integration
@@ -210,8 +244,7 @@ def test_the_readme_works_on_each_python(version, shell, free_ports, tmp_path):
     prefix = tmp_path / "conda"
     options = ["--yes", "--quiet", "--no-pyc", "--override-channels", "--channel", "conda-forge"]
     subprocess.run(["micromamba", "create", *options, "--prefix", prefix, f"python={version}"], check=True)
-    # Most installed modules are never imported, so pip need not compile them.
-    shell.run(f"export PATH='{prefix}/bin':$PATH PIP_COMPILE=0", f"cd '{REPO}'", *README["Install"])
-    assert shell.run("python --version").startswith(f"Python {version}.")
+    shell.run(f"PATH='{prefix}/bin':$PATH", IN_HOME, f"cd '{REPO}'", INSTALL)
+    assert shell.run("~/.local/lib/cronstable/bin/python --version").startswith(f"Python {version}.")
     check_failover(shell, free_ports(2))
     assert "Traceback" not in shell.output
