@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from cronstable.config import Config, LoadResult
     from cronstable.config.model import Gap
 
-_TIME_KEYS: Final = frozenset({"schedule", "timezone", "except", "after"})
+_TIME_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "after"})
 
 
 def require_config(path: str, *, offline: bool = False) -> Config:

@@ -8,6 +8,7 @@ import click
 
 from cronstable.cli.loading import load_plugins_and_warn, warn
 from cronstable.config import compose_schema
+from cronstable.config.typed_variables import allow_variables
 
 
 @click.command("schema")
@@ -18,5 +19,6 @@ def schema_command(indent: int) -> int:
 
     Point your editor's YAML support at it to have keys completed and checked.
     """
-    print(json.dumps(compose_schema(load_plugins_and_warn(warn)), indent=indent or None))
+    schema = allow_variables(compose_schema(load_plugins_and_warn(warn)))
+    print(json.dumps(schema, indent=indent or None))
     return 0

@@ -13,13 +13,19 @@ from cronstable.config.model import Gap
 from cronstable.model.finding import KeyPath
 
 
-def list_gaps(job_set: JobCollector, unset: Mapping[str, Sequence[KeyPath]]) -> Iterator[Gap]:
-    """Yield each such error once for each job that has the value. ``unset``: the unset variables' paths by file."""
+def list_gaps(
+    job_set: JobCollector, unset: Mapping[str, Sequence[KeyPath]], guessed: Mapping[str, Sequence[KeyPath]]
+) -> Iterator[Gap]:
+    """Yield each such error once for each job that has the value.
+
+    ``unset`` has the unset variables' paths by file, and ``guessed`` those of them that have got a stand-in.
+    """
     by_layer = defaultdict[tuple[str, KeyPath], list[Gap]](list)
     for finding, is_mistake in job_set.findings.passed_over.items():
         path = finding.path
         depth = 2 if path[:1] == ("jobs",) else 1 if path[:1] == ("defaults",) else 0
-        gap = Gap(finding, None, path[depth:], path in unset.get(finding.file, ()), is_mistake)
+        is_unset, is_guessed = path in unset.get(finding.file, ()), path in guessed.get(finding.file, ())
+        gap = Gap(finding, None, path[depth:], is_unset, is_mistake, is_guessed)
         if depth:
             by_layer[finding.file, path[:depth]].append(gap)
         else:

@@ -1,14 +1,15 @@
 """Expands ``${VAR}``, ``${VAR:-default}`` and ``$$``, and resolves relative file paths.
 
 This happens after schema validation and before defaults are merged, so each value is expanded once and each error has
-one position. ``command``, ``shell`` and ``logging`` are not expanded.
+one position. ``command``, ``shell`` and ``logging`` are not expanded. ``typed_variables.py`` has already expanded the
+values that are no free text.
 """
 
 from __future__ import annotations
 
 import os.path
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from typing import Final
 
 from msgspec import Struct, field
@@ -40,13 +41,16 @@ class Interpolator(Struct):
 
     ``verbatim`` maps each runner's job key to the keys below it that are not expanded. ``rule`` is the file's schema.
     ``problems`` collects the unset variables, and ``remarks`` the text that only a shell would expand. ``references``
-    has the path and the name of each variable that a value uses.
+    has the path and the name of each variable that a value uses. ``expanded`` has the paths that must not be expanded
+    again. A variable in ``withheld`` is a problem even if it has a default.
     """
 
     environ: Mapping[str, str]
     directory: str
     verbatim: Mapping[str, frozenset[str]] = field(default_factory=dict)
     rule: Rule | None = None
+    withheld: Set[str] = frozenset()
+    expanded: set[KeyPath] = field(default_factory=set)
     problems: list[Problem] = field(default_factory=list)
     remarks: list[Problem] = field(default_factory=list)
     references: list[tuple[KeyPath, str]] = field(default_factory=list)
@@ -56,19 +60,21 @@ class Interpolator(Struct):
 
         ``name`` is the key or the variable that has this value.
         """
+        if path in self.expanded:
+            return text
         if "$" not in text and "`" not in text:
             return text
-        if not self._find_rule(path).template:
+        if not self.find_rule(path).template:
             self.remarks += check_shell_forms(_REFERENCE.sub("\0", text), path, self.environ, name)
-        return self._substitute(text, path)[0]
+        return self.substitute(text, path)[0]
 
     def _expand_template(self, text: str, path: KeyPath) -> ExpandedText:
-        expanded, variables = self._substitute(text, path)
+        expanded, variables = self.substitute(text, path)
         template = ExpandedText(expanded)
         template.variables = tuple(variables)
         return template
 
-    def _substitute(self, text: str, path: KeyPath) -> tuple[str, list[tuple[str, int, int]]]:
+    def substitute(self, text: str, path: KeyPath) -> tuple[str, list[tuple[str, int, int]]]:
         """Return the expanded text, and the name, start and end of each value from the environment."""
         expanded, variables, position = "", [], 0
         for match in _REFERENCE.finditer(text):
@@ -80,15 +86,27 @@ class Interpolator(Struct):
             self.references.append((path, name))
             if has_default and not self.environ.get(name):
                 expanded += default
+                if name in self.withheld:
+                    self._report_unset(name, path)
             elif name in self.environ:
                 variables.append((name, len(expanded), len(expanded) + len(self.environ[name])))
                 expanded += self.environ[name]
             else:
-                hint = f"set it, or write ${{{name}:-default}}"
-                subject = f"the variable {name}"
-                self.problems.append(MachineProblem(path, f"{subject} is not set", hint=hint, subject=subject))
+                self._report_unset(name, path)
                 expanded += match[0]
         return expanded + text[position:], variables
+
+    def _report_unset(self, name: str, path: KeyPath) -> None:
+        hint = f"set it, or write ${{{name}:-default}}"
+        subject = f"the variable {name}"
+        self.problems.append(MachineProblem(path, f"{subject} is not set", hint=hint, subject=subject))
+
+    def is_verbatim(self, path: KeyPath) -> bool:
+        """Return True for a value in ``logging``, or below a key that its runner keeps unexpanded."""
+        match path:
+            case ("jobs", _, str(runner), *keys) if runner in self.verbatim:
+                return any(key in self.verbatim[runner] for key in keys)
+        return path[0] == "logging"
 
     def expand_job(self, job: Map, path: KeyPath) -> None:
         """Expand the values of a job or of ``defaults``."""
@@ -101,10 +119,10 @@ class Interpolator(Struct):
             root[key] = self.expand(value, (key,))
         elif key == "defaults" and isinstance(value, Map):
             self.expand_job(value, (key,))
-        elif key != "logging":
+        elif not self.is_verbatim((key,)):
             self._expand_node(key, value, (key,))
 
-    def _find_rule(self, path: KeyPath) -> Rule:
+    def find_rule(self, path: KeyPath) -> Rule:
         """Return what the schema says about the value at ``path``."""
         rule = self.rule
         for part in path:
@@ -124,18 +142,19 @@ class Interpolator(Struct):
 
     def _expand_mapping(self, node: Map, path: KeyPath, *, has_command: bool) -> None:
         in_runner = len(path) > 2 and path[0] == "jobs" and path[2] in self.verbatim
-        verbatim = self.verbatim[str(path[2])] if in_runner else ()
         for key, value in node.items():
-            if key in verbatim or (has_command and key in _SHELL_KEYS and not isinstance(value, Map)):
+            if in_runner and self.is_verbatim((*path, key)):
                 continue
-            if isinstance(value, str) and in_runner and "$" in value and self._find_rule((*path, key)).template:
+            if has_command and key in _SHELL_KEYS and not isinstance(value, Map):
+                continue
+            if isinstance(value, str) and in_runner and "$" in value and self.find_rule((*path, key)).template:
                 node[key] = self._expand_template(value, (*path, key))
             elif isinstance(value, str):
                 # `value` belongs to an entry of `environment`, or to a secret.
                 name = node.get("key", path[-1]) if key == "value" else key
                 new = self.expand(value, (*path, key), str(name))
                 # A runner's section may hold the user's own data, whose keys mean nothing to the host.
-                if new and (self._find_rule((*path, key)).path if in_runner else key in PATH_KEYS):
+                if new and (self.find_rule((*path, key)).path if in_runner else key in PATH_KEYS):
                     new = resolve_path(self.directory, new)
                 if new is not value:
                     node[key] = new

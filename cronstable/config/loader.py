@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Final
 
@@ -35,6 +35,7 @@ from cronstable.config.model import (
 )
 from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import compose, fill_defaults, to_dotted_path
+from cronstable.config.typed_variables import TypedVariables
 from cronstable.config.validation import no_effect, peers
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.foreign_keys import explain_foreign_key
@@ -70,12 +71,14 @@ def load(
     now: float,
     offline: bool = False,
     make_reader: Callable[[Findings], Reader] = Reader,
+    withheld: Set[str] = frozenset(),
 ) -> LoadResult:
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
     ``environ`` supplies ``${VAR}`` values and secrets. ``hostname`` is the default node name. ``now`` is the Unix time,
     for warnings about dates. ``offline`` turns what this machine lacks into notes and ``Config.gaps``. No
-    daemon may run such a result. ``make_reader`` can select a part of the files.
+    daemon may run such a result. ``make_reader`` can select a part of the files. ``withheld`` names variables that the
+    caller has left out of ``environ``. They count as unset even where they have a default.
     """
     findings = Findings(offline)
     reader = make_reader(findings)
@@ -89,7 +92,9 @@ def load(
     calendars = Calendars(plugins, findings, reader.watched, now)
     job_set = JobCollector(options, composed, findings, int(now), calendars)
     variables = VariableChecks(job_set, environ)
-    loader = _Loader(plugins, environ, hostname, findings, reader, validator, options, job_set, calendars, variables)
+    loader = _Loader(
+        plugins, environ, hostname, findings, reader, validator, options, job_set, calendars, variables, withheld
+    )
     try:
         for entry in reader.list_files(path):
             source = reader.read(entry)
@@ -113,6 +118,7 @@ class _Loader(Struct):
     job_set: JobCollector
     calendars: Calendars
     variables: VariableChecks
+    withheld: Set[str]
     cluster: ClusterConfig | None = None
     state: StateConfig | None = None
     sections: dict[str, Section] = field(default_factory=dict)
@@ -122,6 +128,7 @@ class _Loader(Struct):
     _file_keys: dict[str, set[str]] = field(default_factory=dict)
     _empty_files: set[str] = field(default_factory=set)
     _unset: dict[str, list[KeyPath]] = field(default_factory=dict)  # by file, and only offline
+    _guessed: dict[str, list[KeyPath]] = field(default_factory=dict)  # those of them that have got a stand-in
     _unparsed_cluster: ClusterConfig | None = None  # offline, if the backend has refused an unset variable
     _job_count: int = 0
 
@@ -161,7 +168,7 @@ class _Loader(Struct):
             file_keys=self._file_keys,
             empty_files=self._empty_files,
             min_nodes=read_min_nodes(self.sections.get("notify", {}), self.plugins),
-            gaps=tuple(list_gaps(self.job_set, self._unset)),
+            gaps=tuple(list_gaps(self.job_set, self._unset, self._guessed)),
         )
         return LoadResult(config, findings, watched)
 
@@ -290,15 +297,16 @@ class _Loader(Struct):
         if root is None:
             return self._done.setdefault(id(source), FileDefaults())
         self._count_jobs(source, len(_list_jobs(root)))
+        typed = self._expand_typed(source)
         selections = self._select_backends(root)
         checked = self.validator.check(document, {key: selection.usable for key, selection in selections.items()})
         for selection in selections.values():
             self._report(source, selection.problems)
-        invalid = [_name_plugin_user(self._add_plugin_hint(problem), root) for problem in checked.problems]
+        invalid = [_name_plugin_user(self._add_plugin_hint(typed.mask(each)), root) for each in checked.problems]
         if not checked.complete:
             self._report(source, invalid)
             raise LoadAborted
-        unset = self._interpolate(source, root, checked)
+        unset = self._interpolate(source, root, checked, typed.interpolator)
         defaults = self._load_defaults(source, root, checked, parents)
         invalid = [_excuse_if_disabled(problem, root, defaults) for problem in invalid]
         self._report(source, [*invalid, *(_excuse_if_disabled(problem, root, defaults) for problem in unset)])
@@ -377,9 +385,18 @@ class _Loader(Struct):
                     selections[key].problems[:] = [MachineProblem((key,), "", subject=f"the other keys of `{key}`")]
         return selections
 
-    def _interpolate(self, source: Source, root: Map, checked: Validation) -> list[Problem]:
+    def _expand_typed(self, source: Source) -> TypedVariables:
         verbatim = {name: runner.descriptor.verbatim for name, runner in self.plugins.runners.items()}
-        interpolator = Interpolator(self.environ, os.path.dirname(source.path), verbatim, self.validator.rule)
+        directory = os.path.dirname(source.path)
+        interpolator = Interpolator(self.environ, directory, verbatim, self.validator.rule, self.withheld)
+        typed = TypedVariables(source.document, interpolator)
+        typed.expand(source.document.root)
+        self.findings.add_references(source.path, interpolator.references)
+        if self.findings.offline:
+            self._guessed[source.path] = typed.guessed
+        return typed
+
+    def _interpolate(self, source: Source, root: Map, checked: Validation, interpolator: Interpolator) -> list[Problem]:
         if checked.interpolate_sections:
             for key in root:
                 if key != "jobs":
@@ -389,6 +406,7 @@ class _Loader(Struct):
             job = jobs[i]
             assert isinstance(job, Map)
             interpolator.expand_job(job, ("jobs", i))
+        self.findings.add_references(source.path, interpolator.references)
         self.variables.add_file(source.path, interpolator.references)
         for remark in interpolator.remarks:
             self.job_set.report_once(Layer(source.document, ()), remark)
@@ -528,11 +546,13 @@ class _Loader(Struct):
     def _report_invalid(self, source: Source, prefix: KeyPath, error: InvalidSettings, owner: str) -> None:
         """Report the problems that a plugin has found in its section.
 
-        If it has refused a value with an unset variable, the other problems may only follow from that.
+        If it has refused a value with an unset variable, the other problems may only follow from that. So may any
+        problem of a section with a stand-in, because the plugin may have compared it with another key.
         """
         problems = prefix_paths(prefix, error.problems)
         unset = [path for path in self._unset.get(source.path, ()) if path[: len(prefix)] == prefix]
-        if any(path[: len(problem.path)] == problem.path for path in unset for problem in problems):
+        is_refused = any(path[: len(problem.path)] == problem.path for path in unset for problem in problems)
+        if is_refused or any(path in self._guessed[source.path] for path in unset):
             subject = f"the other keys of `{'.'.join(map(str, prefix))}`"
             problems = [MachineProblem(prefix, "", subject=subject)]
         self._report(source, problems, owner)

@@ -71,7 +71,7 @@ class Gap(Struct, frozen=True):
     """An error that an offline load has passed over, because it is this machine's or concerns a disabled job.
 
     ``path`` starts at ``job``, or at the top of the file if that is None. ``is_unset``: the value holds a ``${VAR}``.
-    ``is_mistake``: it is wrong on every machine.
+    ``is_mistake``: it is wrong on every machine. ``is_guessed``: a valid stand-in has taken the place of the value.
     """
 
     finding: Finding
@@ -79,6 +79,7 @@ class Gap(Struct, frozen=True):
     path: KeyPath
     is_unset: bool
     is_mistake: bool
+    is_guessed: bool = False
 
 
 class Config(Struct, frozen=True, dict=True):
@@ -156,6 +157,7 @@ class Findings(Struct):
 
     offline: bool = False
     passed_over: dict[Finding, bool] = field(default_factory=dict)  # each gap's finding, and its ``is_mistake``
+    _variables: dict[tuple[str, KeyPath], list[str]] = field(default_factory=dict)  # those that each value uses
     _places: dict[str, dict[Finding, None]] = field(default_factory=dict)  # by the message of ``add_once``
     _unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
     _above_unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
@@ -184,6 +186,7 @@ class Findings(Struct):
 
     def add_problem(self, problem: Problem, file: str, line: int, column: int, owner: str) -> None:
         """Record a problem at a position. ``owner`` is the distribution whose schema or check found it."""
+        problem = self._name_variables(problem, file)
         is_skipped = self.offline and isinstance(problem, MachineProblem)
         if (is_skipped and problem.severity is Severity.ERROR) or (self.offline and problem.message.endswith(DISABLED)):
             message = problem.message.removesuffix(DISABLED)
@@ -196,6 +199,20 @@ class Findings(Struct):
         elif not self.is_unknown(file, problem.path):
             details = (problem.path, problem.message, _choose_severity(problem), problem.allowed, problem.hint)
             self.add(Finding(file, line, column, *details, owner))
+
+    def add_references(self, file: str, references: Iterable[tuple[KeyPath, str]]) -> None:
+        """Note the path and name of each ``${VAR}``, so that an error about such a value names its variables."""
+        for path, name in references:
+            self._variables.setdefault((file, path), []).append(name)
+
+    def _name_variables(self, problem: Problem, file: str) -> Problem:
+        names = self._variables.get((file, problem.path))
+        if not names or problem.message.startswith("the variable "):
+            return problem
+        if problem.severity is not Severity.ERROR and not problem.message.endswith(DISABLED):
+            return problem
+        origin = "the value comes from the variable " + " and ".join(dict.fromkeys(names))
+        return replace(problem, hint=f"{origin}; {problem.hint}" if problem.hint else origin)
 
     def add_once(self, problem: Problem, file: str, line: int, column: int) -> None:
         """Record a problem at its first position, and only count the others that have the same message."""

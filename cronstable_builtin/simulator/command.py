@@ -18,6 +18,7 @@ from cronstable.plugin.descriptors import Capability
 
 if TYPE_CHECKING:
     from cronstable.config import ClusterConfig, Config
+    from cronstable.config.model import Gap
     from cronstable_builtin.simulator.public import Counts, Kind, Result, Setup
 
 FAULTS: Final = ("kill", "pause", "partition", "clock", "store")
@@ -156,12 +157,21 @@ def _parse_faults(text: str) -> tuple[Kind, ...]:
     return tuple(Kind(name) for name in dict.fromkeys(names))
 
 
+def _changes_result(gap: Gap) -> bool:
+    """Return True if the simulation would use a made-up value, such as a lease's length or a job's policy."""
+    if gap.path == ("cluster", "backend"):
+        return True
+    if gap.job is None:
+        return gap.is_guessed and gap.path[0] == "cluster"
+    return gap.is_guessed and "report" not in gap.path
+
+
 def _load(path: str) -> Config | None:
     """Load a configuration, which needs none of its secrets. If it cannot be used, say why and return None."""
     try:
         config = require_config(path, offline=True)
         gaps = list_time_gaps(config, (job.name for job in config.jobs if job.options.enabled))
-        refuse_gaps(path, [*gaps, *(gap for gap in config.gaps if gap.path == ("cluster", "backend"))])
+        refuse_gaps(path, [*gaps, *filter(_changes_result, config.gaps)])
     except click.ClickException as error:
         error.show()
         return None

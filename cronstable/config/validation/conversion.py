@@ -64,6 +64,7 @@ class Rule:
 
     def __init__(self, schema: JsonSchema, root: JsonSchema, mask: bool, key: str = "") -> None:
         schema, root = _resolve(schema, root)
+        self.schema = schema
         declared = schema.get("type", ())
         self.types = frozenset([declared] if isinstance(declared, str) else declared)
         self.opaque = not self.types
@@ -75,7 +76,7 @@ class Rule:
         self.path = self.config_file or key in PATH_KEYS
         self.template = schema.get("contentMediaType") == "text/x-jinja2"
         properties: Mapping[str, JsonSchema] = schema.get("properties", {})
-        self._properties, self._root, self._mask = properties, root, mask
+        self._properties, self.root, self._mask = properties, root, mask
         extra = schema.get("additionalProperties")
         self.extra = Rule(extra, root, mask) if isinstance(extra, Mapping) else None
         items = schema.get("items")
@@ -85,7 +86,7 @@ class Rule:
     @cached_property
     def props(self) -> dict[str, Rule]:
         """The rules of the named keys. They are compiled on first use, because a file uses few of the sections."""
-        return {name: Rule(child, self._root, self._mask, name) for name, child in self._properties.items()}
+        return {name: Rule(child, self.root, self._mask, name) for name, child in self._properties.items()}
 
     @cached_property
     def secrets(self) -> bool:

@@ -72,7 +72,7 @@ def test_what_the_server_has_is_skipped_and_listed(validate, text, skipped):
     [
         (one("user: no-user, timezone: Mars/Base"), "unknown timezone"),
         (one("user: '${NO_USER}', comand: x"), "unknown key"),
-        (one("saveLimit: '${NO_NUMBER}'"), "number"),
+        (one("saveLimit: '${NO_NUMBER:-many}'"), "number"),
         ("include: [missing.yaml]", "does not exist"),
         ("web: {listen: [nowhere], authToken: {fromFile: /no/secret}}", "no known scheme"),
         (one("alert: {report: {webhook: {url: {fromEnvVar: NO_URL}, body: '{{ x'}}}"), "template"),

@@ -11,7 +11,7 @@ from cronstable.plugin.manager import load_plugins
 pytestmark = pytest.mark.slow
 
 REQUIRED = {"filesystem": "path: /mnt/x, ", "redis": "url: 'redis://h', ", "consul": "url: 'http://h', "}
-NOT_NUMBERS = [".nan", ".inf", "1e999", "1" + "0" * 400, "true", "null", "'${NUMBER}'"]
+NOT_NUMBERS = [".nan", ".inf", "1e999", "1" + "0" * 400, "true", "null", "'${UNSET:--1}'"]
 # The backend, the key, the last valid values and the first invalid ones.
 RANGES = [
     ("etcd", "ttl", ["3", "100000000"], ["2.99", "0", "-1"]),
