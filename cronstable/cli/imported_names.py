@@ -1,46 +1,120 @@
-"""Names the jobs of an imported crontab."""
+"""Names the jobs of an imported crontab after their work."""
 
 from __future__ import annotations
 
 import re
+import zlib
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final
 
-from cronstable.config.crontabs.reader import CronLine
+from msgspec import Struct
 
-_GUARD: Final = re.compile(
-    r"[\s({!]*+(?:\w++=\S*+\s++)*+(?:(?:/usr)?/bin/)?(?:if|elif|test|\[\[?|command -v|which|type|hash)\s"
+from cronstable.cli.shell_work import find_work, list_commands, split_commands
+from cronstable.config.crontabs.reader import CronLine
+from cronstable.model.redaction import looks_secret
+
+_NEEDS_ARGUMENT: Final = re.compile(
+    r"artisan|console|manage\.py|django-admin|flask|rake|rails|occ|wp|drush|magento|yii|spark|npm|yarn|pnpm|make"
+    r"|run-parts|curl|wget|docker"
 )
-_QUOTED_TEXT: Final = re.compile(r"""'[^']*'|"[^"]*\"""")
-_PREFIX: Final = re.compile(r"[-\d<>].*|.*=.*|[{}]|then|else|fi|exec|env|nice|ionice|nohup|timeout|chronic")
-_PREPARATIONS: Final = frozenset({"cd", "exit", "export", "sleep", "true", "umask", "."})
+"""Programs whose name says nothing about the work."""
+_PLAIN_WORD: Final = re.compile(r"[A-Za-z][a-z]{0,19}(?:[A-Z][a-z]{2,15}){0,4}\d{0,2}|\d{1,4}")
+_FILLERS: Final = frozenset({"run", "runner", "system", "dev", "null", "usr", "local", "bin", "sbin"})
+_LOGIN_OPTION: Final = re.compile(r"-[pPuaw]|--user")
+_MAX_DETAILS: Final = 3
+
+
+class _Naming(Struct):
+    """A line's name so far. ``details`` has the words that could tell it from similar lines, the best first."""
+
+    command: str
+    name: str
+    details: list[str]
 
 
 def choose_names(entries: Sequence[CronLine], file: str) -> list[str]:
-    """Name each job after its first program. After a guard such as ``test``, use the file and the guarded program."""
+    """Name each job after its program, and add a word where programs repeat. ``file`` names a line without a program.
+
+    Only equal commands are numbered, so that another order of the lines gives no name to other work.
+    """
+    stem = "" if file.startswith(("<", "/dev/")) else re.sub(r"\.cron(tab)?$|^crontab$", "", _to_name(file))
+    namings = {entry.command: _describe(entry.command, stem or "job") for entry in entries if entry.name is None}
+    for _ in range(_MAX_DETAILS):
+        for group in _list_clashes(list(namings.values())):
+            _add_details(group)
+    for group in _list_clashes(list(namings.values())):
+        for naming in group:
+            naming.name += f"-{zlib.crc32(ascii(naming.command).encode()) & 0xFFFF:04x}"
     taken = {entry.name: 1 for entry in entries if entry.name is not None}
-    # A guard takes its number too, so that the other jobs have the same names in every release.
-    names = [entry.name or _number(_find_first_program(entry.command), taken) for entry in entries]
-    for index, entry in enumerate(entries):
-        if entry.name is None and _GUARD.match(entry.command):
-            program = next(_list_guarded_programs(entry.command), "")
-            stem = "" if file.startswith(("<", "/dev/")) else re.sub(r"\.cron(tab)?$|^crontab$", "", _to_name(file))
-            if name := program if stem in program else f"{stem}-{program}".rstrip("-"):
-                names[index] = _number(name, taken)
-    return names
+    return [entry.name or _number(namings[entry.command].name, taken) for entry in entries]
 
 
-def _find_first_program(command: str) -> str:
-    return _to_name(next((word for word in command.removeprefix("{ ").split() if "=" not in word), "")) or "job"
+def _describe(command: str, fallback: str) -> _Naming:
+    commands = list_commands(command)
+    work = find_work(commands)
+    if work is None:
+        return _Naming(command, fallback, [])
+    name = _to_name(work[0]) or fallback
+    details = _list_arguments(work)
+    if details and _NEEDS_ARGUMENT.fullmatch(name):
+        name += f"-{details[0]}"
+    details += _list_plain_parts(work[0].rpartition("/")[0])
+    # The rest of the line has the folder, the container or the host. An echo may feed a password to the program.
+    for other in (*commands, *split_commands(command)):
+        if _to_name(other[0]) not in ("echo", "printf"):
+            details += [*_list_arguments(other), *_list_plain_parts(other[0])]
+    return _Naming(command, name, list(dict.fromkeys(details)))
 
 
-def _list_guarded_programs(command: str) -> Iterator[str]:
-    text = _QUOTED_TEXT.sub(lambda found: re.sub(r"[\s;&|]", "-", found[0]), command)
-    for part in re.split(r"&&|\|\||[;\n]", text):
-        words = [word for word in part.lstrip(" (").split() if not _PREFIX.fullmatch(word)]
-        is_delay = words[:1] == ["perl"] and "sleep" in part
-        if words and words[0] not in _PREPARATIONS and not is_delay and not _GUARD.match(re.sub(r"^\s*then", "", part)):
-            yield _to_name(words[0])
+def _list_arguments(words: Sequence[str]) -> list[str]:
+    """Return the plain words among a command's arguments: first the operands, then the options and their values."""
+    operands, values, options = list[str](), list[str](), list[str]()
+    for previous, word in pairwise(words):
+        follows_option = previous.startswith("-") and "=" not in previous
+        if follows_option and _takes_secret(previous):
+            continue
+        key, equals, value = word.partition("=")
+        if "://" in key:
+            operands += _list_plain_parts(word.partition("://")[2].rpartition("@")[2].partition("?")[0])
+        elif equals:
+            values += () if _takes_secret(key) else _list_plain_parts(value)
+        elif word.startswith("-"):
+            # A short option may have a password attached.
+            options += _list_plain_parts(word[2:] if word.startswith("--") else word[1:2])
+        elif follows_option:
+            values += _list_plain_parts(word)
+        else:
+            operands += _list_plain_parts(word)
+    return [*operands, *values, *options]
+
+
+def _takes_secret(option: str) -> bool:
+    return looks_secret(option) or _LOGIN_OPTION.fullmatch(option) is not None
+
+
+def _list_plain_parts(path: str) -> Iterator[str]:
+    """Yield the parts of a path that consist of words, the last first. Alerts show a name, so it must hold no token."""
+    for part in reversed(path.split("/")):
+        if part not in _FILLERS and all(map(_PLAIN_WORD.fullmatch, re.split("[-_.:]+", part))):
+            yield _to_name(part)
+
+
+def _list_clashes(namings: Sequence[_Naming]) -> list[list[_Naming]]:
+    by_name = defaultdict[str, list[_Naming]](list)
+    for naming in namings:
+        by_name[naming.name].append(naming)
+    return [group for group in by_name.values() if len(group) > 1]
+
+
+def _add_details(group: Sequence[_Naming]) -> None:
+    """Extend each name by its first detail that the lines do not all have."""
+    shared = set.intersection(*(set(naming.details) for naming in group))
+    for naming in group:
+        naming.details = [word for word in naming.details if word not in shared]
+        if naming.details:
+            naming.name += f"-{naming.details.pop(0)}"
 
 
 def _to_name(path: str) -> str:

@@ -388,3 +388,22 @@ def test_a_success_code_does_not_skip_the_later_commands(convert, key, code, res
     (job,), _ = convert(service=service)
     done = subprocess.run(job["command"], shell=True, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == result
+
+
+@pytest.mark.parametrize(
+    ("calendar", "delay", "schedule"),
+    [
+        ("daily", "1h", "H 0 * * *"),
+        ("03:10", "30m", "H(10-39) 3 * * *"),
+        ("00,12:00", "12h", "H H/12 * * *"),
+        ("6,18:00", "12h", "H H(6-11),H(18-23) * * *"),
+        ("Mon 23:45", "1w", "H(45-59) 23 * * mon"),
+        ("*:0/15", "1h", "H/15 * * * *"),
+        ("03:10", "60", "H 10 3 * * * *"),
+        ("23:59:59", "1h", "59 59 23 * * * *"),
+    ],
+)
+def test_a_random_delay_becomes_h_within_the_delay_and_the_day(convert, calendar, delay, schedule):
+    (job,), (remark,) = convert(f"[Timer]\nOnCalendar={calendar}\nRandomizedDelaySec={delay}\n")
+    assert job["schedule"] == schedule
+    assert ("becomes H" if "H" in schedule else "is lost") in remark

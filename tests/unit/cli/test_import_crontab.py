@@ -54,7 +54,7 @@ def test_a_crontab_becomes_a_configuration_without_findings(capsys: pytest.Captu
     assert result.findings == ()
     assert result.config is not None
     jobs = result.config.jobs
-    assert [job.name for job in jobs] == ["echo", "cat", "backup", "backup-2"]
+    assert [job.name for job in jobs] == ["echo", "cat", "backup-all", "backup-check"]
     assert [job.schedule.text for job in jobs] == ["0 7 * * *", "0 7 * * *", "@daily", "@reboot"]
     assert [str(job.schedule.zone) for job in jobs] == ["Europe/Warsaw", *["America/Chicago"] * 3]
     assert jobs[0].command == "echo w # not a comment of the crontab"

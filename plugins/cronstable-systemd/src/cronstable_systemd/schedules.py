@@ -13,6 +13,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from oncalendar import BaseIterator, OnCalendarError
 
 from cronstable.api import Json
+from cronstable_systemd.delays import spread_column
 from cronstable_systemd.units import NotConvertible, Setting, Unit
 from cronstable_systemd.values import expand, is_true, parse_span
 
@@ -20,6 +21,7 @@ _AT_START: Final = ("OnBootSec", "OnStartupSec", "OnActiveSec")
 _INTERVALS: Final = {"OnUnitActiveSec": "start", "OnUnitInactiveSec": "end"}
 _WEEKDAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _LAST_YEAR: Final = 2099
+_DAY: Final = 86_400
 _MAX_ITEMS: Final = 100
 
 
@@ -27,9 +29,11 @@ def convert_timer(timer: Unit) -> dict[str, Json]:
     """Return the keys of a job that say when it runs."""
     items: list[Json] = []
     zones: dict[str | None, Setting] = {}
+    delay = timer.get("Timer", "RandomizedDelaySec")
+    seconds = (parse_span(delay) or 0) if delay else 0
     for setting in timer.list_values("Timer", "OnCalendar", *_AT_START, *_INTERVALS):
         if setting.key == "OnCalendar":
-            item, zone = convert_calendar(replace(setting, value=expand(timer, setting, setting.value)))
+            item, zone = convert_calendar(replace(setting, value=expand(timer, setting, setting.value)), seconds)
             zones.setdefault(zone, setting)
         else:
             item = _convert_span(timer, setting)
@@ -46,9 +50,17 @@ def convert_timer(timer: Unit) -> dict[str, Json]:
         keys["timezone"] = only_zone
     if is_true(timer.get("Timer", "Persistent")) and zones:
         keys["onMissed"] = "run-once"
-    if (delay := timer.get("Timer", "RandomizedDelaySec")) and parse_span(delay):
-        timer.remark(delay, "the random delay is lost; an H in a column of `schedule` gives each job its own time")
+    if delay and seconds:
+        timer.remark(delay, _explain_delay(items))
     return keys
+
+
+def _explain_delay(items: Sequence[Json]) -> str:
+    spread = [item for item in items if "H" in str(item)]
+    if not spread:
+        return "the random delay is lost, because H does not fit into this schedule"
+    remark = "the random delay becomes H, a fixed time within the delay that depends on the job's name"
+    return remark if len(spread) == len(items) else f"{remark}; the triggers without H lose the delay"
 
 
 def _convert_span(timer: Unit, setting: Setting) -> Json:
@@ -63,8 +75,11 @@ def _convert_span(timer: Unit, setting: Setting) -> Json:
     return {"every": f"{round(seconds) // size}{unit}"}
 
 
-def convert_calendar(setting: Setting) -> tuple[Json, str | None]:
-    """Return the schedule of an ``OnCalendar`` expression, and its time zone if it names one."""
+def convert_calendar(setting: Setting, delay: float = 0) -> tuple[Json, str | None]:
+    """Return the schedule of an ``OnCalendar`` expression, and its time zone if it names one.
+
+    ``delay`` has the seconds of the random delay.
+    """
     text, zone = _split_zone(setting.value)
     if re.fullmatch(r"@[0-9]{1,10}", text):
         return {"at": f"{datetime.fromtimestamp(int(text[1:]), UTC):%Y-%m-%dT%H:%M:%SZ}"}, zone
@@ -79,12 +94,22 @@ def convert_calendar(setting: Setting) -> tuple[Json, str | None]:
     from_end = [f"L{day + 1 or ''}" for day in sorted(times.days) if day < 0]
     days = ",".join(from_end) or _format_column(times.days, 1, 31)
     weekdays = "*" if len(times.weekdays) == len(_WEEKDAYS) else _format_weekdays(times.weekdays)
-    clock = [_format_column(times.minutes, 0, 59), _format_column(times.hours, 0, 23)]
+    second, *clock = _format_clock(times, int(min(delay, _DAY)))
     columns = [*clock, days, _format_column(times.months, 1, 12), weekdays]
-    second, year = _format_column(times.seconds, 0, 59), _format_column(years, 1970, _LAST_YEAR)
+    year = _format_column(years, 1970, _LAST_YEAR)
     line = " ".join([second, *columns, year] if second != "0" else [*columns, year] if year != "*" else columns)
     # Cron would take either day column, and systemd needs both.
     return line if "*" in (days, weekdays) else {"cron": line, "dayMatch": "all"}, zone
+
+
+def _format_clock(times: BaseIterator, delay: int) -> tuple[str, str, str]:
+    """Return the columns for second, minute and hour, with ``H`` where ``delay`` leaves room for it."""
+    hour = spread_column(times.hours, delay // 3600, 24) or _format_column(times.hours, 0, 23)
+    second = _format_column(times.seconds, 0, 59)
+    if minute := spread_column(times.minutes, delay // 60, 60):
+        return second, minute, hour
+    # Only now are the seconds worth their two extra columns.
+    return spread_column(times.seconds, delay, 60) or second, _format_column(times.minutes, 0, 59), hour
 
 
 def _split_zone(text: str) -> tuple[str, str | None]:

@@ -1,0 +1,124 @@
+"""Finds the program or script that does the work of a shell command. The result only names a job, so it may guess."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+_WORD: Final = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\((?:[^()]|\([^()]*\))*\)|[^\s;&|()<>])++"""
+_TOKEN: Final = re.compile(rf"#.*|<<(?s:.*)|[\d&]?[<>]+&? *{_WORD}|(?P<end>[;&|()\n])|(?P<word>{_WORD})")
+"""A comment, a here-document, a redirection, the end of a command, or a word. ``shlex`` would split ``$(a b)``."""
+_QUOTING: Final = re.compile(r"""(['"])(.*?)\1|\\(.)""")
+_MAX_LENGTH: Final = 2000
+_MAX_DEPTH: Final = 20
+_BEFORE_PROGRAM: Final = re.compile(r"\w+=.*|[{}!]|if|then|elif|else|fi|while|until|do|done|esac", re.DOTALL)
+_PREPARATION: Final = (
+    r"[.:]|\[\[?|test|command -v|which|type|hash|cd|pushd|popd|source|export|set|unset|umask|ulimit|sleep|exit|for|case"
+    r"|read|trap|eval|wait|workon|(conda|nvm|rvm|pyenv) (activate|use|shell)|(perl -l?e|python3? -c) .*sleep.*"
+)
+_SIDE_WORK: Final = (
+    r"echo|printf|date|true|false|logger|tee|ts|cat|yes|mkdir|touch|pgrep|pidof|ps|grep|mountpoint|ping|on_ac_power"
+    r"|git (pull|fetch)|systemctl .*is-active|(curl|wget) .*/start"
+)
+
+
+class _Launcher(NamedTuple):
+    """A program that starts another. ``options`` take a value, and ``operands`` words come before the other program."""
+
+    pattern: str
+    options: str = ""
+    operands: int = 0
+
+
+_LAUNCHERS: Final = (
+    _Launcher(r"exec|command|nohup|setsid|chronic|cronic|run-one|busybox|xvfb-run|npx|uvx|dotnet|Rscript"),
+    _Launcher(r"env|nice|ionice|stdbuf|time|systemd-cat", "-u -C -n -c -o -e -f -t -p"),
+    _Launcher(r"sudo|doas|runuser(?= -u)", "-u -g --user --group"),
+    _Launcher(r"su|runuser|gosu|su-exec|setuidgid|chroot|envdir|taskset|chrt|setlock|cronitor exec", "-s --shell", 1),
+    _Launcher(r"flock|lockf", "-w -E -t --wait --timeout", 1),
+    _Launcher(r"timeout", "-s -k --signal --kill-after", 1),
+    _Launcher(r"ssh", "-i -p -o -l -F -J", 1),
+    _Launcher(r"(bundle|rbenv|pyenv) exec|(poetry|pipenv|uv|conda|deno) run", "-n -p --project --directory"),
+    _Launcher(
+        r"(docker|podman|kubectl)([- ]compose)?( -\S+ \S+)* (exec|run)",
+        "-u -w -e -v -p -n --user --workdir --env --env-file --volume --name --network --mount --entrypoint",
+        1,
+    ),
+    _Launcher(r"(ba|da|a|k|z)?sh", "-o -eo -euo -euxo"),
+    _Launcher(r"php[\d.]*(-cli|-cgi)?", "-d -c"),
+    _Launcher(r"\$\{?(PHP|PYTHON|NODE)\w*\}?|(python|pypy|perl|ruby|node|nodejs|lua)[\d.]*", "-W -X -r"),
+    _Launcher(r"java", "-cp -classpath"),
+)
+_TAKES_SCRIPT: Final = r"(ba|da|a|k|z)?sh|su|runuser|flock|ssh"
+_INLINE_CODE: Final = r"(python[\d.]* -c|php[\d.]* -r|(perl|ruby|node) -l?e)"
+
+
+def list_commands(text: str, depth: int = 0) -> list[list[str]]:
+    """Return the words of each command in ``text``, without launchers such as ``nice``, ``php`` and ``sh -c``."""
+    return [inner for words in split_commands(text) for inner in _unwrap(words, depth)]
+
+
+def split_commands(text: str) -> list[list[str]]:
+    """Return the words of each command in ``text``, without quotes and redirections."""
+    commands: list[list[str]] = [[]]
+    for token in _TOKEN.finditer(text[:_MAX_LENGTH]):
+        if token["end"]:
+            commands.append([])
+        elif token["word"]:
+            commands[-1].append(_QUOTING.sub(r"\2\3", token["word"]))
+    return [words for words in commands if words]
+
+
+def find_work(commands: Sequence[list[str]]) -> list[str] | None:
+    """Return the first command that neither prepares nor announces the work. A lone ``echo`` is work too."""
+    candidates = [words for words in commands if not _is_preparation(words)]
+    main = [words for words in candidates if not _match_start(_SIDE_WORK, words)]
+    return next(iter(main or candidates), None)
+
+
+def _is_preparation(words: Sequence[str]) -> bool:
+    is_own_script = words[0].rpartition("/")[0] not in ("", "/bin", "/usr/bin")
+    return not is_own_script and _match_start(_PREPARATION, words) > 0
+
+
+def _match_start(pattern: str, words: Sequence[str]) -> int:
+    """Return how many words the pattern matches at the start of a command. The program's folder does not count."""
+    line = " ".join([words[0].rpartition("/")[2], *words[1:]])
+    found = re.match(rf"(?:{pattern})(?= |$)", line)
+    return len(found[0].split()) if found else 0
+
+
+def _unwrap(words: list[str], depth: int) -> Iterator[list[str]]:
+    while words and _BEFORE_PROGRAM.fullmatch(words[0]):
+        words = words[1:]
+    if not words:
+        return
+    inner = _find_launched(words)
+    if not inner or depth > _MAX_DEPTH:
+        yield words
+    elif _match_start(_TAKES_SCRIPT, words) and re.search(r"[\s;]", inner[0]):
+        yield from list_commands(inner[0], depth + 1)
+    else:
+        yield from _unwrap(inner, depth + 1)
+
+
+def _find_launched(words: list[str]) -> list[str]:
+    """Return the command that a launcher starts, or nothing if the program is none."""
+    if _is_preparation(words) or _match_start(_INLINE_CODE, words):
+        return []
+    if _match_start("su|runuser", words) and "-c" in words:
+        return words[words.index("-c") + 1 :][:1]  # The user may come before or after it.
+    for launcher in _LAUNCHERS:
+        if length := _match_start(launcher.pattern, words):
+            rest = _skip_options(words[length:], launcher)
+            # Without a command, the operand is what runs, as in `docker run IMAGE`.
+            return _skip_options(rest[launcher.operands :], launcher) or rest
+    return []
+
+
+def _skip_options(words: list[str], launcher: _Launcher) -> list[str]:
+    while words and words[0].startswith("-"):
+        has_value = words[0] in launcher.options.split()
+        words = words[2:] if has_value else words[1:]
+    return words
