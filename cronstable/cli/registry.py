@@ -31,6 +31,7 @@ class Subcommand(NamedTuple):
 
     ``--help`` lists the commands of a task in the order of ``place``. A command that was added after 2.0 is
     ``replaceable``: a third-party plugin may already use its name, so that plugin's command takes precedence.
+    With ``ends_by_sigint``, Ctrl-C ends the process by that signal. A shell leaves a loop only then.
     """
 
     task: Task
@@ -38,6 +39,7 @@ class Subcommand(NamedTuple):
     help: str
     target: str
     replaceable: bool = False
+    ends_by_sigint: bool = False
 
 
 _LOCAL_COMMANDS: Final = {

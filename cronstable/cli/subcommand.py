@@ -5,16 +5,35 @@ from __future__ import annotations
 import difflib
 import os
 import pkgutil
+import signal
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
 
 import click
 
 from cronstable.cli.registry import list_commands
 
+INTERRUPTED: Final = 130
+
 
 def invoke(name: str, arguments: Sequence[str]) -> int:
     """Run the subcommand ``name`` and return its exit code. For an unknown name, suggest a similar one."""
+    try:
+        code = _find_and_run(name, arguments)
+    except KeyboardInterrupt:
+        code = INTERRUPTED
+    command = list_commands().get(name)
+    if code == INTERRUPTED and command is not None and command.ends_by_sigint:
+        with suppress(OSError):  # The reader may have been interrupted too.
+            sys.stdout.flush()
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGINT)
+    return code
+
+
+def _find_and_run(name: str, arguments: Sequence[str]) -> int:
     builtin = list_commands()
     if name in builtin and not builtin[name].replaceable:
         return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
@@ -51,7 +70,7 @@ def _run(command: object, name: str, arguments: Sequence[str]) -> int:
     except click.exceptions.Exit as stop:
         return stop.exit_code
     except click.Abort:
-        return 130
+        return INTERRUPTED
     except click.ClickException as error:
         error.show(sys.stderr)
         return error.exit_code

@@ -38,7 +38,7 @@ def check_body(body: Body, content_type: str, secrets: tuple[str, ...]) -> tuple
     except InvalidSettings as error:
         return tuple(error.problems)
     problems = list(dict.fromkeys(check_variables(body, _find_syntax(content_type), environment)))
-    if _find_charset(body, content_type) is None:
+    if find_body_charset(body, content_type) is None:
         message = "the declared charset is unknown, so the body is sent as UTF-8"
         problems.append(Problem(("body",), message, Severity.ADVISORY, hint=_USE_UTF8))
     for name in sorted(meta.find_undeclared_variables(tree).difference(VARIABLES)):
@@ -56,7 +56,7 @@ def check_body(body: Body, content_type: str, secrets: tuple[str, ...]) -> tuple
 def _check_fixed_text(body: Body, content_type: str) -> Iterator[Problem]:
     text, syntax = body.restore(body.source), _find_syntax(content_type)
     try:
-        _encode(text, syntax, _find_charset(body, content_type) or "utf-8")
+        _encode(text, syntax, find_body_charset(body, content_type) or "utf-8")
     except UnicodeError:
         yield Problem(("body",), _NOT_ENCODABLE, Severity.ADVISORY, hint=f"every run fails until you {_USE_UTF8}")
     if syntax == "json" and text.strip():
@@ -68,7 +68,7 @@ def _check_fixed_text(body: Body, content_type: str) -> Iterator[Problem]:
 
 def render_body(body: Body, content_type: str, request: StartRequest, secrets: Mapping[str, str]) -> bytes:
     """Return the body, or raise ``StartRefused``. Values are escaped for JSON, forms and XML, and JSON is checked."""
-    syntax, charset = _find_syntax(content_type), _find_charset(body, content_type) or "utf-8"
+    syntax, charset = _find_syntax(content_type), find_body_charset(body, content_type) or "utf-8"
     try:
         text = _compile(body, syntax, charset).render(
             name=request.occurrence.job,
@@ -96,7 +96,8 @@ def _encode(text: str, syntax: Syntax, charset: str) -> bytes:
     return text.encode(charset, "xmlcharrefreplace" if syntax == "xml" else "strict")
 
 
-def _find_charset(body: Body, content_type: str) -> str | None:
+def find_body_charset(body: Body, content_type: str) -> str | None:
+    """Return the charset that the media type or the body declares, or None if it is unknown."""
     return find_charset(content_type, body.restore(body.source[:200]).encode("ascii", "replace"))
 
 

@@ -33,6 +33,7 @@ from cronstable.api import (
 from cronstable_builtin.http.answer import copy_answer
 from cronstable_builtin.http.body import render_body
 from cronstable_builtin.http.connections import Connections
+from cronstable_builtin.http.preview import format_request
 from cronstable_builtin.http.settings import HEADER_VALUE, NEEDS_HTTPS, NOT_A_URL, HttpSettings, find_server
 
 
@@ -85,6 +86,11 @@ class HttpRunner:
             self._headers["content-type"] = settings.content_type
             self._content = render_body(settings.body, settings.content_type, request, secrets)
         return key
+
+    async def preview(self, request: StartRequest) -> str:
+        """Return the request as text without secrets, and send nothing. Raise ``StartRefused`` as a start would."""
+        await self.start(request)
+        return format_request(self._settings, self._url, self._headers, request)
 
     def _list_hidden(self) -> Iterator[str]:
         """Yield the strings to mask in the answer. Ordinary words of a non-secret URL or header stay visible."""

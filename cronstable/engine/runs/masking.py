@@ -125,7 +125,7 @@ class Secrets:
         if job is not None:
             values += _select_secrets(job.options.environment)
         if job is not None and job.runner is not None:
-            values += _select_secrets(_find_runner_variables(job.options.raw.get(job.runner)))
+            values += _select_secrets(find_runner_variables(job.options.raw.get(job.runner)))
         return values
 
     def _find_file(self, file: _File) -> _SecretFile:
@@ -251,7 +251,7 @@ def _list_given_secrets(request: RunRequest) -> list[str]:
     return [*(variables[name] for name in declared if name in variables), *_select_secrets(others)]
 
 
-def _find_runner_variables(value: object, *, is_env: bool = False) -> Iterator[tuple[str, str]]:
+def find_runner_variables(value: object, *, is_env: bool = False) -> Iterator[tuple[str, str]]:
     """Yield the variables in each ``env`` or ``environment`` of a runner's section, as a mapping or as a list."""
     if isinstance(value, list | tuple):
         for entry in value:
@@ -261,13 +261,13 @@ def _find_runner_variables(value: object, *, is_env: bool = False) -> Iterator[t
                 name, _, text = entry.partition("=")
                 yield name, text
             else:
-                yield from _find_runner_variables(entry)
+                yield from find_runner_variables(entry)
     elif isinstance(value, Mapping):
         for key, child in value.items():
             if is_env and isinstance(child, str | int):
                 yield str(key), str(child)
             else:
-                yield from _find_runner_variables(child, is_env=key in ("env", "environment"))
+                yield from find_runner_variables(child, is_env=key in ("env", "environment"))
 
 
 def _read_file(path: str, is_env_file: bool) -> list[str]:
