@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from cronstable.model.clock import Instant, Seconds
 from cronstable_builtin.simulator.clocks import NodeClock
-from cronstable_builtin.simulator.engine import Engine, Fiber, Send, Steps
+from cronstable_builtin.simulator.engine import Engine, Fiber, Send, Signal, Steps
 from cronstable_builtin.simulator.faults import FaultType
 from cronstable_builtin.simulator.rng import TimedRng
 
@@ -24,15 +24,18 @@ class Node:
         self.pauses: list[FaultType] = []
         self.process: DaemonProcess | None = None
         self._stepped = 0.0
+        self.clock_stepped = Signal()
         self._postponed: list[Callable[[], None]] = []
 
     def step_clock(self, seconds: Seconds) -> None:
         self.clock.step(seconds)
         self._stepped += seconds
+        self.clock_stepped.set()
 
     def sync_clock(self) -> None:
         """Correct the wall clock as NTP would, but keep the steps of faults that are still active."""
         self.clock.step(self._stepped - self.clock.measure_error(self.engine.at))
+        self.clock_stepped.set()
 
     @property
     def stopped(self) -> bool:

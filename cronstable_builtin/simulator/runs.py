@@ -20,7 +20,6 @@ from cronstable.engine.retry.rules import sequence as retry
 from cronstable.engine.retry.rules.sequence import GateAnswer, Relaunch, RetryEvent, RetrySequence
 from cronstable.engine.runs.launcher import HeldClaim
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE, Enqueue, QueueFull, Replace, SkipOverlap, decide_overlap
-from cronstable.engine.schedule.scheduler import MAX_SLEEP
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
@@ -35,6 +34,8 @@ from cronstable_builtin.simulator.lease import SimLease
 from cronstable_builtin.simulator.node import DaemonProcess
 from cronstable_builtin.simulator.world import World
 
+MAX_SLEEP: Seconds = 60.0
+"""The daemon looks for a step of the clock more often. That is slow to simulate, so here the step ends the sleep."""
 SMALLEST_STEP = 0.01
 """A smaller difference between the two clocks comes from rounding."""
 RETRY_IDLE_SLEEP = 3600.0
@@ -159,7 +160,7 @@ class SimScheduler:
             ahead, self._passed_until = self._due_queue.next_at, now.wall
             wall = self._process.now().wall
             delay = MAX_SLEEP if ahead is None else min(ahead - wall, MAX_SLEEP)
-            yield from pause(self._node, max(0.001, delay))
+            yield from pause(self._node, max(0.001, delay), self._node.clock_stepped)
 
     def _launch_due(self, due: DueOccurrence) -> None:
         job, at = due.job, due.scheduled_at

@@ -28,7 +28,7 @@ from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.results import stands_for
 from cronstable.model.runs import RunKey
 
-MAX_SLEEP: Final[Seconds] = 60.0
+MAX_SLEEP: Final[Seconds] = 5.0
 """The longest single sleep. The event loop's clock may stop while the machine is suspended."""
 
 

@@ -19,7 +19,7 @@ from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.missed.downtime import Downtime
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
-from cronstable.engine.occurrences.due import BACKWARD_LIMIT, DueOccurrence, DueQueue, Missed
+from cronstable.engine.occurrences.due import BACKWARD_LIMIT, REPLAY_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable.engine.schedule.early import EarlyStarts
 from cronstable.engine.scope import JobScopes
 from cronstable.model.attempt import Attempt, Cause
@@ -31,14 +31,15 @@ LAUNCH_BATCH_SIZE = 16
 """The number of attempts after which the scheduler yields to the event loop."""
 MAX_BUSY_STEP: Seconds = 1.0
 """The most that one batch of attempts counts as work. A longer time means that the daemon was suspended."""
-MAX_SLEEP: Seconds = 60.0
+MAX_SLEEP: Seconds = REPLAY_LIMIT / 2
+"""A sleep notices neither a suspend nor a step of the clock. What comes due just after one must still be in time."""
 CLOCK_STEP_THRESHOLD: Seconds = 1.0
 """A wall clock that moves this far against the boot clock is logged as stepped."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Scheduler:
-    """Passes due occurrences to the dispatcher, then sleeps until the next one is due, for at most a minute."""
+    """Passes due occurrences to the dispatcher, then sleeps until the next one is due, for at most ``MAX_SLEEP``."""
 
     _current: Current
     _gate: Gate

@@ -565,7 +565,7 @@ async def test_the_gap_row_of_a_fast_clock_hides_no_later_gap(cause):
         await w.wait_until(1201)
         if cause == "downtime":
             await node.stop()
-        w.clock.step_wall(3000)
+        w.clock.step_wall(3030)
         node = await w.start() if cause == "downtime" else node
         await anyio.sleep(61)
         assert list_times(w) == [0, 600, 1200]
