@@ -15,6 +15,7 @@ from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.scan.inherited import InheritedRetries
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_run
 from cronstable.model.runs import Outcome, RunRecord
 
 
@@ -53,7 +54,9 @@ class RunEnding:
         try:
             return call()
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
-            self._log.exception("job %s: cannot %s of run %s", job.name, action, record.key.run_id)
+            self._log.exception(
+                "job %s: cannot %s of run %s", job.name, action, record.key.run_id, extra=about_run(record.key)
+            )
             # The error's text is left out, because it may hold a secret.
             cause = f"internal error in cronstable: cannot {action} ({type(error).__name__})"
             reason = f"{cause}; the run's outcome was {record.outcome}"

@@ -15,6 +15,7 @@ from cronstable.engine.reporting.alerts import Alerts
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import OVERLAP_SKIPS, DecisionRecord, Reason
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_run
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.system.bounded_dict import BoundedDict
@@ -56,5 +57,7 @@ class StuckRuns(RunObserver):
 
     def _report(self, job: Job, stuck: RunRecord) -> None:
         self._reported[stuck.key.run_id] = None
-        self._log.warning("job %s: run %s is stuck: %s", job.name, stuck.key.run_id, stuck.skip_detail)
+        self._log.warning(
+            "job %s: run %s is stuck: %s", job.name, stuck.key.run_id, stuck.skip_detail, extra=about_run(stuck.key)
+        )
         self._alerts.count_missed(job, stuck, 1)

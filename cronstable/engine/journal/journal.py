@@ -16,6 +16,7 @@ from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import RULE_SKIPS, SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_result
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN}
@@ -64,9 +65,15 @@ class Journal:
         if decision.verdict is Verdict.SKIP and not provisional:
             words = str(decision.evidence.get("detail", "")) if decision.reason in DETAILED_SKIPS else ""
             detail = words or ", ".join(f"{k}={v}" for k, v in decision.evidence.items() if v != "")
-            self._log.info("job %s: skipped (%s)%s", job.name, decision.reason, f": {detail}" if detail else "")
             key = RunKey("", job.name, scheduled_at, rerun)
             row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value)
+            self._log.info(
+                "job %s: skipped (%s)%s",
+                job.name,
+                decision.reason,
+                f": {detail}" if detail else "",
+                extra=about_result(row),
+            )
             self.add_row(replace(row, skip_detail=words) if words else row)
 
     def record_gap(
@@ -94,7 +101,11 @@ class Journal:
         """Replace the row of an interrupted or lost run by its real result. The run is not counted again."""
         if record.key.job in self._current.jobs:
             self._log.info(
-                "job %s: run %s has a result after all: %s", record.key.job, record.key.run_id, record.outcome
+                "job %s: run %s has a result after all: %s",
+                record.key.job,
+                record.key.run_id,
+                record.outcome,
+                extra=about_result(record),
             )
             self.recent.merge(record.key.job, [record])
             self.publish_row(record)

@@ -28,6 +28,7 @@ from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_run
 from cronstable.model.open_run import OpenRun, needs_repeat
 from cronstable.model.renames import restore_name
 from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RowKind, RunRecord
@@ -123,7 +124,13 @@ class DurableRuns(RunObserver):
     def prepare_adoption(self, job: Job, found: OpenRun, registry: Registry) -> Adoption:
         """Return another daemon's run for the launcher to adopt. The store and the engine are asked about it later."""
         job = restore_name(job, found.key.job)
-        self._log.info("job %s: following run %s, which %s started", job.name, found.key.run_id, found.node)
+        self._log.info(
+            "job %s: following run %s, which %s started",
+            job.name,
+            found.key.run_id,
+            found.node,
+            extra=about_run(found.key),
+        )
         variables = build_variables(job, found.key, self._current.node, found.first_run_id, None)
         request = RunRequest(found.key, job, variables=variables, first_run_id=found.first_run_id)
         run = DurableRun(request, registry, found.node)
@@ -155,7 +162,13 @@ class DurableRuns(RunObserver):
         try:
             remote = await self._remote.prepare(request)
         except PluginError as error:
-            self._log.error("job %s: run %s cannot be followed: %s", request.job.name, request.key.run_id, error)
+            self._log.error(
+                "job %s: run %s cannot be followed: %s",
+                request.job.name,
+                request.key.run_id,
+                error,
+                extra=about_run(request.key),
+            )
             return None
         record = await remote.resume(handle, started_at, is_enforced=self._runners.enforces_timeout(request.job))
         # The run may be going on in another node's engine, so a failure would be a guess.
@@ -178,7 +191,9 @@ class DurableRuns(RunObserver):
             del self.active[run.id]
         if run.is_abandoned:
             return self._describe_abandoned(run)
-        self._log.info("job %s: run %s is left to the next daemon", run.request.job.name, run.id)
+        self._log.info(
+            "job %s: run %s is left to the next daemon", run.request.job.name, run.id, extra=about_run(run.request.key)
+        )
         if self._current.stopping and (listed := self._lists.get_own(run.id)) is not None:
             self._lists.add(replace(listed, left=True))
         else:

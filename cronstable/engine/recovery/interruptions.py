@@ -26,6 +26,7 @@ from cronstable.engine.state.run_lists import RunLists, StoredList
 from cronstable.engine.state.winners import Winners, make_repeat_key, make_reported_key
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
+from cronstable.model.log_fields import about_result
 from cronstable.model.open_run import Fate, OpenRun, needs_repeat
 from cronstable.model.renames import restore_name
 from cronstable.model.runs import Outcome, RunKey, RunRecord
@@ -324,7 +325,9 @@ class Interruptions:
     def _record(self, record: RunRecord) -> None:
         """Log an interruption, and add its row and its archived output to the history."""
         key, policy = record.key, self._state.policy
-        self._log.warning("job %s: run %s on %s: %s", key.job, key.run_id, record.node, record.fail_reason)
+        self._log.warning(
+            "job %s: run %s on %s: %s", key.job, key.run_id, record.node, record.fail_reason, extra=about_result(record)
+        )
         if key.run_id in self._presumed:
             self._presumed.remove(key.run_id)
             self._journal.publish_row(record)

@@ -23,6 +23,7 @@ from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
+from cronstable.model.log_fields import about_run
 from cronstable.model.open_run import OpenRun
 from cronstable.model.policies import ConcurrencyPolicy
 from cronstable.model.runs import RunKey, RunRecord
@@ -94,7 +95,9 @@ class ManualRuns(RunObserver):
             return
         self._entries[key] = entry
         if (job := self._current.find_job(run.key.job)) is None:
-            self._log.warning("job %s: run %s cannot be followed: no such job", run.key.job, run.key.run_id)
+            self._log.warning(
+                "job %s: run %s cannot be followed: no such job", run.key.job, run.key.run_id, extra=about_run(run.key)
+            )
             self._remove(run.key.run_id)
         elif self._runners.is_durable(job):
             self._launcher.adopt(self._durable_runs.prepare_adoption(job, run, self))

@@ -24,6 +24,7 @@ from cronstable.engine.runs.supervisor import RunSupervisor
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_run
 from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import EXECUTION_TIMEOUT, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
@@ -115,7 +116,11 @@ class Survivors:
         live = LiveRun(run.key, process[0], self._clock.now().wall if run.started_at is None else run.started_at)
         if not self._current.stopping:
             self._log.warning(
-                "job %s: run %s outlived its daemon and is still running (pid %d)", job.name, run_id, live.pid
+                "job %s: run %s outlived its daemon and is still running (pid %d)",
+                job.name,
+                run_id,
+                live.pid,
+                extra=about_run(run.key),
             )
             self._following[run_id] = anyio.CancelScope()
             request = RunRequest(run.key, job)

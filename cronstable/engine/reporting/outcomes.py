@@ -27,6 +27,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import describe_unended
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
 from cronstable.model.job import Job, Json, get_alert_policy
+from cronstable.model.log_fields import about_run
 from cronstable.model.open_run import is_repeated_from_memory, needs_repeat
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.notifier import Report
@@ -91,7 +92,13 @@ class Outcomes(RunObserver):
         """Report a failure that another daemon has stored, unless this daemon has reported it before."""
         run_id = record.key.run_id
         if self.take(run_id):
-            self._log.info("job %s: run %s failed on %s, which may not have said so", job.name, run_id, record.node)
+            self._log.info(
+                "job %s: run %s failed on %s, which may not have said so",
+                job.name,
+                run_id,
+                record.node,
+                extra=about_run(record.key),
+            )
             is_final = not (will_retry or GIVEN_UP + run_id in self._taken)
             self._publish(job, record, select_hooks(record.outcome, will_retry=not is_final))
 
@@ -176,7 +183,12 @@ class Outcomes(RunObserver):
         if before is not None:
             await before.wait()
         if is_reported:
-            self._log.info("job %s: run %s was already reported as interrupted", job.name, record.key.run_id)
+            self._log.info(
+                "job %s: run %s was already reported as interrupted",
+                job.name,
+                record.key.run_id,
+                extra=about_run(record.key),
+            )
             self._outbox.acknowledge(record, recipients)
         else:
             self._notify(reports, recipients)
@@ -283,7 +295,12 @@ class Outcomes(RunObserver):
             await before.wait()
         job = self._current.jobs.get(name)
         if job is None and not is_reported:
-            self._log.warning("job %s: the failure of run %s is not reported: no such job", name, record.key.run_id)
+            self._log.warning(
+                "job %s: the failure of run %s is not reported: no such job",
+                name,
+                record.key.run_id,
+                extra=about_run(record.key),
+            )
         sent = set() if job is None or is_reported else self._resend(job, record, recipients, rows or ())
         self._outbox.acknowledge(record, recipients - sent)
         turn.set()
@@ -294,7 +311,13 @@ class Outcomes(RunObserver):
         self, job: Job, record: RunRecord, recipients: set[Recipient], rows: Sequence[RunRecord]
     ) -> set[Recipient]:
         """Queue inherited reports for the ``recipients`` that the job still has, and return those."""
-        self._log.info("job %s: reporting the failure of run %s for %s", job.name, record.key.run_id, record.node)
+        self._log.info(
+            "job %s: reporting the failure of run %s for %s",
+            job.name,
+            record.key.run_id,
+            record.node,
+            extra=about_run(record.key),
+        )
         sent: set[Recipient] = set()
         for event in FAILURE_EVENTS:
             report = Report(event, job, record, self._current.hostname)

@@ -15,15 +15,17 @@ import anyio
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from cronstable.engine.journal.capture import LineSink
+from cronstable.engine.journal.capture import LineBatch, LineSink
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest
 from cronstable.engine.runs.helper_starts import HelperStarts
+from cronstable.engine.runs.line_relay import LineRelay
 from cronstable.engine.runs.masking import MaskedRelay, Secrets
 from cronstable.engine.runs.prepare import add_date, needs_lookups, prepare
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.log_fields import about_run
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
@@ -59,6 +61,8 @@ class RunTools(Struct, frozen=True):
     streams: Sequence[StandardStream]
     on_stuck: OnStuck
     helper_starts: HelperStarts = field(default_factory=HelperStarts)
+    render_uncaptured: Callable[[LineBatch], str] | None = None
+    """Formats the output that a job does not capture. With None, that output stays as it is."""
 
 
 class _CancelledBeforeSpawn(Exception):
@@ -81,7 +85,7 @@ async def run_command(
         permit()
 
     def fail_launch(error: str) -> RunVerdict:
-        tools.log.error("job %s: launch failed: %s", job.name, error)
+        tools.log.error("job %s: launch failed: %s", job.name, error, extra=about_run(request.key))
         return supervisor.judge(RunEnd(LAUNCH_FAILED), f"launch failed: {error}")
 
     runner = CommandRunner(request, tools, before_spawn, lambda pid, at: on_started(LiveRun(request.key, pid, at)))
@@ -131,7 +135,7 @@ class CommandRunner(GroupRunner):
         self._process: Process | None = None
         self._piped: list[Stream] = []
         self._relayed: dict[Stream, StandardStream] = {}
-        self._masked: dict[Stream, MaskedRelay] = {}
+        self._masked: dict[Stream, MaskedRelay | LineRelay] = {}
         self._is_starting = False
         self.started: Instant | None = None
         self.awaited: str | None = None
@@ -202,7 +206,13 @@ class CommandRunner(GroupRunner):
             return
         name, limit = self._job.name, START_TIMEOUT if self._job.options.execution_timeout is None else math.inf
         with self._tools.helper_starts.count_hung(name, awaited):
-            self._log.warning("job %s: the start waits for an answer from %s (run %s)", name, awaited, self._run_id)
+            self._log.warning(
+                "job %s: the start waits for an answer from %s (run %s)",
+                name,
+                awaited,
+                self._run_id,
+                extra=about_run(self._request.key),
+            )
             if (awaited := await self._wait_started(process, limit - QUICK_START - SLOW_START)) is not None:
                 raise SpawnFailed(f"no answer within {limit:g} s from {awaited}")
 
@@ -224,20 +234,33 @@ class CommandRunner(GroupRunner):
     def _choose_pipes(self, spec: SpawnSpec) -> SpawnSpec:
         """Give the command a pipe for each captured stream, and in place of a stream of the daemon that has a fault.
 
-        A job with secret parameters inherits no stream, so that all its output is masked.
+        A stream whose output must be masked or formatted is not inherited either.
         """
         self._piped = ["stdout"] if spec.capture_stdout else []
         if spec.capture_stderr:
             self._piped.append("stderr")
-        has_secrets = bool(self._job.options.secret_params)
-        for stream in self._tools.streams:
-            if stream.name not in self._piped and (has_secrets or not stream.may_inherit()):
+        streams = {stream.name: stream for stream in self._tools.streams}
+        for stream in streams.values():
+            if stream.name in self._piped:
+                continue
+            relay = self._make_relay(stream.name)
+            if relay is not None or not stream.may_inherit():
                 self._piped.append(stream.name)
-                self._relayed[stream.name] = stream
-                if has_secrets:
-                    self._masked[stream.name] = MaskedRelay(self._tools.secrets.open(self._request))
+                # Formatted lines name their stream. On stderr, many of them would crowd out the daemon's messages.
+                self._relayed[stream.name] = streams["stdout"] if isinstance(relay, LineRelay) else stream
+                if relay is not None:
+                    self._masked[stream.name] = relay
                 spec = replace(spec, capture_stdout="stdout" in self._piped, capture_stderr="stderr" in self._piped)
         return spec
+
+    def _make_relay(self, stream: Stream) -> MaskedRelay | LineRelay | None:
+        """Return what converts a stream that is not captured, or None if its bytes may pass unchanged."""
+        tools, request = self._tools, self._request
+        if tools.render_uncaptured is not None:
+            return LineRelay(request, stream, tools.secrets.open(request), tools.render_uncaptured, tools.clock)
+        if self._job.options.secret_params:
+            return MaskedRelay(tools.secrets.open(request))
+        return None
 
     async def _relay(self, write: WriteOutput, stream: Stream, data: bytes) -> None:
         """Pass output that the job does not capture to the daemon's stream, without a prefix."""
@@ -271,7 +294,13 @@ class CommandRunner(GroupRunner):
             try:
                 process.renice(NICE[priority])
             except OSError as error:
-                self._tools.log.warning("job %s: priority %s was not set: %s", self._job.name, priority, error.strerror)
+                self._tools.log.warning(
+                    "job %s: priority %s was not set: %s",
+                    self._job.name,
+                    priority,
+                    error.strerror,
+                    extra=about_run(self._request.key),
+                )
 
     async def _wait_and_copy(self, process: Process, streams: list[Stream], write: WriteOutput) -> int | None:
         async with anyio.create_task_group() as readers:
@@ -305,6 +334,7 @@ class CommandRunner(GroupRunner):
                     "job %s: a background program is still running, and its further output is discarded (run %s)",
                     self._job.name,
                     self._run_id,
+                    extra=about_run(self._request.key),
                 )
 
 

@@ -11,6 +11,7 @@ import anyio
 from cronstable.engine.journal.request import START_TIMEOUT, RunRequest
 from cronstable.engine.runs.masking import Secrets
 from cronstable.model.clock import Seconds
+from cronstable.model.log_fields import about_run
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import (
     Occurrence,
@@ -156,5 +157,7 @@ class GuardedRunner:
             self._warned = True
             job, message = self._run.job, "job %s: %s is unavailable, trying again: %s (run %s)"
             reason = await self._secrets.open(self._run).apply_to_error(_describe(error))
-            self._host.log.warning(message, job.name, job.runner, reason, self._run.key.run_id)
+            self._host.log.warning(
+                message, job.name, job.runner, reason, self._run.key.run_id, extra=about_run(self._run.key)
+            )
         await self._host.clock.sleep(RETRY_DELAY)

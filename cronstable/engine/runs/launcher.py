@@ -36,6 +36,7 @@ from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_result, about_run
 from cronstable.model.runs import LAUNCH_FAILED, REPLACED, LiveRun, Outcome, Params, RowKind, RunRecord
 from cronstable.plugin.contract.system import Ids
 from cronstable.system.bounded_dict import BoundedDict
@@ -282,7 +283,13 @@ class Launcher:
     def _make_error_record(self, active: ActiveRun, error: Exception) -> RunRecord:
         """Log an internal error, and build the run's record: a failure before the start, and ``unknown`` after it."""
         key = active.key
-        self._log.error("job %s: the run failed with an internal error (run %s)", key.job, key.run_id, exc_info=error)
+        self._log.error(
+            "job %s: the run failed with an internal error (run %s)",
+            key.job,
+            key.run_id,
+            exc_info=error,
+            extra=about_run(key),
+        )
         # The error's text is left out, because it may hold a secret.
         now, reason = self._clock.now().wall, f"internal error in cronstable: {type(error).__name__}"
         if active.run is None:
@@ -293,11 +300,18 @@ class Launcher:
     def _log_result(self, record: RunRecord) -> None:
         name, run = record.key.job, record.key.run_id
         if record.outcome is Outcome.FAILURE:
-            self._log.warning("job %s: failed: %s (run %s)", name, record.fail_text, run)
+            self._log.warning("job %s: failed: %s (run %s)", name, record.fail_text, run, extra=about_result(record))
         elif record.outcome is Outcome.UNKNOWN:
-            self._log.warning("job %s: %s (run %s)", name, record.fail_text, run)
+            self._log.warning("job %s: %s (run %s)", name, record.fail_text, run, extra=about_result(record))
         else:
-            self._log.info("job %s: %s in %.3f s (run %s)", name, record.outcome, record.duration or 0.0, run)
+            self._log.info(
+                "job %s: %s in %.3f s (run %s)",
+                name,
+                record.outcome,
+                record.duration or 0.0,
+                run,
+                extra=about_result(record),
+            )
 
 
 def judge_cancellation(active: ActiveRun, record: RunRecord) -> RunRecord:

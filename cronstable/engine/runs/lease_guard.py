@@ -16,6 +16,7 @@ from cronstable.engine.runs.rules.lease_loss import TerminationTimes, plan_termi
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_run
 from cronstable.model.policies import ClusterPolicy, OnLeaseLost
 from cronstable.model.runs import INTERRUPTED, LiveRun, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import EventWakeup
@@ -35,6 +36,7 @@ _NOT_LOST = frozenset({Reason.GATE_ERROR, Reason.STOPPING, Reason.MANAGER_ABSENT
 
 
 class _GuardedRun(Struct):
+    key: RunKey
     job: Job
     mode: OnLeaseLost
     deadline: float | None
@@ -75,7 +77,9 @@ class LeaseGuard(RunObserver):
         if mode is OnLeaseLost.CONTINUE or key.trigger is Trigger.MANUAL:
             return
         self._refresh_deadline()
-        self._runs[key.run_id] = _GuardedRun(job, mode, default_deadline if self._deadline is None else self._deadline)
+        self._runs[key.run_id] = _GuardedRun(
+            key, job, mode, default_deadline if self._deadline is None else self._deadline
+        )
         self.wake()
 
     def must_end_before_release(self, run_id: str) -> bool:
@@ -162,5 +166,7 @@ class LeaseGuard(RunObserver):
         if guarded.ending:
             return
         guarded.ending = True
-        self._log.warning("job %s: ended, because %s (run %s)", guarded.job.name, why, run_id)
+        self._log.warning(
+            "job %s: ended, because %s (run %s)", guarded.job.name, why, run_id, extra=about_run(guarded.key)
+        )
         self._active.end(guarded.job.name, run_id, f"{INTERRUPTED}: {why}", grace=grace)

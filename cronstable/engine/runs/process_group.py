@@ -12,6 +12,7 @@ import anyio
 from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.supervisor import MAX_SLEEP
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.log_fields import about_run
 from cronstable.model.runs import RunKey
 from cronstable.plugin.contract.runner import Occurrence
 from cronstable.process.process_tree import ProcessTree, kill, terminate, wait_until_gone
@@ -112,6 +113,7 @@ class GroupRunner:
             self._job.name,
             SIGKILL_TIMEOUT,
             ", ".join(map(str, (await tree.search() or [])[:MAX_SHOWN_PIDS])) or "unknown",
+            extra=about_run(self._request.key),
         )
         self._on_stuck(self._request.key, self._clock.now().wall)
         while await tree.search() != []:

@@ -18,6 +18,7 @@ from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.rules.outcome import find_fail_reason
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.log_fields import about_run
 from cronstable.model.output import WITHHELD, needs_raw_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord
@@ -208,7 +209,13 @@ class RunSupervisor:
                     format_count(capture.overlong, "line"),
                     stream,
                     self._options.max_line_length,
+                    extra=about_run(self._request.key),
                 )
         if self._mask.unreadable and self._lines:
             name = self._request.job.name
-            self._log.warning("job %s: only this log gets the output: %s cannot be read", name, self._mask.unreadable)
+            self._log.warning(
+                "job %s: only this log gets the output: %s cannot be read",
+                name,
+                self._mask.unreadable,
+                extra=about_run(self._request.key),
+            )

@@ -23,6 +23,7 @@ def test_a_record_is_one_line_with_utc_time_level_logger_and_message() -> None:
         "level": "warning",
         "logger": "cronstable",
         "message": "job ä:\nfailed",
+        "job": "ä",
     }
 
 
@@ -40,6 +41,7 @@ def test_each_line_of_output_is_an_object_and_has_no_prefix() -> None:
     batch = LineBatch(KEY, "stdout", "[a stdout] ", 7, ["one", 'two "\ufffd'], 1_800_000_000.0)
     lines = [json.loads(line) for line in format_json_lines(batch).splitlines()]
     head = {"time": "2027-01-15T08:00:00.000Z", "job": "a", "run_id": "r1", "attempt": 2, "stream": "stdout"}
+    head["scheduled_at"] = "1970-01-01T00:01:00Z"
     assert lines == [{**head, "number": 7, "line": "one"}, {**head, "number": 8, "line": 'two "\ufffd'}]
 
 

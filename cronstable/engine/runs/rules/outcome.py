@@ -11,8 +11,8 @@ from cronstable.model.job import Job, JobOptions
 from cronstable.model.open_run import needs_repeat
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
 
-STOP_EXIT_CODES: Final = frozenset({-2, -15, 128 + 2, 128 + 15})
-"""The exit codes of a process that SIGINT or SIGTERM has ended, and of a shell whose command they have ended."""
+STOP_EXIT_CODES: Final = frozenset({-2, -3, -15, 128 + 2, 128 + 3, 128 + 15})
+"""The exit codes of a process that a stop signal has ended, and of a shell whose command it has ended."""
 
 
 def find_fail_reason(
