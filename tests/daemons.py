@@ -340,6 +340,8 @@ class Node:
             reaper=_Reaper(frozenset, self.clock),
             stdout=Mock(congested=False, write=self.console.extend),
             render_output=LineBatch.format_text,
+            is_log_json=False,
+            instance_lock=None,
             streams=self.streams,
             supervisor=None,
             load=self.load,

@@ -7,12 +7,13 @@ import atexit
 import gc
 import io
 import os
-import signal
 import sys
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
+from cronstable.cli.refusal import print_refusal
 from cronstable.cli.registry import COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE, Task, list_commands
+from cronstable.system.signals import handle_early_signals
 
 LOG_FORMATS: Final = ("text", "json")
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
@@ -123,39 +124,40 @@ def _run_options(options: argparse.Namespace) -> int:
 
         print(__version__)
         return OK
-    if options.log_level.lower() not in LEVELS:
-        print(f"cronstable: unknown log level {options.log_level!r}; one of: {', '.join(LEVELS)}", file=sys.stderr)
-        return USAGE
     log_format = options.log_format or os.environ.get("CRONSTABLE_LOG_FORMAT") or "text"
     if log_format not in LOG_FORMATS:
         print(f"cronstable: unknown log format {log_format!r}; one of: {', '.join(LOG_FORMATS)}", file=sys.stderr)
         return USAGE
+    is_check = options.validate_config or options.job_set_id
+    as_json = log_format == "json" and not is_check
+    if options.log_level.lower() not in LEVELS:
+        print_refusal(f"unknown log level {options.log_level!r}; one of: {', '.join(LEVELS)}", as_json=as_json)
+        return USAGE
     try:
         grace = _parse_grace(options.shutdown_grace or os.environ.get("CRONSTABLE_SHUTDOWN_GRACE", ""))
     except ValueError:
-        print("cronstable: --shutdown-grace must be seconds or a length such as 90s or 1h30m", file=sys.stderr)
+        print_refusal("--shutdown-grace must be seconds or a length such as 90s or 1h30m", as_json=as_json)
         return USAGE
     path = options.config
     if path is None:
         if not os.path.exists(DEFAULT_CONFIG):
-            print(
-                f"cronstable: there is no {DEFAULT_CONFIG}; name a file or directory with -c, "
+            print_refusal(
+                f"there is no {DEFAULT_CONFIG}; name a file or directory with -c, "
                 "or write a starter with 'cronstable init'",
-                file=sys.stderr,
+                as_json=as_json,
             )
-            _build_parser().print_usage(sys.stderr)
+            if not as_json:
+                _build_parser().print_usage(sys.stderr)
             return FAILED
         path = DEFAULT_CONFIG
     # Loading creates little garbage. The daemon collects it once, when it has loaded.
     gc.set_threshold(1_000_000)
-    if options.validate_config or options.job_set_id:
+    if is_check:
         return _validate(path, options.format, print_id=options.job_set_id, offline=options.offline)
-    if hasattr(signal, "SIGHUP"):
-        # Ignore reload requests until the daemon installs its handler. The configuration is read next anyway.
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    from cronstable.cli.serve import DaemonOptions, serve
+    with handle_early_signals():
+        from cronstable.cli.serve import DaemonOptions, serve
 
-    return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace))
+        return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace))
 
 
 def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:

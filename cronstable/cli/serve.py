@@ -6,6 +6,8 @@ import gc
 import logging
 import os
 import socket
+import sys
+import traceback
 from collections.abc import Mapping
 from functools import partial
 from typing import cast
@@ -14,17 +16,22 @@ import anyio
 from msgspec import Struct
 
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings
+from cronstable.cli.refusal import print_refusal
 from cronstable.config import ClusterConfig, Config, LoadResult
-from cronstable.config.format import format_advisories
+from cronstable.config.format import finding_to_json, format_advisories, format_findings
 from cronstable.config.model import StateConfig
 from cronstable.config.shares import load_at_start
 from cronstable.daemon.assembly import assemble
 from cronstable.daemon.dependencies import Dependencies, Supervisor
 from cronstable.daemon.features import import_features
 from cronstable.daemon.host import Seams
-from cronstable.daemon.json_log import JsonFormatter, format_json_lines
+from cronstable.daemon.identity import list_daemon_names
+from cronstable.daemon.instance_lock import InstanceLock
+from cronstable.daemon.json_log import JsonFormatter, format_json_lines, format_json_message
+from cronstable.daemon.stray_output import print_as_json
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.model.clock import Seconds
+from cronstable.model.finding import Severity
 from cronstable.plugin.contract.election import Election, ElectionContext
 from cronstable.plugin.contract.host import Host, Service
 from cronstable.plugin.contract.notifier import Notifier
@@ -39,15 +46,18 @@ from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import PosixSpawner, clean_signal_state
 from cronstable.process.standard_stream import PosixStream
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng, read_monotonic
-from cronstable.system.console import Console, ConsoleHandler, hold_standard_descriptors
+from cronstable.system.console import Console, ConsoleHandler, format_plain_notice, hold_standard_descriptors
 from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
+from cronstable.system.machine_names import MachineNames
 from cronstable.system.node_files import StateDirectoryFiles
 from cronstable.system.node_lock import NodeLockFile
+from cronstable.system.signals import ignore_late_signals
 from cronstable.system.threads import ThreadLanes
 
 TEXT_LOG_FORMAT = "%(asctime)s %(levelname)s (%(name)s) %(message)s"
 _LOGGING_SOURCE_FILE = logging._srcfile
+_FINDING_LEVELS = {Severity.ERROR: logging.ERROR, Severity.ADVISORY: logging.WARNING, Severity.NOTE: logging.INFO}
 
 
 class DaemonOptions(Struct, frozen=True):
@@ -59,6 +69,11 @@ class DaemonOptions(Struct, frozen=True):
     log_format: str = "text"
     grace: Seconds | None = None
 
+    @property
+    def is_log_json(self) -> bool:
+        """True if every line on stdout and stderr must be JSON."""
+        return self.log_format == "json"
+
 
 def serve(options: DaemonOptions) -> int:
     """Run the daemon until it stops, and return the exit code."""
@@ -67,13 +82,36 @@ def serve(options: DaemonOptions) -> int:
     hold_standard_descriptors()
     keep_descriptors_from_children()
     clean_signal_state()
-    errors, output = Console(2), Console(1)
+    notice = partial(format_json_message, level=logging.WARNING) if options.is_log_json else format_plain_notice
+    output = Console(1, format_notice=notice)
+    errors = Console(2, format_notice=notice, after=output)
     log = _set_up_logging(errors, options)
     try:
+        if options.is_log_json:
+            return _serve_with_json(options, log, output, errors)
         return _serve(options, log, output, errors)
     finally:
         output.close()
         errors.close()
+
+
+def _serve_with_json(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
+    with print_as_json(output, errors):
+        try:
+            return _serve(options, log, output, errors)
+        except Exception:  # noqa: BLE001 - the interpreter would print the traceback as plain text
+            entry = format_json_message("the daemon has failed", logging.CRITICAL, exception=traceback.format_exc())
+            print(entry, file=sys.stderr)
+            return 1
+
+
+def _print_refused_config(result: LoadResult, options: DaemonOptions) -> None:
+    if not options.is_log_json:
+        print_findings(result, options.form)
+        return
+    for finding in result.findings:
+        text, level = format_findings([finding]), _FINDING_LEVELS[finding.severity]
+        print(format_json_message(text, level, finding=finding_to_json(finding)), file=sys.stderr)
 
 
 def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
@@ -82,7 +120,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
     load = create_loader(options.path, plugins)
     first = load_at_start(load, log.warning)
     if first.config is None:
-        print_findings(first, options.form)
+        _print_refused_config(first, options)
         return 1
     for advisory in format_advisories(first.findings):
         log.warning("%s", advisory)
@@ -93,7 +131,14 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
     clock, threads = SystemClock(), ThreadLanes()
     scanner = create_scanner(threads, clock)
     spawner = PosixSpawner(scanner)
-    render = format_json_lines if options.log_format == "json" else LineBatch.format_text
+    lock = InstanceLock(
+        list_names=partial(list_daemon_names, path=options.path, hostname=socket.gethostname(), environ=os.environ),
+        machine=MachineNames(),
+        service_uid=None if supervisor is None else os.geteuid(),
+        threads=threads,
+        clock=clock,
+        log=log,
+    )
     deps = Dependencies(
         seams=Seams(
             clock=clock,
@@ -115,7 +160,8 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         spawner=spawner,
         table=ProcTable(scanner),
         stdout=output,
-        render_output=render,
+        render_output=format_json_lines if options.is_log_json else LineBatch.format_text,
+        is_log_json=options.is_log_json,
         streams=(PosixStream("stdout", output, threads), PosixStream("stderr", errors, threads)),
         load=load,
         hostname=socket.gethostname(),
@@ -126,6 +172,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         environ=dict(os.environ),
         pid=os.getpid(),
         supervisor=supervisor,
+        instance_lock=lock if sys.platform == "linux" else None,
     )
     _tune_garbage_collector()
     return anyio.run(_run, first, first.config, deps)
@@ -179,12 +226,17 @@ def _tune_garbage_collector() -> None:
 
 
 async def _run(first: LoadResult, config: Config, deps: Dependencies) -> int:
-    return await assemble(first, config, deps).run()
+    if deps.instance_lock is not None and (refusal := await deps.instance_lock.acquire(config)):
+        print_refusal(refusal, as_json=deps.is_log_json)
+        return 1
+    code = await assemble(first, config, deps).run()
+    ignore_late_signals()
+    return code
 
 
 def _set_up_logging(errors: Console, options: DaemonOptions) -> logging.Logger:
     handler = ConsoleHandler(errors)
-    handler.setFormatter(JsonFormatter() if options.log_format == "json" else logging.Formatter(TEXT_LOG_FORMAT))
+    handler.setFormatter(JsonFormatter() if options.is_log_json else logging.Formatter(TEXT_LOG_FORMAT))
     logging.basicConfig(level=options.level, handlers=[handler], force=True)
     # Our formats do not show these fields, and collecting them costs time for every record.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False

@@ -89,6 +89,7 @@ class Config(Struct, frozen=True, dict=True):
     ``settings`` their parsed form for services.
     ``section_files`` names the file of each section. ``file_keys`` has the top-level keys of each file and its
     includes, with ``jobs`` only if there is a job. ``empty_files`` hold nothing but white space and comments.
+    ``job_variables`` has the name of each ``${VAR}`` in a job or in ``defaults``.
     """
 
     jobs: tuple[Job, ...]
@@ -105,6 +106,7 @@ class Config(Struct, frozen=True, dict=True):
     empty_files: Set[str] = frozenset()
     min_nodes: int = 0  # ``notify.minNodes``
     gaps: tuple[Gap, ...] = ()
+    job_variables: Set[str] = frozenset()
 
     def explain_unread_calendars(self) -> str | None:
         """Say which calendars hold their jobs back because a file has never answered, or return None."""

@@ -24,6 +24,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.printable import format_count
 from cronstable.plugin.contract.host import HostSnapshot
+from cronstable.system.signals import RELOAD_SIGNALS, STOP_SIGNALS
 
 RESTORE_TIMEOUT: Seconds = 5.0
 """How long the first decisions wait for the state store. A run that is delayed this long still counts as on time."""
@@ -154,6 +155,8 @@ class Daemon:
         self._log.info("stopping: no new runs, %d to finish", self._active.count)
         self._stop_asked_at = self._clock.now().boot
         self._current.stopping = True
+        if self._deps.instance_lock is not None:
+            self._deps.instance_lock.release()
         self._announce("stopping")
         for stop in self._phases.on_stop:
             stop()
@@ -197,18 +200,18 @@ class Daemon:
         await self._claims_driver.leave()
 
     async def _handle_signals(self) -> None:
-        with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as received:
+        with anyio.open_signal_receiver(*STOP_SIGNALS, *RELOAD_SIGNALS) as received:
             async for number in received:
-                if number == signal.SIGHUP:
-                    self.request_reload()
+                if number in RELOAD_SIGNALS:
+                    self.request_reload(number)
                 else:
                     self.request_stop()
 
     # -- reloading ----------------------------------------------------------------------------------------------------
 
-    def request_reload(self) -> None:
+    def request_reload(self, cause: signal.Signals = signal.SIGHUP) -> None:
         """Load the configuration again, even if no file has changed."""
-        self._log.info("SIGHUP: reading the configuration again")
+        self._log.info("%s: reading the configuration again", cause.name)
         self._announce("reloading")
         self._reloader.force()
 
@@ -219,10 +222,12 @@ class Daemon:
             result = await self._reloader.wait_and_check()
             if result is not None and result.config is not None:
                 await self._apply(result, result.config)
-                continue
-            if not self._reloader.health.ok:
-                self._emit_reloaded()
-            await self._retry_failed_starts()
+            else:
+                if not self._reloader.health.ok:
+                    self._emit_reloaded()
+                await self._retry_failed_starts()
+            if self._deps.instance_lock is not None:
+                await self._deps.instance_lock.follow(self._current.config)
 
     async def _apply(self, result: LoadResult, config: Config) -> None:
         """Apply a new configuration. The cluster section comes before the jobs, so none runs without its election."""

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from cronstable.config import LoadResult
 from cronstable.daemon.host import Seams
+from cronstable.daemon.instance_lock import InstanceLock
 from cronstable.daemon.services import MakeService
 from cronstable.election.manager import MakeElection
 from cronstable.engine.journal.capture import LineBatch
@@ -57,6 +58,8 @@ class Dependencies(Struct, frozen=True, kw_only=True):
     stdout: Console
     render_output: Callable[[LineBatch], str]
     """Formats the output of runs for ``stdout``."""
+    is_log_json: bool
+    """Whether the output of runs is written as JSON. Commands then inherit no stream."""
     streams: Sequence[StandardStream]
     """The daemon's stdout and stderr, as commands inherit them."""
     log: logging.Logger
@@ -65,3 +68,5 @@ class Dependencies(Struct, frozen=True, kw_only=True):
     """How long a shutdown waits for runs before it ends them. None waits without limit."""
     supervisor: Supervisor | None
     """None if no service manager expects messages."""
+    instance_lock: InstanceLock | None
+    """The lock that the daemon has acquired, or None if it needs none."""

@@ -36,7 +36,7 @@ def discard(pipe: int, selector: selectors.BaseSelector) -> None:
 def main(channel: socket.socket) -> None:
     """Read until no pipe is left."""
     # A signal that is sent to every process with "cronstable" in its command line is meant for the daemon.
-    for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+    for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGUSR2):
         signal.signal(signum, signal.SIG_IGN)
     os.chdir("/")
     with channel, selectors.DefaultSelector() as selector:

@@ -89,6 +89,7 @@ class MonitorsFeature:
         )
         self._stream_watch = StreamWatch(
             streams=deps.streams,
+            are_inherited=not deps.is_log_json,
             current=core.current,
             active=core.active_runs,
             cluster_runs=view.shared_runs,

@@ -19,6 +19,7 @@ from cronstable.model.clock import Clock, time_until_next_tick
 from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, STUCK_FACTOR
 from cronstable.model.decision import STUCK
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_run
 from cronstable.model.printable import format_count, format_names
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
@@ -40,6 +41,7 @@ class StreamWatch(StreamAdviser):
     """Checks each stream every few seconds. A run that hangs on one counts as stuck."""
 
     _streams: Sequence[StandardStream]
+    _are_inherited: bool
     _current: Current
     _active: ActiveRuns
     _cluster_runs: ClusterRuns
@@ -94,7 +96,7 @@ class StreamWatch(StreamAdviser):
     async def _find_hanging(self, stream: StandardStream, since: float) -> None:
         unreported = (each for each in self._active.list_all() if not self.is_hanging(each.key.run_id))
         runs = [each for each in unreported if _inherits(each, stream.name, since)]
-        if not runs:
+        if not runs or not self._are_inherited:
             return
         sessions = await stream.find_blocked_sessions()
         oldest: dict[str, ActiveRun] = {}
@@ -115,7 +117,9 @@ class StreamWatch(StreamAdviser):
     def _report(self, job: Job, active: ActiveRun, name: Stream) -> None:
         node, started, now = self._current.node, active.as_live().started_at, self._clock.now().wall
         detail = f"a run cannot write its output, because the daemon's {name} {STALLED}"
-        self._log.warning("job %s: run %s is stuck: %s", job.name, active.key.run_id, detail)
+        self._log.warning(
+            "job %s: run %s is stuck: %s", job.name, active.key.run_id, detail, extra=about_run(active.key)
+        )
         row = RunRecord(
             active.key, Outcome.SKIPPED, None, started, now, None, None, STUCK, node=node, skip_detail=detail
         )

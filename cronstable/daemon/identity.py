@@ -1,0 +1,79 @@
+"""Says which daemons of one machine count as the same: those that share one of their names."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from cronstable.config.model import Config, StateConfig
+from cronstable.model.fingerprint import dump_canonical
+from cronstable.model.job import Job, Json
+from cronstable.model.redaction import is_secret_variable
+from cronstable.plugin.connection import redact_urls
+
+_NOT_THE_PLACE: Final = frozenset(
+    {"maxRunsPerJob", "onStoreUnavailable", "gcGraceSeconds", "maxOpsPerSecond", "slotTtlSeconds"}
+    | {"tls", "password", "value", "fromFile", "fromEnvVar"}
+)
+"""The keys below ``state`` that say how to use the store, and not where it is."""
+_URL_PASSWORD: Final = re.compile(r"(://[^:/@]*):.*(?=@)|password=[^&]*")
+"""The user and the query of a store's URL are kept, because they can select the database."""
+
+
+def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapping[str, str]) -> list[str]:
+    """Return one name for the configuration at ``path``, and one for its jobs. This resolves links, so it may block.
+
+    The first name still matches after an edit that the running daemon has not loaded. The second matches a copy.
+    Every user of the machine can list the names, so no secret goes into them.
+    """
+    node = hostname if config.cluster is None else config.cluster.node_name
+    store = _locate_store(config.state)
+    # Containers on the host's network share its names, but a path means something else in each of them.
+    root = os.stat("/")
+    common = (root.st_dev, root.st_ino, node, store)
+    variables = _drop_secrets((name, environ.get(name, "")) for name in config.job_variables)
+    of_path = _make_name(common, os.path.realpath(path), variables)
+    if not config.jobs:
+        return [of_path]
+    if store is None:
+        # Without a store, a copy of the files is an independent daemon.
+        files = sorted(map(os.path.realpath, config.file_keys))
+        return [of_path, _make_name(common, config.job_set_id, files, variables)]
+    surroundings = {job.name: _describe_surroundings(job) for job in config.jobs}
+    return [of_path, _make_name(common, config.job_set_id, surroundings)]
+
+
+def _describe_surroundings(job: Job) -> object:
+    """Return the settings that tell two jobs apart, although the job-set ID leaves them out."""
+    return _drop_secrets(job.options.environment), job.options.working_directory
+
+
+def _drop_secrets(variables: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Return the variables that are no secrets. A URL stays without its login, because it may name a database."""
+    public = ((name, redact_urls(value)) for name, value in variables)
+    return {name: value for name, value in public if "***@" in value or not is_secret_variable(name, value)}
+
+
+def _locate_store(state: StateConfig | None) -> Json:
+    """Return the settings that say where the state is, or None if no other daemon can share it."""
+    if state is None or state.backend.name == "memory":
+        return None
+    section = dict(state.section)
+    if isinstance(path := section.get("path"), str):
+        section["path"] = os.path.realpath(path)
+    return _select_place(section)
+
+
+def _select_place(value: Json) -> Json:
+    if isinstance(value, Mapping):
+        return {key: _select_place(item) for key, item in value.items() if key not in _NOT_THE_PLACE}
+    if isinstance(value, list | tuple):
+        return [_select_place(item) for item in value]
+    return _URL_PASSWORD.sub(r"\1", value) if isinstance(value, str) else value
+
+
+def _make_name(*parts: object) -> str:
+    return f"cronstable-{hashlib.sha256(dump_canonical(parts).encode()).hexdigest()[:16]}"

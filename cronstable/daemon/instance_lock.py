@@ -1,0 +1,101 @@
+"""Keeps a second daemon with the same jobs, node name and state from starting on this machine."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from attrs import define
+
+from cronstable.config import Config
+from cronstable.model.clock import Clock, Seconds
+from cronstable.plugin.contract.system import Threads
+from cronstable.system.machine_names import Holder, MachineNames
+
+LOOKUP_TIMEOUT: Final[Seconds] = 2.0
+RETRIES: Final = 10
+RETRY_DELAY: Final[Seconds] = 0.1
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class InstanceLock:
+    """Holds the daemon's names from its start until it begins to stop. Without them, the daemon runs unprotected.
+
+    ``service_uid`` is the daemon's user if a service manager has started it, and otherwise None.
+    """
+
+    _list_names: Callable[[Config], Sequence[str]]
+    _machine: MachineNames
+    _service_uid: int | None
+    _threads: Threads
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._names: Sequence[str] = ()
+        self._named: Config | None = None
+        self._is_released = False
+        self._has_warned = False
+
+    async def acquire(self, config: Config) -> str | None:
+        """Take the names at the start. Return why the daemon must not start, or None."""
+        holder = await self._take(config)
+        for _ in range(RETRIES):
+            if holder is not None:
+                # The other daemon may have a stop signal that it has not handled yet.
+                await self._clock.sleep(RETRY_DELAY)
+                holder = await self._take(config)
+        if holder is None:
+            return None
+        if self._service_uid is not None and holder.uid not in (0, self._service_uid):
+            # Any user can take a name, and must not be able to keep the service from starting.
+            self._log_conflict(holder)
+            return None
+        self.release()
+        return (
+            f"{_describe(holder)}, so this one starts nothing. 'cronstable status' shows its jobs, and "
+            "'cronstable --help' the commands. To run both, give each a state of its own"
+        )
+
+    async def follow(self, config: Config) -> None:
+        """Hold the names of the configuration in force. Call this after each check for a reload."""
+        if (holder := await self._take(config)) is not None:
+            self._log_conflict(holder)
+
+    def release(self) -> None:
+        """Let the next daemon start."""
+        self._is_released = True
+        self._machine.keep_only(())
+
+    async def _take(self, config: Config) -> Holder | None:
+        try:
+            if config is not self._named:
+                call = partial(self._list_names, config)
+                self._names = await self._threads.run(call, timeout=LOOKUP_TIMEOUT, lane="instance-lock")
+                self._named = config
+            return None if self._is_released else self._take_names()
+        except OSError as error:
+            if not self._has_warned:
+                self._log.warning("a second daemon with these jobs would not be noticed: %r", error)
+            self._has_warned = True
+            return None
+
+    def _take_names(self) -> Holder | None:
+        self._machine.keep_only(self._names)
+        # Stop at the first conflict. Otherwise two daemons that start together could each get one name.
+        for name in self._names:
+            if (holder := self._machine.take(name)) is not None:
+                return holder
+        return None
+
+    def _log_conflict(self, holder: Holder) -> None:
+        self._log.error("%s; jobs can run twice until you stop one of the two", _describe(holder))
+
+
+def _describe(holder: Holder) -> str:
+    process = "an unknown process" if holder.pid is None else f"process {holder.pid}"
+    if holder.uid is not None:
+        process += f" (uid {holder.uid})"
+    return f"a daemon with the same jobs, node name and state is already running as {process}"

@@ -1,0 +1,55 @@
+"""A second real daemon beside the first one."""
+
+import signal
+
+import pytest
+
+from tests.integration.daemon import DEADLINE, Daemon
+
+pytestmark = pytest.mark.integration
+
+JOB = {"name": "charge", "command": "sleep 600", "schedule": "@manual"}
+
+
+@pytest.fixture
+def second(tmp_path):
+    (tmp_path / "second").mkdir()
+    with Daemon(tmp_path / "second", may_fork=True) as second:
+        yield second
+
+
+@pytest.fixture
+def config(tmp_path):
+    return {"jobs": [JOB], "state": {"path": str(tmp_path / "state")}}
+
+
+def assert_refused(second, first):
+    assert second.exit_code(DEADLINE) == 1
+    assert f"already running as process {first.process.pid} " in second.read_log()
+    assert "job set" not in second.read_log()
+
+
+def test_a_frozen_daemon_keeps_a_second_one_out_and_a_dead_one_does_not(daemon, second, config):
+    daemon.start(config).send(signal.SIGSTOP)
+    assert_refused(second.start(config, wait=False), daemon)
+    daemon.kill()
+    second.start()
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_an_active_run_does_not_keep_the_next_daemon_out(daemon, second, config, number):
+    daemon.start(config).request("POST", "/jobs/charge/start")
+    daemon.wait_until(lambda: daemon.fetch_job("charge")["running"], "the run")
+    if number == signal.SIGKILL:
+        daemon.kill()
+    else:
+        daemon.send(number)
+        daemon.wait_for_log("stopping: no new runs, 1 to finish")
+    second.start(config)
+
+
+def test_a_reload_to_the_jobs_of_another_daemon_is_an_error(daemon, second, config):
+    daemon.start(config)
+    second.start(config | {"jobs": [JOB | {"name": "other"}]})
+    second.reload(config)
+    second.wait_for_log(f"already running as process {daemon.process.pid} ")

@@ -1,0 +1,120 @@
+"""Which daemons count as the same, and which of them is refused."""
+
+import json
+import os
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from cronstable.cli.loading import load_once
+from cronstable.daemon.identity import list_daemon_names
+from cronstable.daemon.instance_lock import InstanceLock
+from cronstable.system.machine_names import Holder
+from tests.daemons import virtual
+
+JOB = {"name": "charge", "command": "true", "schedule": "@daily"}
+STATE = {"state": {"path": "state"}}
+EDITED = {"jobs": [JOB | {"command": "false"}]}
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("link").symlink_to(".")
+
+
+def find_names(file="a.yaml", path=None, hostname="host", **sections):
+    Path(file).write_text(json.dumps({"jobs": [JOB]} | sections))
+    result = load_once(path or file)
+    assert result.config is not None, result.findings
+    return set(list_daemon_names(result.config, path=path or file, hostname=hostname, environ=os.environ))
+
+
+def with_variable(name, value):
+    return {"jobs": [JOB | {"environment": [{"key": name, "value": value}]}]}
+
+
+def in_postgres(url, **keys):
+    return {"state": {"backend": "postgres", "postgres": {"url": f"postgresql://{url}", **keys}}}
+
+
+def as_node(name):
+    return STATE | {"cluster": {"backend": "filesystem", "nodeName": name, "filesystem": {"path": "/srv/lease"}}}
+
+
+SAME = {
+    "no state": ({}, {}),
+    "a link": ({}, {"path": "link/a.yaml"}),
+    "the file's directory": ({}, {"path": "."}),
+    "another port": ({}, {"web": {"listen": ["http://127.0.0.1:1"]}}),
+    "an edit before the reload": (STATE, STATE | EDITED),
+    "a copy": (STATE, {"file": "b.yaml", "state": {"path": "link/state/", "maxRunsPerJob": 5}}),
+    "a node": (as_node("a"), as_node("a") | {"hostname": "other"}),
+}
+INDEPENDENT = {
+    "a copy without state": ({}, {"file": "b.yaml"}),
+    "a copy in memory": ({"state": {"backend": "memory"}}, {"file": "b.yaml", "state": {"backend": "memory"}}),
+    "jobs": (STATE, STATE | EDITED | {"file": "b.yaml"}),
+    "environment": (STATE | with_variable("SHOP", "a"), STATE | with_variable("SHOP", "b") | {"file": "b.yaml"}),
+    "host": ({}, {"hostname": "other"}),
+    "node": (as_node("a"), as_node("b")),
+    "folder": (STATE, {"state": {"path": "other"}}),
+    "deployment": (STATE, {"state": {"path": "state", "deploymentId": "b"}}),
+    "server": (in_postgres("/cron?host=/run/a"), in_postgres("/cron?host=/run/b")),
+    "role": (in_postgres("a@db"), in_postgres("b@db")),
+}
+
+
+@pytest.mark.parametrize("case", SAME | INDEPENDENT)
+def test_only_the_same_daemons_share_a_name(case):
+    first, second = (SAME | INDEPENDENT)[case]
+    assert bool(find_names(**first) & find_names(**second)) == (case in SAME)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "shared"),
+    [("SHOP", "{}", 0), ("DB_URL", "mysql://u:p@db/{}", 0), ("DB_URL", "mysql://u:{}@db/x", 2), ("PASSWORD", "{}", 2)],
+)
+def test_a_variable_tells_jobs_apart_unless_it_is_secret(monkeypatch, name, value, shared):
+    names = []
+    for each in ("first", "second"):
+        monkeypatch.setenv(name, value.format(each))
+        names.append(find_names(**with_variable(name, f"${{{name}}}")))
+    assert len(names[0] & names[1]) == shared
+
+
+def test_the_password_of_the_store_is_in_no_name():
+    assert find_names(**in_postgres("u:first@db/x")) == find_names(**in_postgres("u@db/x", password={"value": "other"}))
+
+
+async def acquire(take, service_uid=None):
+    log, threads = Mock(), Mock(run=AsyncMock(return_value=["name"]))
+    machine = Mock(take=Mock(side_effect=take))
+    lock = InstanceLock(
+        list_names=Mock(), machine=machine, service_uid=service_uid, threads=threads, clock=AsyncMock(), log=log
+    )
+    return await lock.acquire(Mock()), [call[0] for call in log.method_calls]
+
+
+@pytest.mark.parametrize(("service_uid", "holder_uid"), [(None, 1000), (900, 900), (900, 0)])
+@virtual
+async def test_the_refusal_names_the_holder(service_uid, holder_uid):
+    refusal, _ = await acquire(lambda name: Holder(42, holder_uid), service_uid)
+    assert f"process 42 (uid {holder_uid})" in refusal
+
+
+@pytest.mark.parametrize("holder", [Holder(42, 1000), Holder()])
+@virtual
+async def test_another_user_cannot_keep_the_service_from_starting(holder):
+    assert await acquire(lambda name: holder, 900) == (None, ["error"])
+
+
+@virtual
+async def test_a_start_waits_a_moment_for_the_holder_to_stop():
+    assert await acquire([Holder(42, 0), None]) == (None, [])
+
+
+@virtual
+async def test_a_system_that_forbids_the_names_gets_a_warning():
+    assert await acquire(PermissionError) == (None, ["warning"])
