@@ -267,6 +267,12 @@ class _NodeFiles(dict):
             raise FileNotFoundError(key)
         return self[key]
 
+    def unlock(self):
+        pass
+
+    def find_temporary_directory(self):
+        return None
+
 
 class _Threads(InlineThreads):
     def __init__(self, node):

@@ -8,7 +8,7 @@ from cronstable_etcd import backend as etcd_backend
 from cronstable_etcd import state as etcd_state
 from msgspec import structs
 
-from cronstable.api import StoreUnavailable, Topology
+from cronstable.api import Seen, StoreUnavailable, Topology
 from cronstable.builtin.memory_state import Contents
 from cronstable.leadership import CasBackend, LeaseTiming
 from tests.daemons import Notification, StateStore
@@ -36,6 +36,7 @@ class Database(Server):
     def __init__(self, backend, **settings):
         super().__init__(backend, **settings)
         self.keys, self.contents, self.written = {}, Contents(), Notification()
+        self.copied_lease = None
 
     def make_election(self, node, context, host):
         store = _ElectionKeys(self, node, host, LeaseTiming.for_ttl(context.settings.ttl).with_watch())
@@ -53,6 +54,8 @@ class Database(Server):
         """Change the data in place, because running nodes hold references to it."""
         keys, contents = deepcopy(dump)
         _refill(self.keys, keys)
+        if self.backend == "postgres":  # Only this plugin recognises a copy.
+            self.copied_lease = keys.get("lease")
         for name, held in self.contents.leases.items():
             _refill(held, contents.leases.get(name, {}))
             contents.leases[name] = held
@@ -83,6 +86,12 @@ class _ElectionKeys(DictStore):
         if self._server.keys.get(key) == known:
             await self._server.written.wait(timeout)
         return (await self.get([key])).get(key)
+
+    async def observe(self):
+        found = await super().observe()
+        if isinstance(found, Seen):
+            return Seen(found.record, is_copy=self._server.keys.get("lease") == self._server.copied_lease)
+        return found
 
     async def read_time(self):
         return self._node.fleet.clock.now().wall

@@ -50,7 +50,7 @@ from cronstable.election.rules.store_health import StoreHealth
 from cronstable.election.seen_writes import HasSeenWrites
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.cluster_view import ClusterView, LeaseView
-from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, StoreUnavailable
+from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.election import ElectionContext
 from cronstable.plugin.contract.lease_store import ClaimLog, Claims, LeaseStore, RebootMarks, SupportsClose
@@ -144,6 +144,8 @@ class LeaseBackend:
         self._nonce_counts = itertools.count(1)
         self.__own_writes = OwnWrites(context, host)
         self.__seen_writes = host.seen_writes if isinstance(host, HasSeenWrites) else None
+        self.__has_recalled = False
+        self.__keeps_nonce = Capability.KEEPS_NONCE in capabilities or Capability.EXPIRES_ITSELF not in capabilities
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -155,8 +157,9 @@ class LeaseBackend:
         error = self._health.error or (self._claims.error if self._claims is not None else None)
         quorate, leader = lease.is_quorate(state, boot), lease.get_leader_name(state, boot)
         is_leader, available = lease.is_leader(state, boot), lease.is_available(state, boot)
+        restore_warning = self.__explain_unnoticed_restore()
         # Cache the view. Each run reads it several times, and building it is slower than comparing its sources.
-        sources = (state, fields, job_set_id, warning, error, quorate, leader, is_leader, available)
+        sources = (state, fields, job_set_id, warning, restore_warning, error, quorate, leader, is_leader, available)
         if self.__view is not None and self.__view[0] == sources:
             return self.__view[1]
         view = ClusterView(
@@ -171,6 +174,7 @@ class LeaseBackend:
             since=self.__others_led_until if is_leader and self._claims is None else None,
             store_error=error,
             store_warning=warning,
+            restore_warning=restore_warning,
             lease=LeaseView(
                 identity=state.me.name,
                 holder=state.holder.name if state.holder is not None else None,
@@ -181,6 +185,14 @@ class LeaseBackend:
         )
         self.__view = (sources, view)
         return view
+
+    def __explain_unnoticed_restore(self) -> str | None:
+        backend = self._context.backend
+        if self._claims is None:
+            return f"the backend {backend} has no claim log; disable such jobs before you restore the state"
+        if not self.__keeps_nonce:
+            return f"the backend {backend} forgets an expired lease; start the nodes before a restored store"
+        return None if self.__seen_writes is None else self.__seen_writes.file.problem
 
     # The host never calls the next two methods, because a plugin's subclass may use their names for something else.
 
@@ -267,8 +279,8 @@ class LeaseBackend:
                 self._state = structs.replace(self._state, dead_writes=dead_writes)
                 tasks.start_soon(self.__own_writes.run)
                 if (seen := self.__seen_writes) is not None:
-                    self._rollback_watch = RollbackWatch(await seen.recall(self._context), is_recalled=True)
-                    tasks.start_soon(seen.run)
+                    await seen.load(self._context)
+                    tasks.start_soon(seen.file.run)
                 tasks.start_soon(self._watch_deadlines)
                 await self._run_first_round()
                 task_status.started()
@@ -342,12 +354,22 @@ class LeaseBackend:
 
     def _watch_for_rollback(self, request: Request, event: Event) -> None:
         if isinstance(event, Answered):
+            self.__recall(event.observation)
             before, boot = self._rollback_watch, self._host.clock.now().boot
             watch = self._rollback_watch = before.apply(event.observation, boot, renewing=isinstance(request, Renew))
             if watch.found_at != before.found_at:
                 self._log.log_note(Note("rollback", NoteLevel.WARNING, WARNING))
             if self.__seen_writes is not None:
                 self.__seen_writes.record(watch)
+
+    def __recall(self, observation: Observation | None) -> None:
+        """Begin the watch at the store's first answer, which helps to choose the node's file."""
+        if self.__seen_writes is None or self.__has_recalled:
+            return
+        if isinstance(observation, Seen | Vacant):
+            fence = observation.record.fence if isinstance(observation, Seen) else observation.fence
+            self._rollback_watch = RollbackWatch(self.__seen_writes.recall(fence), is_recalled=True)
+            self.__has_recalled = True
 
     async def _send_with_timeout(self, request: Request) -> Event:
         cut = request.cut if isinstance(request, Observe) else None

@@ -2,48 +2,43 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import logging
-from contextlib import suppress
-from functools import partial
-from typing import Final, Protocol, runtime_checkable
-
-import msgspec
+from collections.abc import Mapping
+from typing import Protocol, runtime_checkable
 
 from cronstable.election.rules.rollback import RollbackWatch, Version
-from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.election.rules.seen_write import SeenWrite, choose_file, may_replace
+from cronstable.election.seen_write_file import SeenWriteFile
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.job import Json
 from cronstable.plugin.contract.election import ElectionContext
 from cronstable.plugin.contract.system import Threads
 from cronstable.system.node_files import NodeFiles
 from cronstable.system.wakeup import EventWakeup
 
-LANE: Final = "node-files"
-TIMEOUT: Final[Seconds] = 5.0
-
-
-class _SeenWrite(msgspec.Struct, frozen=True):
-    """The content of the file. ``at`` is the wall time at which the write was first seen."""
-
-    version: Version
-    at: EpochSeconds
-
 
 class SeenWrites:
-    """One write for each node name and backend, in memory and on the local disk. The store's address does not count."""
+    """The newest write, in memory and in the node's file. It still counts when the store has a new address."""
 
     def __init__(self, files: NodeFiles | None, threads: Threads, clock: Clock, log: logging.Logger) -> None:
-        self._files = files
-        self._threads = threads
+        self.file = SeenWriteFile(files, threads, log)
         self._clock = clock
-        self._log = log
-        self._key = ""
-        self._newest: _SeenWrite | None = None
-        self._changed = EventWakeup()
+        self._backend = ""
+        self._store = ""
+        self._node = ""
+        self._found: Mapping[str, SeenWrite] = {}  # the files to choose from, until the store has answered
+        self._newest: SeenWrite | None = None
         self._watch = RollbackWatch()
         self._rolled_back = EventWakeup()
         self._rolled_back_at: EpochSeconds = 0
-        self._has_warned = False
         self.up_until: EpochSeconds = 0
         """When this node last saw a working cluster before its present election began, or 0."""
+        self.earlier_term_at: EpochSeconds = 0
+        """When this node last saw a term before the present one, or 0."""
+        self.advanced_at = 0.0
+        """The boot time at which this daemon last saw a new write."""
 
     @property
     def forgot_until(self) -> EpochSeconds:
@@ -61,46 +56,55 @@ class SeenWrites:
         await self._rolled_back.wait()
         self._rolled_back.clear()
 
-    async def recall(self, context: ElectionContext) -> Version | None:
-        """Return the newest write that an earlier election or daemon has seen. Call this when an election begins."""
-        if (key := f"{context.backend} {context.node_name}") != self._key:
-            self._key, self._newest = key, None
-            if self._files is not None:
-                # A damaged file is replaced by the next write, which also warns of a disk that fails.
-                with suppress(OSError, ValueError):
-                    data = await self._threads.run(partial(self._files.read, key), timeout=TIMEOUT, lane=LANE)
-                    self._newest = msgspec.json.decode(data, type=_SeenWrite)
-        seen = self._newest
-        self.up_until = seen.at if seen is not None and seen.at <= self._clock.now().wall else 0
-        return None if seen is None else seen.version
+    async def load(self, context: ElectionContext) -> None:
+        """Read what earlier daemons have seen. Call this when an election begins."""
+        self._store, self._node = _hash(context.cluster.get(context.backend)), _hash(context.node_name)
+        if context.backend != self._backend:
+            self._backend, self._newest = context.backend, None
+            self._found = await self.file.read_unused(context.backend, context.node_name)
+        self._choose_file(fence=None)
+
+    def recall(self, fence: int | None) -> Version | None:
+        """Return the newest write that an earlier election has seen. ``fence`` is from the store's first answer."""
+        key = self._choose_file(fence)
+        if key is not None and may_replace(self._found[key], store=self._store, fence=fence):
+            self.file.prefer(key)
+        self._found = {}
+        return None if self._newest is None else self._newest.version
+
+    def _choose_file(self, fence: int | None) -> str | None:
+        key = choose_file(self._found, store=self._store, node=self._node, fence=fence)
+        if key is not None:
+            self._newest = self._found[key]
+        seen_at = 0 if self._newest is None else self._newest.at
+        # A time in the future comes from a wrong clock.
+        self.up_until = self.earlier_term_at = seen_at if seen_at <= self._clock.now().wall else 0
+        return key
 
     def record(self, watch: RollbackWatch) -> None:
-        """Note what the election has seen. ``run`` stores it, so that the election never waits for the local disk."""
-        version, now = watch.newest, int(self._clock.now().wall)
+        """Note what the election has seen."""
+        now = int(self._clock.now().wall)
         if watch.found_at not in (None, self._watch.found_at):
             self._rolled_back_at = now
             self._rolled_back.set()
         self._watch = watch
-        if version is not None and watch.is_settled and (self._newest is None or version != self._newest.version):
-            self._newest = _SeenWrite(version, now)
-            self._changed.set()
+        if watch.newest is not None and watch.is_settled:
+            self._keep(SeenWrite(watch.newest, now, self._store, self._node))
 
-    async def run(self) -> None:
-        """Store the newest write after each change, until cancelled."""
-        while self._files is not None:
-            await self._changed.wait()
-            self._changed.clear()
-            write = partial(self._files.write, self._key, msgspec.json.encode(self._newest))
-            try:
-                await self._threads.run(write, timeout=TIMEOUT, lane=LANE)
-            except OSError as error:
-                if not self._has_warned:
-                    self._log.info(
-                        "cluster: after a restart, this node cannot notice a restored store: %s; "
-                        "set STATE_DIRECTORY to a writable directory",
-                        str(error) or "the disk does not answer",
-                    )
-                self._has_warned = True
+    def _keep(self, seen: SeenWrite) -> None:
+        if (before := self._newest) is not None:
+            if seen.version == before.version:
+                return
+            # A vacancy has no token. A new store may report a fence in it, although no node has led.
+            if before.version.token and not seen.version.has_term_of(before.version):
+                self.earlier_term_at = min(before.at, seen.at)
+        self._newest, self.advanced_at = seen, self._clock.now().boot
+        self.file.save(seen)
+
+
+def _hash(value: Json) -> str:
+    """Return 32 bits, which are too few to reveal a password in ``value``."""
+    return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:8]
 
 
 @runtime_checkable

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
@@ -87,6 +87,7 @@ class ClusterView:
     lists the nodes which that node agrees with.
     ``store_error``: why the lease or the claim log cannot be read or written, or None.
     ``store_warning``: a problem of a working store, such as a rollback, with its remedy, or None.
+    ``restore_warning``: why a restore of the store could go unnoticed, with the remedy, or None.
     """
 
     backend: str
@@ -117,6 +118,7 @@ class ClusterView:
     lease: LeaseView | None = None
     store_error: str | None = None
     store_warning: str | None = None
+    restore_warning: str | None = field(default=None, compare=False, repr=False)
 
     @property
     def conflict(self) -> bool:

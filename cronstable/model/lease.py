@@ -113,9 +113,14 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The store contains this lease record. Reading a record never grants leadership, even if it names this node."""
+    """The store contains this lease record. Reading a record never grants leadership, even if it names this node.
+
+    ``is_copy``: the store can tell that the record was copied into it since its last write, as by a restore. A node
+    without its file then distrusts the store. Only the first answer that a node gets needs to say so.
+    """
 
     record: LeaseRecord
+    is_copy: bool = field(default=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

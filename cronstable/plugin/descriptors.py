@@ -43,6 +43,8 @@ class Capability(StrEnum):
     """The store implements ``RebootMarks``."""
     SPREAD = "spread"
     """``distribution: spread`` works."""
+    KEEPS_NONCE = "keeps-nonce"
+    """A store with EXPIRES_ITSELF reports ``Vacant.nonce``. Otherwise ``status`` warns that it hides restores."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

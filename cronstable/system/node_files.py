@@ -2,24 +2,38 @@
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, Protocol
+from typing import BinaryIO, Final, Protocol
 
 SIZE: Final = 512
 """One sector, which a disk writes either whole or not at all."""
+TEMPORARY_TYPES: Final = ("overlay", "fuse.fuse-overlayfs", "tmpfs", "ramfs")
+"""The file systems of a container's own disk, and those in memory."""
+EMPTY_DIR: Final = "kubernetes.io~empty-dir"
+"""A part of the source path of a volume that ends with its pod."""
 
 
 class NodeFiles(Protocol):
-    """One file for each key. The methods block, and raise ``OSError``."""
+    """One file for each key. The methods block, and raise ``OSError``.
+
+    A daemon holds a lock on the file that it has written last. Other daemons get ``BlockingIOError`` for that file.
+    """
 
     def read(self, key: str) -> bytes:
         """Return what was last written. Raise ``FileNotFoundError`` if nothing was."""
 
     def write(self, key: str, data: bytes) -> None:
         """Replace the content. Nothing is synced, so a power cut can bring back the content of some seconds ago."""
+
+    def unlock(self) -> None:
+        """Let other daemons use the file that was written last."""
+
+    def find_temporary_directory(self) -> str | None:
+        """Return the files' directory if a reboot or a new container would lose it."""
 
 
 class StateDirectoryFiles:
@@ -29,20 +43,58 @@ class StateDirectoryFiles:
         of_user = Path(environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "cronstable")
         self._directory = Path(environ.get("STATE_DIRECTORY", "").partition(":")[0] or of_user)
         self._config_path = os.path.abspath(config_path)
+        self._locked: BinaryIO | None = None
 
     def read(self, key: str) -> bytes:
         with open(self._locate(key), "rb", opener=_open) as file:
+            _lock(file, fcntl.LOCK_SH)
             return file.read(SIZE).rstrip()
 
     def write(self, key: str, data: bytes) -> None:
         if not self._directory.is_absolute():
             raise OSError(f"{self._directory} is not an absolute path")
         self._directory.mkdir(0o700, parents=True, exist_ok=True)
-        with open(self._locate(key), "wb", opener=_open) as file:
-            file.write(data.ljust(SIZE))
+        self.unlock()  # The file is opened again, because someone may have deleted it.
+        self._locked = open(self._locate(key), "wb", buffering=0, opener=_open)  # noqa: SIM115 - holds the lock
+        _lock(self._locked, fcntl.LOCK_EX)
+        self._locked.write(data.ljust(SIZE))
+
+    def unlock(self) -> None:
+        if (file := self._locked) is not None:
+            self._locked = None
+            with file:
+                # Closing is not enough while a job's new process still has a copy of the descriptor.
+                _lock(file, fcntl.LOCK_UN)
+
+    def find_temporary_directory(self) -> str | None:
+        mounts = os.fsdecode(Path("/proc/self/mountinfo").read_bytes())
+        return str(self._directory) if is_temporary(Path(os.path.realpath(self._directory)), mounts) else None
 
     def _locate(self, key: str) -> Path:
         return self._directory / f".node-{hashlib.sha256(ascii((self._config_path, key)).encode()).hexdigest()[:16]}"
+
+
+def is_temporary(directory: Path, mountinfo: str) -> bool:
+    """Return True if the innermost mount that holds ``directory`` ends with a reboot or with its container."""
+    by_mount_point = {}
+    for line in mountinfo.splitlines():
+        mount, _, file_system = line.partition(" - ")
+        source, point = mount.split(" ")[3:5]
+        kind = file_system.partition(" ")[0]
+        by_mount_point[Path(point.replace("\\040", " "))] = kind in TEMPORARY_TYPES or EMPTY_DIR in source
+    for folder in (directory, *directory.parents):
+        if folder in by_mount_point:
+            return by_mount_point[folder]
+    return False
+
+
+def _lock(file: BinaryIO, operation: int) -> None:
+    try:
+        fcntl.flock(file, operation | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise
+    except OSError:
+        pass  # The file system has no locks. A file that may be shared is better than none.
 
 
 def _open(path: str, flags: int) -> int:

@@ -5,6 +5,8 @@ store faults. Two class attributes of a suite declare the optional methods of it
 
 - ``rolls_back`` (default True): the harness is a ``RollbackHarness``.
 - ``expires_itself`` (default False): the harness is an ``ExpiryHarness``.
+
+Set ``keeps_nonce = True`` if the backend has the capability KEEPS_NONCE.
 """
 
 from __future__ import annotations
@@ -63,6 +65,8 @@ class _FaultContract(AsyncContractKit):
 
 class LeaseFaultContract(_FaultContract, suite=True):
     """The tests of a lease store under lost, late and repeated requests and outside changes to the lease."""
+
+    keeps_nonce: ClassVar[bool] = False
 
     # -- network faults -----------------------------------------------------------------------------------------------
 
@@ -241,8 +245,10 @@ class LeaseFaultContract(_FaultContract, suite=True):
         match await harness.store().observe():
             case Seen(record):
                 assert record.nonce == "n2", "the store shows a write that the copy does not end with"
+            case Vacant(nonce=None):
+                assert not self.keeps_nonce, "the vacancy lacks the nonce of the last renewal in the copy"
             case Vacant(nonce=nonce):
-                assert nonce in ("n2", None), "the vacancy's nonce is not that of the last renewal in the copy"
+                assert nonce == "n2", "the vacancy's nonce is not that of the last renewal in the copy"
             case other:
                 pytest.fail(f"the restored lease is neither held nor vacant: {other}")
 

@@ -131,6 +131,9 @@ def _require_proofs(suites: list[type[ContractKit]], declared: frozenset[Capabil
     expiring = [suite.expires_itself for suite in suites if issubclass(suite, LeaseFaultContract)]
     if expiring and any(expiring) is not (Capability.EXPIRES_ITSELF in declared):
         raise NotCertified("expires_itself of the fault suite and the capability EXPIRES_ITSELF disagree")
+    keeping = [suite.keeps_nonce for suite in suites if issubclass(suite, LeaseFaultContract)]
+    if Capability.KEEPS_NONCE in declared and not any(keeping):
+        raise NotCertified("the capability KEEPS_NONCE has no proof: set keeps_nonce = True in the fault suite")
 
 
 def _list_missing(level: Level, present: list[type[ContractKit]], declared: frozenset[Capability]) -> tuple[str, ...]:

@@ -8,6 +8,8 @@ services:
       - --listen-client-urls=http://0.0.0.0:2379
       - --advertise-client-urls=http://etcd:2379
       - --auto-compaction-retention=1h   # off by default; renewals and claims leave old revisions behind
+    volumes:
+      - etcd:/etcd-data
 
   cronstable-a:
     build:
@@ -20,6 +22,7 @@ services:
       CRONSTABLE_LISTEN: 0.0.0.0:8080
     volumes: &files
       - .:/etc/cronstable:ro
+      - nodes:/var/lib/cronstable    # each node keeps a file here, with which it notices a restored etcd
     ports:
       - 127.0.0.1:8080:8080
     depends_on: &dependencies
@@ -38,3 +41,7 @@ services:
       - 127.0.0.1:8081:8080
     depends_on: *dependencies
     stop_grace_period: 30s
+
+volumes:
+  etcd:
+  nodes:

@@ -9,6 +9,8 @@ services:
       test: [CMD, pg_isready, --host=127.0.0.1, --username=cronstable]
       interval: 2s
       start_period: 60s
+    volumes:
+      - database:/var/lib/postgresql/data
 
   cronstable-a: &node
     build:
@@ -23,6 +25,7 @@ services:
       PGPASSWORD: *password
     volumes:
       - .:/etc/cronstable:ro
+      - nodes:/var/lib/cronstable    # each node keeps a file here, with which it notices a restored database
     ports:
       - 127.0.0.1:8080:8080
     depends_on:
@@ -36,3 +39,7 @@ services:
       CRONSTABLE_NODE: node-b
     ports:
       - 127.0.0.1:8081:8080
+
+volumes:
+  database:
+  nodes:

@@ -99,6 +99,17 @@ def test_the_chart_is_tested_with_every_backend():
 
 
 @needs_helm
+def test_persistence_puts_the_nodes_file_on_a_volume_of_each_pod():
+    assert "volumeClaimTemplates" not in find(render({"persistence": None}), "StatefulSet")["spec"]
+    nodes = find(render({"persistence": {"enabled": True, "storageClass": "fast"}}), "StatefulSet")
+    kubernetes_validate.validate(nodes, "1.31", strict=True)
+    (claim,), (container,) = nodes["spec"]["volumeClaimTemplates"], nodes["spec"]["template"]["spec"]["containers"]
+    (directory,) = (each["value"] for each in container["env"] if each["name"] == "STATE_DIRECTORY")
+    assert {"name": claim["metadata"]["name"], "mountPath": directory} in container["volumeMounts"]
+    assert claim["spec"]["storageClassName"] == "fast"
+
+
+@needs_helm
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_each_backend_gives_valid_manifests_and_a_valid_configuration(backend, tmp_path):
     values = {**BACKENDS[backend], "jobs": [JOB]}

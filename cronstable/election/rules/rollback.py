@@ -85,6 +85,9 @@ class RollbackWatch(Struct, frozen=True):
         match observation:
             case Held(grant):
                 return replace(self._advance(Version.of(grant), boot), is_own=True)
+            case Seen(record, is_copy=True) if self.newest is None:
+                # The original may have been used for longer. A renewal would show that the holder has lost nothing.
+                return self._go_back(Version.of(record), boot, found_at=None)
             case Seen(record) if record.holder.token:
                 version = Version.of(record)
             case Vacant(fence, nonce=nonce) if fence:

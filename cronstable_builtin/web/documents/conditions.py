@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cronstable.api import HostSnapshot, JobDifference, UndeliveredReport
+from cronstable.api import HostSnapshot, Job, JobDifference, UndeliveredReport
 from cronstable_builtin.answers.summary import (
     ConditionDetailsJson,
     ConditionJson,
@@ -47,6 +47,8 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJ
         messages["cluster-store-warning"] = f"the cluster's store needs attention: {view.store_warning}"
     if state is not None and state.warning:
         messages["state-store-warning"] = f"the state store needs attention: {state.warning}"
+    if warning := _describe_unnoticed_restore(snapshot):
+        messages["restore-warning"] = warning
     messages |= snapshot.output_faults
     if reports := snapshot.undelivered:
         more = f"; and {len(reports) - NAMED_REPORTS} more" if len(reports) > NAMED_REPORTS else ""
@@ -57,6 +59,21 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJ
         for key, text in messages.items()
     ]
     return {"conditions": rows} if rows else {}
+
+
+def _describe_unnoticed_restore(snapshot: HostSnapshot) -> str | None:
+    if snapshot.cluster is None or not (cause := snapshot.cluster.restore_warning):
+        return None
+    if (job := next(filter(_starts_stored_work, snapshot.jobs.values()), None)) is None:
+        return None
+    return f"a restored store could go unnoticed and repeat jobs such as {job.name}, because {cause}"
+
+
+def _starts_stored_work(job: Job) -> bool:
+    """Return True if the job would start old work by itself that a restored store shows as not done."""
+    options = job.options
+    ways = (options.on_missed != "skip", options.has_retries, options.rerun_unfinished)
+    return options.enabled and any(ways)
 
 
 def _describe_difference(difference: JobDifference) -> JobDifferenceJson:

@@ -18,6 +18,13 @@ config:
   cluster:
     backend: kubernetes
 
+# A volume for each pod at /var/lib/cronstable. A node keeps a file there, with which it notices a restored store.
+# To change this later, first run `kubectl delete statefulset NAME --cascade=orphan`.
+persistence:
+  enabled: false
+  size: 1Gi
+  storageClass: ""  # the default is that of your cluster
+
 gossip:
   # For the gossip backend: a Secret with ca.crt, tls.crt and tls.key.
   tlsSecret: ""

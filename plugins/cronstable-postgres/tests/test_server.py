@@ -17,7 +17,7 @@ from click.testing import CliRunner
 from cronstable_postgres.cli import postgres
 from cronstable_postgres.connection import connect
 from cronstable_postgres.database import Database
-from cronstable_postgres.election import PostgresStore
+from cronstable_postgres.election import ElectionStore, PostgresStore
 from cronstable_postgres.settings import parse
 from cronstable_postgres.state import PostgresStateStore
 from cryptography.hazmat.primitives import serialization
@@ -62,7 +62,8 @@ async def make(server, namespace):
         settings, host = parse(section), on or FakeHost(VirtualClock(time=time.monotonic), "node")
         # The watch is so long that only a notification or a poll ends it in time.
         timing = replace(LeaseTiming.for_ttl(TTL).with_watch(), watch=600)
-        made = kind(host, timing, Database(settings, host)) if kind is PostgresStore else kind(settings, host)
+        is_lease = issubclass(kind, PostgresStore)
+        made = kind(host, timing, Database(settings, host)) if is_lease else kind(settings, host)
         stack.push_async_callback(made.aclose)
         return made
 
@@ -383,6 +384,42 @@ def backup(server, namespace, tmp_path):
         subprocess.run([server.find(program), "-d", server.url, *options, *target], check=True, timeout=60)
 
     return run
+
+
+@pytest.mark.parametrize("leader", [ElectionStore, PostgresStore], ids=["this-release", "2.7"])
+async def test_a_restored_lease_is_a_copy_if_its_holder_has_noted_the_tables(make, server, namespace, backup, leader):
+    first = make(ElectionStore, schema=namespace)
+    await first.release(expect_held(await first.acquire(A, TTL, nonce="n1")), ())
+    expect_held(await make(leader, schema=namespace).acquire(B, TTL, nonce="n2"))
+    server.query(f"VACUUM FULL {namespace}.cronstable_keys")
+    assert not (await make(ElectionStore, schema=namespace).observe()).is_copy
+    backup("pg_dump")
+    backup("pg_restore", "--clean")
+    assert (await make(ElectionStore, schema=namespace).observe()).is_copy == (leader is ElectionStore)
+
+
+async def test_a_promoted_standby_is_a_copy_until_the_leader_renews(make, server, make_server, namespace):
+    server.query(f"CREATE USER {namespace}; CREATE SCHEMA AUTHORIZATION {namespace}")
+    keys = {"schema": namespace, "username": namespace}
+    grant = expect_held(await make(ElectionStore, **keys).acquire(A, TTL, nonce="n1"))
+    with make_server(primary=server) as standby:
+        standby.start()
+        standby.query("SELECT pg_promote()")
+        assert (await make(ElectionStore, url=standby.url, **keys).observe()).is_copy
+        expect_held(await make(ElectionStore, url=standby.url, **keys).renew(grant, nonce="n2"))
+        assert not (await make(ElectionStore, url=standby.url, **keys).observe()).is_copy
+
+
+async def test_a_server_that_hides_its_identity_still_elects(make, server, namespace):
+    server.query(f"CREATE USER {namespace}; CREATE SCHEMA AUTHORIZATION {namespace}")
+    server.query("REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC")
+    try:
+        leader, follower = (make(ElectionStore, schema=namespace, username=namespace) for _ in range(2))
+        expect_held(await leader.renew(expect_held(await leader.acquire(A, TTL, nonce="n1")), nonce="n2"))
+        assert await leader.get(["origin"]) == {}
+        assert not (await follower.observe()).is_copy
+    finally:
+        server.query("GRANT EXECUTE ON FUNCTION pg_control_system TO PUBLIC")
 
 
 async def test_running_node_stays_out_of_each_stage_of_a_restore(make, server, namespace, backup):

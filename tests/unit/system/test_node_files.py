@@ -1,8 +1,10 @@
 """Tests where a daemon's own files are, and that they hold what was written last."""
 
+from pathlib import Path
+
 import pytest
 
-from cronstable.system.node_files import StateDirectoryFiles
+from cronstable.system.node_files import StateDirectoryFiles, is_temporary
 
 
 @pytest.mark.parametrize(
@@ -17,7 +19,9 @@ def test_the_next_daemon_of_a_configuration_reads_the_last_write(tmp_path, monke
     monkeypatch.setenv("HOME", str(tmp_path))
     environ = {name: value.format(tmp_path) for name, value in variables.items()}
     for data in (b"a longer text", b"short"):
-        StateDirectoryFiles(environ, "/etc/one").write("key", data)
+        files = StateDirectoryFiles(environ, "/etc/one")
+        files.write("key", data)
+        files.unlock()
     assert StateDirectoryFiles(environ, "/etc/one/").read("key") == b"short"
     assert len(list((tmp_path / folder).iterdir())) == 1
     for path, key in (("/etc/other", "key"), ("/etc/one", "other")):
@@ -33,3 +37,18 @@ def test_a_write_follows_no_link(tmp_path):
     path.symlink_to(tmp_path / "target")
     with pytest.raises(OSError, match="symbolic link"):
         files.write("key", b"")
+
+
+MOUNTS = r"""1 0 0:1 / / rw shared:1 - overlay overlay rw
+2 1 8:1 /volumes/a/_data /var/lib/a\040b rw - ext4 /dev/sda1 rw
+3 1 8:1 /pods/1/volumes/kubernetes.io~empty-dir/tmp /tmp rw - ext4 /dev/sda1 rw
+4 1 8:1 /data /data rw - ext4 /dev/sda1 rw
+5 4 0:2 / /data rw - tmpfs  rw
+"""
+
+
+@pytest.mark.parametrize(
+    ("directory", "expected"), [("/var/lib/a b/c", False), ("/var/lib/a bc", True), ("/tmp", True), ("/data/a", True)]
+)
+def test_only_a_volume_outlasts_a_container(directory, expected):
+    assert is_temporary(Path(directory), MOUNTS) is expected

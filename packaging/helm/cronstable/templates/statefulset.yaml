@@ -8,6 +8,8 @@
 {{- $_ := set $affinity "podAntiAffinity" (ternary $required $preferred (eq .Values.antiAffinity "required")) }}
 {{- end }}
 {{- $tag := .Values.image.tag | default .Chart.AppVersion }}
+{{- /* With --reuse-values, the values of an older chart lack this key. */}}
+{{- $persistence := .Values.persistence | default dict }}
 # Stable pod names let gossip list its peers, and let a restarted node find its own state records.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -44,6 +46,9 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - {name: CRONSTABLE_K8S_DEPLOYMENT_ID, value: "{{ .Release.Namespace }}/{{ $name }}"}
+            {{- if $persistence.enabled }}
+            - {name: STATE_DIRECTORY, value: /var/lib/cronstable}
+            {{- end }}
             {{- if .Values.auth.enabled }}
             - {name: CRONSTABLE_TOKEN_FILE, value: /run/secrets/cronstable/token}
             {{- end }}
@@ -53,6 +58,9 @@ spec:
             # A mount with subPath would never be updated.
             - {name: config, mountPath: /etc/cronstable.d, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- if $persistence.enabled }}
+            - {name: node, mountPath: /var/lib/cronstable}
+            {{- end }}
             {{- if .Values.auth.enabled }}
             - {name: token, mountPath: /run/secrets/cronstable, readOnly: true}
             {{- end }}
@@ -77,3 +85,14 @@ spec:
           secret: {secretName: {{ quote . }}}
         {{- end }}
         {{- with .Values.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  {{- if $persistence.enabled }}
+  volumeClaimTemplates:
+    - metadata: {name: node}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: {{ $persistence.size | default "1Gi" | quote }}}
+        {{- with $persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+  {{- end }}

@@ -15,6 +15,7 @@ CAPABILITIES = frozenset(
         Capability.LEASE,
         Capability.FENCED,
         Capability.EXPIRES_ITSELF,
+        Capability.KEEPS_NONCE,
         Capability.REBOOT_MARKS,
         Capability.OCCURRENCE_CLAIMS,
         Capability.LARGE_CLAIM_LOG,

@@ -191,6 +191,7 @@ class TestEtcdLeaseFaults(LeaseFaultContract):
     """The lease contract under faults."""
 
     expires_itself = True
+    keeps_nonce = True
 
 
 class TestEtcdClaimFaults(ClaimFaultContract):

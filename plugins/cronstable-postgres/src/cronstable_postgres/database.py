@@ -46,6 +46,7 @@ class Database:
         self._idle: list[tuple[Connection, float]] = []  # with the time of the last use
         self._generation = 0
         self._warned = False
+        self.connections_made = 0
 
     async def read(self, statement: str, **values: object) -> list[TupleRow]:
         """Run a query and return its rows."""
@@ -95,6 +96,7 @@ class Database:
             if is_usable:
                 return connection
         connection = await connect(self.settings, self._host)
+        self.connections_made += 1
         if not self._warned and is_unverified_by_default(connection, self.settings):
             self._warned = True
             self._host.log.warning(

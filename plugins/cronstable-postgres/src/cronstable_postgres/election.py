@@ -6,10 +6,11 @@ import zlib
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, cast
 
-from cronstable.api import ElectionContext, Grant, Observation, Seconds
+from cronstable.api import ElectionContext, Grant, Held, Holder, Observation, Seconds, Seen
 from cronstable.leadership import CasBackend, CasStore, LeaseTiming
 from cronstable_postgres.database import Database
 from cronstable_postgres.listener import Listener
+from cronstable_postgres.origin import Origin
 from cronstable_postgres.settings import Settings
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def make(context: ElectionContext, host: Host) -> CasBackend:
     settings = cast("Settings", context.settings)
     timing = LeaseTiming.for_ttl(settings.ttl, context.connect_timeout).with_watch()
     return CasBackend(
-        PostgresStore(host, timing, Database(settings, host)),
+        ElectionStore(host, timing, Database(settings, host)),
         context,
         lease_fields=[("electionName", settings.namespace)],
         describe=lambda identity: (
@@ -103,3 +104,30 @@ class PostgresStore(CasStore):
     async def aclose(self) -> None:
         await self._listener.aclose()
         await self._database.aclose()
+
+
+class ElectionStore(PostgresStore):
+    """The election's lease, which also says whether it has come with a copy of the tables."""
+
+    def __init__(self, host: Host, timing: LeaseTiming, database: Database) -> None:
+        super().__init__(host, timing, database)
+        self._origin = Origin(database)
+        self._has_observed = False
+
+    async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
+        return await self._record_origin(await super().acquire(me, ttl, nonce=nonce, over=over))
+
+    async def renew(self, grant: Grant, *, nonce: str) -> Observation:
+        return await self._record_origin(await super().renew(grant, nonce=nonce))
+
+    async def observe(self) -> Observation:
+        found = await super().observe()
+        if isinstance(found, Seen) and not self._has_observed:
+            found = Seen(found.record, is_copy=await self._origin.is_copy(found.record.fence))
+        self._has_observed = True
+        return found
+
+    async def _record_origin(self, answer: Observation) -> Observation:
+        if isinstance(answer, Held):
+            await self._origin.record(answer.grant.fence)
+        return answer
