@@ -172,6 +172,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.counters.end_restore,
         parts.downtime.resume_waits,
         parts.downtime.run,
+        parts.history_beginning.run,
         parts.log_gaps.run,
         parts.catch_up.run,
         parts.early_starts.run,

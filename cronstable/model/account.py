@@ -15,7 +15,6 @@ from cronstable.cron.counting import count_occurrences
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import NEW_CLUSTER, Reason, because
 from cronstable.model.job import Job
-from cronstable.model.job_state import CLOSING, covers, get_failed_time
 from cronstable.model.policies import OnMissed
 from cronstable.model.results import find_interrupted, find_result, is_done
 from cronstable.model.runs import INTERRUPTED, Outcome, Params, RowKind, RunRecord
@@ -47,7 +46,7 @@ class Standing(StrEnum):
     OPEN = "open"
     """It runs, waits or will be retried."""
     UNKNOWN = "unknown"
-    """Its rows may have been trimmed, or cannot be read. Or it was due before a new cluster could start it."""
+    """Its rows may have been trimmed, or cannot be read. Or an older release skipped it while the cluster was new."""
     NOT_DONE = "not_done"
 
 
@@ -347,7 +346,7 @@ class JobHistory:
         standing = (
             Standing.LEFT_OUT if _is_asked_for(result) and not self._owes(result, at, self) else Standing.NOT_DONE
         )
-        if self._is_before_first_start(result) and not self._was_open_at_rename(result):
+        if self._is_before_first_start(result):
             standing = Standing.UNKNOWN
         return Series(name, standing, _name_cause(result), at, at, 1, result)
 
@@ -373,19 +372,11 @@ class JobHistory:
         return following is None or self.job.schedule.next_after(following - 1) == following
 
     def _is_before_first_start(self, row: RunRecord) -> bool:
-        """Return True for the skip with which a new cluster begins the history of a job."""
+        """Return True for the skip with which releases up to 2.7 began the history of a new cluster."""
         if row.skip_reason != Reason.FATE_UNKNOWN or self.origin != "new" or (first := row.key.scheduled_at) is None:
             return False
         is_early = (row.skipped_until or first) <= self.due_after + FIRST_MINUTE < math.inf
         return is_early and first <= self._first_result and not is_forgotten(row)
-
-    def _was_open_at_rename(self, row: RunRecord) -> bool:
-        """Return True if the job was renamed while a row still needed a person.
-
-        Such a row must count as not done, because only that passes to the new name.
-        """
-        closing = (each for each in self.rows if each.key.job == row.key.job and each.kind in CLOSING)
-        return row.key.job != self.job.name and not any(covers(each, get_failed_time(row)) for each in closing)
 
     @cached_property
     def _first_result(self) -> float:
@@ -421,13 +412,7 @@ class JobHistory:
     # -- children -----------------------------------------------------------------------------------------------------
 
     def _follow_parents(self, series: Series, seen: set[str]) -> Series:
-        """Judge a series by its ancestors, if it depends on them.
-
-        A time that a new cluster has skipped may have run elsewhere. Only an ancestor's dismissal changes its standing.
-        """
-        if series.count == 1 and series.row is not None and series.row.skip_detail == NEW_CLUSTER:
-            judged = self._add_ancestors(series, seen)
-            return judged if judged.is_dismissed else series
+        """Judge a series by its ancestors, if it depends on them."""
         return self._add_ancestors(series, seen) if _depends_on_parents(series) else series
 
     def _add_ancestors(self, skipped: Series, seen: set[str]) -> Series:
@@ -438,7 +423,7 @@ class JobHistory:
                 if parent.job.name in seen or (found := parent._judge_newest(child.first)) is None:
                     continue
                 seen.add(parent.job.name)
-                if _is_passed_on(found, skipped) and not parent.is_removed:
+                if found.cause in RULED_OUT and not parent.is_removed:
                     queue.append((parent, found))
                     continue
                 found = parent._follow_parents(found, seen)
@@ -506,11 +491,6 @@ def _depends_on_parents(series: Series) -> bool:
     """Return True for a skip that a parent may have caused, or whose repair may have to begin with a parent."""
     is_paused = series.cause == Reason.PAUSED and series.standing is Standing.NOT_DONE and series.count == 1
     return is_paused or series.cause in RULED_OUT
-
-
-def _is_passed_on(ancestor: Series, skipped: Series) -> bool:
-    """Return True if an ancestor was skipped too, so that its own parents may have the cause."""
-    return ancestor.cause in RULED_OUT or ancestor.cause == skipped.cause == Reason.FATE_UNKNOWN
 
 
 def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:

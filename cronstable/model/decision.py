@@ -69,7 +69,7 @@ class Reason(StrEnum):
     DOWNTIME = "downtime", "no daemon was running when it was due"
     FATE_UNKNOWN = (
         "fate-unknown",
-        "an earlier start could not be ruled out, as when a node was lost or the cluster was new",
+        "an earlier start could not be ruled out, as when a node was lost or the store was restored",
     )
     JOB_NOT_REMEMBERED = (
         "job-not-remembered",
@@ -181,7 +181,7 @@ REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.
 
 
 NEW_CLUSTER: Final = "the cluster was new"
-"""The detail of an unknown fate in a cluster's first seconds. Such a skip causes no alert."""
+"""The detail with which 2.6 and 2.7 recorded a cluster's first seconds. Such a skip causes no alert."""
 ROLLED_BACK: Final = "the store went back in time, as after a restore"
 """The detail of an unknown fate after a rollback."""
 _SAID_BY_DETAIL: Final = frozenset(

@@ -54,7 +54,7 @@ class AuditFeature:
         self._pause_watch = PauseWatch(
             pauses=core.pauses, statuses=view.status_exchange, undone=self.undone_list, clock=core.clock
         )
-        view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order]
+        view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order, self._rollbacks]
         self._versions.watchers += (self.undone_list.load, self._undone_watch.load)
         self._drops = DroppedOccurrences(
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
@@ -83,6 +83,7 @@ class AuditFeature:
             journal=core.journal,
             replica=view.replica,
             missed=core.missed_runs,
+            log_gaps=core.log_gaps,
             reports=core.reports,
             background=core.background_tasks,
             clock=core.clock,
@@ -116,6 +117,8 @@ class AuditFeature:
             versions=self._versions,
             due=core.due_queue,
             snapshots=core.job_set_snapshots,
+            scopes=core.job_scopes,
+            beginning=core.history_beginning,
             active=core.active_runs,
             replica=view.replica,
             threads=core.daemon_host.threads,

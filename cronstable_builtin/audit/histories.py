@@ -321,7 +321,7 @@ class ClusterHistories:
         return replace_fields(
             history,
             job=job,
-            due_after=max(version.since, share.after) if is_due else math.inf,
+            due_after=max(version.since, share.after, self._own_history.get_beginning(job)) if is_due else math.inf,
             due_until=min(until, share.until),
             in_force_until=until,
             needs_each=version.needs_each,

@@ -13,8 +13,10 @@ from msgspec import Struct
 from cronstable.config.current import Current
 from cronstable.cron.counting import count_occurrences
 from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules.records import decode_runs, encode_run, make_stream_name
@@ -22,7 +24,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, Json
-from cronstable.model.runs import RunRecord
+from cronstable.model.runs import RowKind, RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
 from cronstable_builtin.audit.rules.messages import FORMER_NAME, AskHistory, HistoryPage, HistoryPart
@@ -68,6 +70,8 @@ class OwnHistory:
     _versions: JobVersions
     _due: DueQueue
     _snapshots: JobSetSnapshots
+    _scopes: JobScopes
+    _beginning: HistoryBeginning
     _active: ActiveRuns
     _replica: Replica
     _threads: Threads
@@ -83,6 +87,9 @@ class OwnHistory:
             self._active.ends.flush(name)
             recent = [row for row in self._replica.table.list_newest(name) if row.order >= first]
             rows += self._versions.index.select_rows(job.name, name, recent)
+        if self._scopes.is_elected(job):
+            await self._beginning.refresh()
+            rows = self._drop_early_refusals(rows)
         due_after = self._find_start(job) if job.name in self._due else None
         if stored is None:
             return ReachedRows(rows, math.inf, due_after, problem="the state store does not answer")
@@ -97,6 +104,15 @@ class OwnHistory:
             return ReachedRows(rows, oldest, due_after, edited_at=edited_at)
         is_volatile = self._due.is_original(job.name)
         return ReachedRows(rows, max(oldest, self._due.since), due_after, is_volatile, edited_at=edited_at)
+
+    def get_beginning(self, job: Job) -> EpochSeconds:
+        """Return the time up to which the job was not due because its cluster was new, or 0."""
+        return self._beginning.at if self._scopes.is_elected(job) else 0
+
+    def _drop_early_refusals(self, rows: Sequence[RunRecord]) -> list[RunRecord]:
+        """Leave out the skips of the nodes that waited for the first leader. They would make those times due."""
+        beginning = self._beginning.at
+        return [row for row in rows if row.kind is not RowKind.NOT_HERE or _get_last_time(row) > beginning]
 
     @property
     def _kept(self) -> float:
@@ -194,7 +210,7 @@ class OwnHistory:
         """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
         changes = self._current.lines.history.get(job.name, ())[1:]
         own = max([self._snapshots.find_start(job), *(int(at) for at, _ in changes)])
-        return self._versions.correct_start(job, own)
+        return max(self._versions.correct_start(job, own), self.get_beginning(job))
 
     async def answer(self, request: AskHistory) -> HistoryPage:
         """Return the rows of the first jobs that a peer asks for, as many as fit into a message."""
@@ -229,6 +245,10 @@ class OwnHistory:
         if row.key.job != job.name and not job.options.from_crontab:
             data[FORMER_NAME] = row.key.job
         return data
+
+
+def _get_last_time(row: RunRecord) -> float:
+    return row.skipped_until or row.key.scheduled_at or math.inf
 
 
 def _reaches_back(rows: Sequence[RunRecord], since: EpochSeconds, first_due: EpochSeconds | None) -> bool:

@@ -12,6 +12,7 @@ from attrs import define
 from cronstable.config.current import Current
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.reporting.reports import Reports
@@ -26,18 +27,23 @@ from cronstable.plugin.report_text import NAMED_JOBS
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_builtin.audit.rules.rollbacks import list_lost_rows, make_doubts
 from cronstable_builtin.audit.versions import JobVersions
-from cronstable_builtin.cluster_view.runs.replica import Replica
+from cronstable_builtin.cluster_view.runs.replica import Replica, ReplicaObserver
 
 TEXT: Final = (
-    "The store has forgotten what happened from {} to {}, as after a restore. The work of that time may have run, "
+    "The store has forgotten what happened {}, as after a restore. The work of that time may have run, "
     "and does not start by itself. Check each entry of `cronstable audit --to-repair` before you repair it. "
     "Check the pauses too, because one that has ended may be back."
+)
+EMPTIED: Final = (
+    "The store is empty, although the cluster has run before. It has forgotten what happened until {}, with the "
+    "pauses and retries. No earlier work starts by itself. `cronstable audit --to-repair` lists only what was due "
+    "while the store was away, so check older work in the jobs' own records."
 )
 EDITED: Final = " The audit may not know when these jobs were edited, so check them by their own records: {}."
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Rollbacks(RunObserver):
+class Rollbacks(RunObserver, ReplicaObserver):
     """The leader's steps after the forgotten times have got their rows."""
 
     _current: Current
@@ -48,25 +54,37 @@ class Rollbacks(RunObserver):
     _journal: Journal
     _replica: Replica
     _missed: MissedRuns
+    _log_gaps: LogGaps
     _reports: Reports
     _background: BackgroundTasks
     _clock: Clock
     _log: logging.Logger
 
+    def on_shared_row(self, row: RunRecord) -> None:
+        self._log_gaps.note_work()  # A restore can also lose the run of a follower.
+
     def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
-        text, current = TEXT.format(format_scheduled_at(after), format_scheduled_at(until)), self._current
-        if edited := sorted(name for name in current.jobs if (self._versions.index.get_start(name) or 0) >= after):
-            text += EDITED.format(format_names(edited, NAMED_JOBS))
+        text, current = self._describe(after, until), self._current
         self._log.warning("cluster: %s", text)
         message = HealthChange("store_rollback", current.node, self._clock.now().wall, text, current.hostname)
         self._reports.announce(message)
         if self._state.shared:
             self._background.start(partial(self._correct, after, until))
 
+    def _describe(self, after: EpochSeconds, until: EpochSeconds) -> str:
+        end = format_scheduled_at(until)
+        if not after:
+            return EMPTIED.format(end)
+        period = f"from {format_scheduled_at(after)} to {end}" if after < until else f"between its backup and {end}"
+        text, index = TEXT.format(period), self._versions.index
+        if edited := sorted(name for name in self._current.jobs if (index.get_start(name) or 0) >= after):
+            text += EDITED.format(format_names(edited, NAMED_JOBS))
+        return text
+
     async def _correct(self, after: EpochSeconds, until: EpochSeconds) -> None:
         """Mark the old failures that may have been repaired. Then store the lost rows that this node still has."""
         doubts: list[RunRecord] = []
-        for name in tuple(self._versions.counted):
+        for name in dict.fromkeys([*self._versions.counted, *self._current.jobs]):
             with suppress(TimeoutError):
                 for history in await self._histories.read([name], 0):
                     doubts += make_doubts(history, after, self._clock.now().wall)

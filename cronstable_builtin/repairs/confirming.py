@@ -80,7 +80,7 @@ class Confirming:
         return await self._rerunning.repeat_skipped(row.key.job, command.first, by[:MAX_LABEL], is_wanted)
 
     def _is_surely_owed(self, rerun: Rerun) -> bool:
-        """A restore marks only the skips of counted jobs as "may have run". Another skip can hide a forgotten rerun."""
+        """A restore marks all old skips as "may have run" only for counted jobs. Others can hide a forgotten rerun."""
         return _is_owed(rerun) and self._undone.is_counted(rerun.job)
 
 

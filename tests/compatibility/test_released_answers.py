@@ -23,8 +23,8 @@ CORRECTED = {
     "/jobs?words=true 200 2 to_repair": None,
 }
 """The right value of each wrong result of a release. None stands for a field that must be absent."""
-VARYING = ("version", "run_id", "last_contact", "expiry", "identity")
-"""The fields of which only the type must stay."""
+VARYING = ("version", "run_id", "last_contact", "expiry", "identity", "claims won")
+"""The fields of which only the type must stay. ``won`` counts all appends, also those without a claim."""
 
 
 @pytest.fixture(scope="module", params=list_releases("2.5.0"))

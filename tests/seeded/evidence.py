@@ -255,6 +255,10 @@ class Evidence:
         found = (each for each in self.episodes if each.kind in kinds and each.start <= end and start <= each.end)
         return [each for each in found if node is None or node in each.nodes]
 
+    def find_beginning(self):
+        """Return the first time that was due: a new cluster starts nothing for five seconds after its first append."""
+        return next((int(each.at) + 6 for each in self.appends if not each.refused), self.first)
+
     def find_new_logs(self, start, end):
         """Return when each log began that was missing or new in a period. It begins once a node can write to it."""
         losses = (each.end for each in self.episodes if each.kind == "new-store" and each.end <= end)
@@ -416,6 +420,8 @@ class Track:
                 self.given_up[each.record.key.scheduled_at].append(each)
         self.possible, self.owed = [], []
         first, last = self._find_judged_period()
+        if self.claimed:
+            first = max(first, evidence.find_beginning())
         for at, configs in evidence.deployed.items():
             sets = [jobs for name in configs if node in (None, name) for jobs in configs[name]]
             if any(due := [is_due(jobs, job.name, at) for jobs in sets]):

@@ -12,6 +12,7 @@ from cronstable.daemon.host import DaemonHost
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.logged_stamp import find_logged_stamp
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
@@ -158,6 +159,7 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         state=parts.state_client,
         cluster=parts.cluster_manager,
         seen_writes=parts.daemon_host.seen_writes,
+        find_logged_stamp=find_logged_stamp,
         clock=parts.clock,
     )
     parts.runner_factories = RunnerFactories(tasks=parts.tasks, backends=deps.plugins.runners, host=parts.daemon_host)

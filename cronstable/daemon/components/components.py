@@ -33,6 +33,7 @@ from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import Checkpoints
 from cronstable.engine.missed.downtime import Downtime
@@ -216,6 +217,7 @@ class Components:
     downtime: Downtime
 
     # missed.build_log_gaps
+    history_beginning: HistoryBeginning
     log_gaps: LogGaps
     unstored_runs: UnstoredRuns
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from cronstable.daemon.components.components import Components
+from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import Checkpoints
 from cronstable.engine.missed.downtime import Downtime
@@ -11,6 +12,8 @@ from cronstable.engine.missed.job_gaps import JobGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.log_gaps import LogGaps
+from cronstable.engine.missed.loss_detector import LossDetector
+from cronstable.engine.missed.loss_recorder import LossRecorder
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.missed.term_checkpoints import TermCheckpoints
@@ -132,6 +135,14 @@ def build_downtime(parts: Components) -> None:
 
 def build_log_gaps(parts: Components) -> None:
     """Build what finds the missed occurrences with a claim log, and the runs that a stop leaves unstored."""
+    parts.history_beginning = HistoryBeginning(
+        state=parts.state_client,
+        cluster=parts.cluster_manager,
+        snapshots=parts.job_set_snapshots,
+        seen_writes=parts.daemon_host.seen_writes,
+        clock=parts.clock,
+        log=parts.log,
+    )
     term_checkpoints = TermCheckpoints(
         state=parts.state_client,
         claims=parts.local_claims,
@@ -164,6 +175,9 @@ def build_log_gaps(parts: Components) -> None:
         snapshots=parts.job_set_snapshots,
         term_checkpoints=term_checkpoints,
         job_gaps=job_gaps,
+        loss_detector=_make_loss_detector(parts),
+        loss_recorder=_make_loss_recorder(parts),
+        beginning=parts.history_beginning,
         last_leader=parts.last_leader,
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
@@ -180,4 +194,28 @@ def build_log_gaps(parts: Components) -> None:
         reports=parts.reports,
         clock=parts.clock,
         log=parts.log,
+    )
+
+
+def _make_loss_detector(parts: Components) -> LossDetector:
+    return LossDetector(
+        state=parts.state_client,
+        claims=parts.local_claims,
+        seen_writes=parts.daemon_host.seen_writes,
+        forgotten=parts.forgotten_period,
+        last_leader=parts.last_leader,
+        beginning=parts.history_beginning,
+        clock=parts.clock,
+        log=parts.log,
+    )
+
+
+def _make_loss_recorder(parts: Components) -> LossRecorder:
+    return LossRecorder(
+        claims=parts.local_claims,
+        history=parts.run_history,
+        snapshots=parts.job_set_snapshots,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+        observers=parts.observers,
     )

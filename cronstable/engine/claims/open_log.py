@@ -6,9 +6,21 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct
 
-from cronstable.engine.claims.rules.gaps import SCHEDULES
+from cronstable.engine.claims.rules.gaps import SCHEDULES, GapKind
 from cronstable.engine.claims.rules.known_jobs import to_wall
-from cronstable.engine.claims.rules.metadata import WAIT, is_waiting, read_forgotten
+from cronstable.engine.claims.rules.metadata import (
+    FORGOTTEN,
+    LOSS,
+    STAMP,
+    WAIT,
+    Loss,
+    is_waiting,
+    list_backlog,
+    list_waits,
+    read_forgotten,
+    read_metadata,
+    read_unknown,
+)
 from cronstable.engine.claims.rules.pause_metadata import is_confirmed
 from cronstable.engine.claims.rules.results import OccurrenceResult
 from cronstable.engine.claims.rules.run_tracker import describe_claim, is_from_before_rollback
@@ -53,6 +65,21 @@ class TermView:
     def jobs(self) -> Mapping[str, Job]:
         """The jobs whose occurrences are claimed."""
         return self.session.jobs
+
+    @property
+    def decided_until(self) -> EpochSeconds:
+        """The time up to which every occurrence is decided."""
+        return self._ledger.decided
+
+    @property
+    def opened_at(self) -> float:
+        """The wall time at which the term opened."""
+        return 0.0 if (term := self.session.state.term) is None else term.opened_at
+
+    @property
+    def is_full(self) -> bool:
+        """True while the store refuses records for lack of space."""
+        return bool(self.session.state.full)
 
     @property
     def _ledger(self) -> Ledger:
@@ -111,7 +138,55 @@ class OpenLog(TermView):
 
     def record_schedules(self, schedules: Json) -> None:
         """Have the schedules that are in force logged."""
-        self.session.gaps.record_schedules(schedules)
+        self.session.gaps.set_item(SCHEDULES, schedules)
+
+    @property
+    def is_new(self) -> bool:
+        """True if this term has begun the log, and has not decided the times before it yet."""
+        return self.may_lack_records and self.unknown_after == 0
+
+    @property
+    def unknown_after(self) -> EpochSeconds | None:
+        """Where the times begin about which the log has lost its records, while they have no row."""
+        return None if (unknown := read_unknown(self._ledger)) is None else unknown[0]
+
+    @property
+    def stamp(self) -> int:
+        """The count that the shared state store has at least, unless it has lost writes."""
+        return read_metadata(self._ledger, STAMP, int) or 0
+
+    def record_stamp(self, count: int) -> None:
+        """Have the count logged that the state store has confirmed."""
+        self.session.gaps.set_item(STAMP, count)
+
+    @property
+    def has_open_loss(self) -> bool:
+        """True from ``record_loss`` until ``close_loss``."""
+        return self.session.gaps.get_item(LOSS, self._ledger) is not None
+
+    @property
+    def logged_loss(self) -> Loss | None:
+        """The open loss, once the log has it."""
+        return read_metadata(self._ledger, LOSS, Loss) if self.has_open_loss else None
+
+    def record_loss(self, loss: Loss, forgot_until: EpochSeconds) -> None:
+        """Have a loss logged. No retry or repeat from before ``forgot_until`` starts after that."""
+        self.session.gaps.set_item(FORGOTTEN, max(forgot_until, self.forgot_until))
+        self.session.gaps.set_item(LOSS, [loss.after, loss.until, loss.is_total])
+
+    def close_loss(self, loss: Loss) -> None:
+        """Log that each occurrence of the loss has a row. That also closes an unknown gap within it."""
+        gaps = self.session.gaps
+        gaps.set_item(LOSS, None)
+        for gap in tuple(gaps.open):
+            if gap.kind is GapKind.UNKNOWN and gap.until <= loss.until:
+                gaps.close(gap, self._ledger)
+
+    def list_unfinished(self, job: str) -> list[EpochSeconds]:
+        """Return the job's scheduled times that have an open claim, wait, or are in the backlog."""
+        claimed = [claim.at for claim in self._ledger.open.values() if claim.job == job]
+        waiting = [wait.at for wait in list_waits(self._ledger, job)]
+        return [*claimed, *waiting, *list_backlog(self._ledger, job)]
 
     @property
     def edited_at(self) -> EpochSeconds:
@@ -196,21 +271,6 @@ class OpenLog(TermView):
 
 class AdmissionLog(TermView):
     """What the admission queue needs of the log: waiting attempts, results, and the runs that fill pools."""
-
-    @property
-    def decided_until(self) -> EpochSeconds:
-        """The time up to which every occurrence is decided."""
-        return self._ledger.decided
-
-    @property
-    def opened_at(self) -> float:
-        """The wall time at which the term opened."""
-        return 0.0 if (term := self.session.state.term) is None else term.opened_at
-
-    @property
-    def is_full(self) -> bool:
-        """True while the store refuses records for lack of space."""
-        return bool(self.session.state.full)
 
     @property
     def first_kept(self) -> int:

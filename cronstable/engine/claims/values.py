@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from cronstable.engine.claims.rules.gaps import Gap, GapKind
 from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
+from cronstable.engine.claims.rules.metadata import Loss
 from cronstable.engine.claims.rules.pending import should_start_unclaimed
 from cronstable.engine.claims.rules.results import OccurrenceResult, Results
 from cronstable.engine.claims.rules.sweep import SHORTEST_WINDOW, CatchUpMode, is_exclusive
@@ -18,6 +19,7 @@ __all__ = [
     "Gap",
     "GapKind",
     "Leftover",
+    "Loss",
     "OccurrenceResult",
     "Results",
     "Skip",

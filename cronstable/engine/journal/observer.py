@@ -79,7 +79,10 @@ class RunObserver(Observer):
         """Handle a change of this leader's ``OpenGaps.ready`` or ``OpenGaps.backlog``."""
 
     def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
-        """Handle a period that the store has forgotten. This leader has recorded its occurrences as unknown."""
+        """Handle a period that the store has forgotten. This leader has recorded its occurrences as unknown.
+
+        ``after`` is 0 if the store was empty.
+        """
 
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         """Handle an outbox entry that another daemon has left. Acknowledge it with ``OutboxStore.remove``."""

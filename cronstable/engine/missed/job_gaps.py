@@ -21,12 +21,10 @@ from cronstable.engine.missed.rules.schedules import FormerSchedule
 from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
 from cronstable.engine.state.client import StateClient
-from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import NEW_CLUSTER, ROLLED_BACK, Reason
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 
-FIRST_SECONDS: Final[Seconds] = 30.0
-"""How long a new cluster takes to start. Unknown occurrences in this last part of its first gap are not reported."""
 MAX_WINDOW_RUNS: Final = 200
 """The most occurrences of a job that are caught up because they are in the window of a new log."""
 
@@ -42,6 +40,7 @@ class JobGap(Struct, frozen=True):
     has_shared_history: bool  # `past` was read from a store that all nodes share
     through: EpochSeconds | None  # the time in the job's shared checkpoint at the beginning of the term
     presence: Presence
+    history_after: EpochSeconds  # in a new log: nothing was due up to this time
     must_give_up: bool  # the backlog has been full for too long, so what does not fit is missed
 
 
@@ -69,9 +68,7 @@ class JobGaps:
     def decide(self, found: JobGap) -> bool:
         """Give each occurrence a late run or a history row. Return False, and do neither, if the backlog is full."""
         if is_rolled_back(found.gap, found.log):
-            # The state store may have gone back too, so it proves nothing about a time without a row.
-            times = [part for each in found.ranges for part in found.past.find_open(each, is_proven=True)]
-            self._missed.skip(found.job, times, Reason.FATE_UNKNOWN, ROLLED_BACK)
+            self._missed.skip_forgotten(found.job, found.ranges, found.past)
             return True
         return self._decide_unknown(found) if found.gap.kind is GapKind.UNKNOWN else self._decide_unclaimed(found)
 
@@ -121,15 +118,17 @@ class JobGaps:
         Only occurrences that are known not to have started are caught up. The others are skipped.
         """
         job, proof = found.job, self._find_proof(found)
-        whole = TimeRange(self._find_beginning(found), found.gap.until)
+        whole = TimeRange(max(self._find_beginning(found), found.history_after), found.gap.until)
         decided = subtract([whole], found.ranges)
         without_row = found.past.split(whole, found.through, is_proven=proof is not None)
         holes, tail = (subtract(parts, decided) for parts in without_row)
         certain = [] if proof is None else clip(tail, proof)
         if not self._catch_up_or_skip(job, certain, self._get_window(found.log, job), found.must_give_up):
             return False
-        self._skip_holes(found, holes)
-        self._skip_unproven(found, subtract(tail, certain))
+        # Without a shared store, other nodes have the rows of the holes before a new log.
+        if found.gap.after or self._state.shared:
+            self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
+        self._missed.skip(job, subtract(tail, certain), Reason.FATE_UNKNOWN)
         return True
 
     def _find_proof(self, found: JobGap) -> EpochSeconds | None:
@@ -154,22 +153,6 @@ class JobGaps:
             return after
         loads = (self._due.get_loaded_at(found.job.name), self._find_load(found.log, found.job))
         return min([*loads, *(each.after for each in found.past.known)])
-
-    def _skip_holes(self, found: JobGap, holes: Sequence[TimeRange]) -> None:
-        """Skip the times without a row that lie before the job was last handled."""
-        if is_alone := not (found.gap.after or self._state.shared):
-            # Other nodes have the rows of the older times.
-            holes = clip(holes, max(self._find_load(found.log, found.job), int(found.gap.until - FIRST_SECONDS)))
-        self._missed.skip(found.job, holes, Reason.FATE_UNKNOWN, NEW_CLUSTER if is_alone else None)
-
-    def _skip_unproven(self, found: JobGap, times: Sequence[TimeRange]) -> None:
-        """Skip the later times, which may have started. The first seconds of a new cluster are not reported."""
-        if not times:
-            return
-        job, gap = found.job, found.gap
-        is_old = has_occurrence(job.schedule, TimeRange(times[0].after, int(gap.until - FIRST_SECONDS)))
-        is_new_cluster = not (is_old or self._list_foreign_starts(found) or gap.after)
-        self._missed.skip(job, times, Reason.FATE_UNKNOWN, NEW_CLUSTER if is_new_cluster else None)
 
     def _catch_up_or_skip(self, job: Job, gaps: Sequence[TimeRange], window: Window | None, must_give_up: bool) -> bool:
         """Apply ``onMissed`` or the ``window``. Return False if the backlog is full, unless the gap must give up."""

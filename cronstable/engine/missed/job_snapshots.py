@@ -137,6 +137,11 @@ class JobSetSnapshots:
         return self._had_store and self._state.configured and self._state.generation <= 1
 
     @property
+    def is_first_daemon(self) -> bool:
+        """True if the store had no snapshot when this daemon started."""
+        return self.is_first_store and self.is_read and self._common is None
+
+    @property
     def has_early(self) -> bool:
         """True if a stored snapshot lists times that were handled early, while a clock was ahead."""
         return any(stored is not None and stored.early for stored in (self._common, self._own))

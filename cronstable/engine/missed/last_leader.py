@@ -46,6 +46,8 @@ class LastLeader:
         self._mine: tuple[_Mark, str] | None = None  # what this daemon has written, and its version
         self._is_announced = False
         self._dropped = 0  # the number of rows that this daemon had lost when it wrote the document
+        self.earlier_since: EpochSeconds | None = None
+        """``since`` of the document that this term found. None if the state store knows of no earlier leader."""
 
     @property
     def is_read(self) -> bool:
@@ -67,9 +69,16 @@ class LastLeader:
         """Return True if the last leader stopped in order, at that time or later."""
         return self._before is not None and self._before.stopped_at is not None and self._before.stopped_at >= at
 
+    async def is_unknown(self) -> bool:
+        """Return True if the store knows of no leader before this term, or has lost the document since."""
+        found = await self._state.get(DOCUMENT)
+        if isinstance(found, Stored) and self._mine is not None and found.version == self._mine[1]:
+            return self.earlier_since is None
+        return isinstance(found, Absent)
+
     def begin_term(self) -> None:
         """Have ``announce`` replace the document again."""
-        self._is_announced, self._before = False, None
+        self._is_announced, self._before, self.earlier_since = False, None, None
 
     async def announce(self) -> bool:
         """Store that this daemon leads. Return False if that has to be tried again."""
@@ -80,6 +89,7 @@ class LastLeader:
             return False
         now, token = int(self._clock.now().wall), self._lists.me.token
         before = decode_as(_Mark, found.data) if isinstance(found, Stored) else None
+        self.earlier_since = None if before is None else before.since
         if before is not None and (before.since > now or (before.stopped_at is None and before.daemon != token)):
             before = None
         mark = _Mark(token, now if before is None else before.since)

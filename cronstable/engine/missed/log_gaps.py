@@ -18,11 +18,14 @@ from cronstable.engine.claims.values import Gap, GapKind
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.checkpoints import has_checkpoint
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.missed.job_gaps import JobGap, JobGaps, is_rolled_back
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.loss_detector import LossDetector
+from cronstable.engine.missed.loss_recorder import LossRecorder
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.rules.schedules import WEEK, Schedules
 from cronstable.engine.missed.term_checkpoints import TermCheckpoints
@@ -33,6 +36,7 @@ from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job
+from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import Wakeup
 
@@ -86,6 +90,9 @@ class LogGaps(RunObserver):
     _term_checkpoints: TermCheckpoints
     _job_gaps: JobGaps
     _last_leader: LastLeader
+    _loss_detector: LossDetector
+    _loss_recorder: LossRecorder
+    _beginning: HistoryBeginning
     _history_reader: HistoryReader
     _missed: MissedRuns
     _observers: Observers
@@ -103,6 +110,18 @@ class LogGaps(RunObserver):
 
     def on_gap(self) -> None:
         self.wake()
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        self.note_work()
+
+    def on_recorded(self, record: RunRecord) -> None:
+        self.note_work()
+
+    def note_work(self) -> None:
+        """Have the leader raise the stamp, so that a restore to an earlier moment is noticed."""
+        if self._state.shared and not self._loss_detector.needs_stamp:
+            self._loss_detector.needs_stamp = True
+            self.wake()
 
     async def run(self) -> None:
         """Decide gaps until cancelled."""
@@ -131,6 +150,8 @@ class LogGaps(RunObserver):
             return not claims.has_lease
         term = self._term or self._begin_term(log)
         is_done = await self._last_leader.announce()
+        is_done &= await self._loss_detector.check(log)
+        is_done &= await self._loss_recorder.settle(log)
         is_done &= await self._term_checkpoints.adopt_all()
         boot = self._clock.now().boot
         term.work = {
@@ -155,8 +176,9 @@ class LogGaps(RunObserver):
     def _begin_term(self, log: OpenLog) -> _Term:
         self._term, self._led = _Term(log, decode_as(Schedules, log.schedules) or Schedules()), log
         self._last_leader.begin_term()
+        self._loss_detector.begin_term()
         if log.may_lack_records and (wait := log.floor + 1 - self._clock.now().wall) > 0:
-            text = "cluster: no earlier runs are on record, as in a new cluster; Leader jobs start in %d s"
+            text = "cluster: the claim log has no earlier runs, so Leader jobs start in %d s"
             self._log.info(text, math.ceil(wait))
         return self._term
 
@@ -177,8 +199,10 @@ class LogGaps(RunObserver):
     async def _decide_gap(self, term: _Term, work: _GapProgress) -> bool:
         """Visit the jobs that are left, and close the gap after the last. Return False if some are still left."""
         gap, boot = work.gap, self._clock.now().boot
-        if boot < work.store_deadline and not self._is_store_read(gap):
+        if boot < work.store_deadline and not await self._is_store_read(term, gap):
             return False
+        if not gap.after and gap.until <= self._beginning.at:
+            work.left = []  # The cluster is new, so nothing was due.
         backlog = sum(map(len, self._open_gaps.backlog.values()))
         if backlog < work.backlog or not work.is_full:
             work.shrunk_at = boot
@@ -198,9 +222,11 @@ class LogGaps(RunObserver):
             self._open_gaps.close(gap)
         return True
 
-    def _is_store_read(self, gap: Gap) -> bool:
+    async def _is_store_read(self, term: _Term, gap: Gap) -> bool:
         """Return True if the state store, if there is one, is open, and all that the gap needs has been read."""
-        if gap.kind is GapKind.UNKNOWN and not self._last_leader.is_read:
+        if gap.kind is GapKind.UNKNOWN and (term.log.has_open_loss or not self._loss_detector.is_checked):
+            return False
+        if not gap.after and not await self._beginning.refresh():
             return False
         is_away = self._state.configured and not self._state.is_open
         return self._snapshots.is_read and self._pauses.is_restored and not is_away
@@ -244,6 +270,7 @@ class LogGaps(RunObserver):
             has_shared_history=has_shared_history,
             through=through,
             presence=presence,
+            history_after=0 if gap.after else self._beginning.at,
             must_give_up=boot >= work.shrunk_at + BACKLOG_TIMEOUT,
         )
 

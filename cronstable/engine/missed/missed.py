@@ -25,10 +25,10 @@ from cronstable.engine.missed.rules.missed import (
     plan_gap,
 )
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.engine.occurrences.ranges import TimeRange, span
+from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, span
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decision import NEW_CLUSTER, ROLLED_BACK, Reason
+from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
 from cronstable.model.printable import format_count
@@ -88,13 +88,17 @@ class MissedRuns(RunObserver):
     def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, detail: str | None = None) -> None:
         """Record occurrences as skipped, whatever ``onMissed`` says.
 
-        With the detail ``NEW_CLUSTER``, they are not reported as missed. With ``ROLLED_BACK``, none counts as paused,
-        because the store may have forgotten a resume.
+        With the detail ``ROLLED_BACK``, none counts as paused, because the store may have forgotten a resume.
         """
         if gaps:
             pauses = () if detail == ROLLED_BACK else self._catch_up.list_pauses(job)
             plan = plan_gap(job.schedule, gaps, pauses, MissedPolicy(), 0.0, None)
             self._record(job, plan, reason, detail)
+
+    def skip_forgotten(self, job: Job, gaps: Sequence[TimeRange], past: KnownOccurrences) -> None:
+        """Record that the times without a row may have run. After a restore, a missing row proves nothing."""
+        times = [part for gap in gaps for part in past.find_open(gap, is_proven=True)]
+        self.skip(job, times, Reason.FATE_UNKNOWN, ROLLED_BACK)
 
     def _record(self, job: Job, plan: GapPlan, reason: Reason, detail: str | None) -> None:
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]
@@ -102,7 +106,10 @@ class MissedRuns(RunObserver):
         for stretch, why in sorted(rows, key=lambda row: row[0].first):
             text = detail if why is reason else None
             row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why, text)
-            (self._report if row.missed and detail != NEW_CLUSTER else self._note)(job, row)
+            if row.missed:
+                self._report(job, row)
+            else:
+                self._log.info("job %s: skipped %s (%s)", job.name, _describe(row), row.skip_reason)
 
     async def wait_for_capacity(self) -> None:
         """Wait until the queue of a working state store has capacity for more rows."""
@@ -124,12 +131,6 @@ class MissedRuns(RunObserver):
     async def _summarise_soon(self) -> None:
         await self._clock.sleep(SUMMARY_DELAY)
         self.summarise()
-
-    def _note(self, job: Job, row: RunRecord) -> None:
-        """Log a skip that is not reported as missed."""
-        # An unknown fate is expected only in a new cluster, whose leader has already logged when its jobs start.
-        write = self._log.debug if row.skip_reason == Reason.FATE_UNKNOWN else self._log.info
-        write("job %s: skipped %s (%s)", job.name, _describe(row), row.skip_reason)
 
     def _report(self, job: Job, row: RunRecord) -> None:
         why = f"{row.skip_reason}: {row.skip_detail}" if row.skip_detail else row.skip_reason

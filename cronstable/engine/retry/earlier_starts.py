@@ -86,6 +86,8 @@ class EarlierStarts:
             return Trace.LOST if was_elsewhere and earliest <= await self._forgotten.read_end() else Trace.NONE
         if (log := await self._wait_for_log()) is None:
             return Trace.UNREADABLE if job.options.cluster_policy is ClusterPolicy.LEADER else Trace.NONE
+        if log.is_new and not log.stamp and is_adopted:
+            return Trace.UNREADABLE  # The leader has yet to find out whether the state is from an old backup.
         floor = log.floor
         if self._claims.find_attempt(name, at, planned.attempt).may_be_running:
             return Trace.STARTED
@@ -94,7 +96,7 @@ class EarlierStarts:
         unstored, stored = self.list_unstored(name), await self._history.read_latest(name)
         if any(row.key.run_id and planned.is_reached_by(row.key) for row in (*unstored, *(stored or ()))):
             return Trace.STARTED
-        if earliest <= log.forgot_until:
+        if await self._forgotten.is_behind(log.stamp) or earliest <= log.forgot_until:
             return Trace.LOST
         if planned.not_before > floor:
             return Trace.NONE

@@ -6,15 +6,19 @@ see the rollback itself. So the nodes that have seen it keep its time in a docum
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Final
 
+import anyio
 from attrs import define
 
 from cronstable.election.manager import ClusterManager
 from cronstable.election.seen_writes import SeenWrites
 from cronstable.engine.state.client import StateClient, Stored
+from cronstable.engine.state.stamps import read_stamp
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
+from cronstable.plugin.contract.lease_store import Claims
 
 DOCUMENT: Final = "forgotten"
 ELECTION_WAIT: Final[Seconds] = 15.0
@@ -29,7 +33,13 @@ class ForgottenPeriod:
     _state: StateClient
     _cluster: ClusterManager
     _seen_writes: SeenWrites
+    _find_logged_stamp: Callable[[Claims], Awaitable[int | None]]
     _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._compared_opening: float | None = None  # `opened_at` of the state store at the last comparison
+        self._behind_at: EpochSeconds = 0
+        self._comparing = anyio.Lock()
 
     async def read_end(self) -> EpochSeconds:
         """Return that time, or 0. Stored work from before it may have started."""
@@ -38,9 +48,27 @@ class ForgottenPeriod:
             return 0
         while self._awaits_election():
             await self._clock.sleep(POLL_INTERVAL)
+        await self._compare_stamps()
         found = await self._state.get(DOCUMENT)
         stored = decode_as(EpochSeconds, found.data.get("until")) if isinstance(found, Stored) else None
-        return max(stored or 0, self._seen_writes.forgot_until)
+        return max(stored or 0, self._seen_writes.forgot_until, self._behind_at)
+
+    async def is_behind(self, logged: int) -> bool:
+        """Return True if the state store answers with a stamp that is lower than the ``logged`` count."""
+        if not (logged and self._state.shared):
+            return False
+        found = await read_stamp(self._state, logged)
+        return found is not None and found.stamp.count < logged
+
+    async def _compare_stamps(self) -> None:
+        """Compare once for each opening of the state store, because no leader may have done so yet."""
+        async with self._comparing:
+            log, opening = self._cluster.claims, self._state.opened_at
+            if log is None or opening == self._compared_opening:
+                return
+            self._compared_opening = opening
+            if await self.is_behind(await self._find_logged_stamp(log) or 0):
+                self._behind_at = int(self._clock.now().wall)
 
     def _awaits_election(self) -> bool:
         """Return True if the state store has just been opened, and the election cannot yet rule out a rollback."""
@@ -53,10 +81,11 @@ class ForgottenPeriod:
         while True:
             await self._seen_writes.wait_for_rollback()
             await self._state.wait_open()
-            while self._state.shared and not await self._store():
+            while self._state.shared and not await self.store(self._seen_writes.forgot_until):
                 await self._clock.sleep(POLL_INTERVAL)
 
-    async def _store(self) -> bool:
+    async def store(self, until: EpochSeconds) -> bool:
+        """Write the document. Return False if that has to be tried again."""
         found = await self._state.get(DOCUMENT)
         version = found.version if isinstance(found, Stored) else None
-        return isinstance(await self._state.put(DOCUMENT, {"until": self._seen_writes.forgot_until}, version), Stored)
+        return isinstance(await self._state.put(DOCUMENT, {"until": until}, version), Stored)

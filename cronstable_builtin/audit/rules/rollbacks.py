@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from cronstable.model.account import JobHistory, Standing
+from cronstable.model.account import JobHistory, Series, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.runs import Outcome, RunKey, RunRecord
@@ -16,14 +16,22 @@ def make_doubts(history: JobHistory, until: EpochSeconds, now: float) -> list[Ru
 
     Each row stands for a rerun, so it has the next attempt number.
     """
-    rows = []
-    for each in history.judge(0, until) if history.node is None else ():
-        if each.standing is Standing.NOT_DONE and not each.may_have_run and each.row is not None:
-            own = (row.key for row in history.rows if each.first <= (row.key.scheduled_at or 0) <= each.last)
-            key = RunKey("", each.job, each.first, 1 + max(key.attempt for key in (each.row.key, *own)))
-            skip = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=Reason.FATE_UNKNOWN.value)
-            rows.append(replace(skip, skip_detail=ROLLED_BACK, skipped_until=each.last, skipped_count=each.count))
-    return rows
+    if history.node is not None:
+        return []
+    found = history.judge(0, until)
+    if not history.has_needed_each:
+        # A later success makes up for an occurrence, so only those after the last success were to repair.
+        last_success = max((each.last for each in found if each.standing is Standing.DONE), default=0)
+        found = [each for each in found if each.first > last_success]
+    undone = (each for each in found if each.standing is Standing.NOT_DONE and not each.may_have_run)
+    return [_make_doubt(history, each, each.row, now) for each in undone if each.row is not None]
+
+
+def _make_doubt(history: JobHistory, series: Series, last: RunRecord, now: float) -> RunRecord:
+    own = (row for row in history.rows if series.first <= (row.key.scheduled_at or 0) <= series.last)
+    key = RunKey("", series.job, series.first, 1 + max(row.key.attempt for row in (last, *own)))
+    skip = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=Reason.FATE_UNKNOWN.value)
+    return replace(skip, skip_detail=ROLLED_BACK, skipped_until=series.last, skipped_count=series.count)
 
 
 def list_lost_rows(remembered: Sequence[RunRecord], stored: Sequence[RunRecord]) -> list[RunRecord]:

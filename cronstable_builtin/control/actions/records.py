@@ -28,14 +28,15 @@ ROLLBACKS: Final = make_stream_name(PREFIX, "rollbacks")
 
 
 class ForgottenPeriod(Struct, frozen=True):
-    """The time that a store has lost when it went back in time."""
+    """The time that a store has lost when it went back in time. ``after`` is 0 if it has lost everything."""
 
     after: EpochSeconds
     until: EpochSeconds
 
     def describe(self) -> str:
         """Return why actions may be missing."""
-        period = f"from {format_scheduled_at(self.after)} to {format_scheduled_at(self.until)}"
+        until = format_scheduled_at(self.until)
+        period = f"from {format_scheduled_at(self.after)} to {until}" if self.after else f"up to {until}"
         return f"the store may have forgotten the actions {period}, as after a restore; the nodes' logs have them"
 
 

@@ -299,70 +299,16 @@ async def test_the_repair_after_an_interrupted_manual_run_is_forced(setup):
 
 @pytest.mark.parametrize("state", ["shared", "local"])
 @virtual
-async def test_the_first_seconds_of_a_new_cluster_are_unknown_and_not_undone(state):
-    jobs = job("invoice", onMissed="run-all"), job("charge", after=["invoice"])
+async def test_the_first_seconds_of_a_new_cluster_were_never_due(state):
+    jobs = job("invoice", "0 8 * * *", onMissed="run-all"), job("charge", after=["invoice"])
     async with Cluster(*jobs, at=DUE - 1, election="claims", state=state).running() as fleet:
         node = await fleet.start("a")
-        await fleet.wait_until(30)
-        listed = str(await ask(node, "/audit/to-repair"))
-        assert "unknown: the cluster was new" in listed
-        assert "the success of a later time takes invoice off this list" in listed
-        assert "a node was lost" not in listed
-        await fleet.wait_until(130)
-        account = await audit(node)
-        assert (count(account), account["undone"]) == ({"done": 4, "unknown": 2}, [])
-        assert [entry["history"]["reason"] for entry in account["jobs"]] == ["new-cluster"] * 2
-        assert [to_seconds(entry["history"]["begins"]) for entry in account["jobs"]] == [DUE + 1] * 2
-        assert not node.snapshot().undone
-        assert "may have succeeded" in (await node.do(RerunOccurrence("invoice", DUE))).reason
+        await fleet.wait_until(70)
+        assert count(await audit(node)) == {}
+        assert (await type_in(node, "audit --to-repair")).commands == []
         await node.do(RerunOccurrence("invoice", DUE, force=True))
         await anyio.sleep(5)
-        assert count(await audit(node)) == {"done": 6}
-
-
-NIGHT = "--scheduled-at 2027-01-15T08:00:00+00:00"
-RERUN, CONFIRM = f"rerun invoice {NIGHT} --force", f"dismiss invoice {NIGHT} --succeeded"
-
-
-@pytest.mark.parametrize(("state", "on_missed"), [("shared", "run-all"), ("local", "skip")])
-@pytest.mark.parametrize("is_child_first", [False, True])
-@pytest.mark.parametrize(("command", "starts"), [(RERUN, ["invoice", "charge"]), (CONFIRM, ["charge"])])
-@virtual
-async def test_the_first_night_of_a_new_cluster_is_repaired_from_the_parent(
-    state, on_missed, is_child_first, command, starts
-):
-    jobs = job("invoice", "0 8 * * *", onMissed=on_missed), job("charge", after=["invoice"])
-    async with Cluster(*jobs, at=DUE - 1, election="claims", state=state).running() as fleet:
-        node = await fleet.start("a")
-        await fleet.wait_until(30)
-        if is_child_first:
-            await type_in(node, "rerun charge --force")
-            await anyio.sleep(5)
-            assert "comes after invoice" in (await type_in(node, "rerun charge")).text
-        assert (await type_in(node, "audit --to-repair")).commands == [CONFIRM, RERUN]
-        assert (await type_in(node, command)).code == 0
-        await anyio.sleep(10)
-        if command == CONFIRM and not is_child_first:  # The child may have run too, so it needs its own decision.
-            await type_in(node, (await type_in(node, "audit --to-repair")).commands[-1])
-            await anyio.sleep(10)
-        assert [start.job for start in fleet.starts] == starts
         assert count(await audit(node)) == {"done": 2}
-        assert (await type_in(node, "audit --to-repair")).commands == []
-
-
-@pytest.mark.parametrize(("state", "on_missed"), [("shared", "run-all"), ("local", "skip")])
-@virtual
-async def test_giving_up_the_first_night_of_a_new_cluster_covers_the_chain(state, on_missed):
-    parent = job("invoice", "0 8 * * *", onMissed=on_missed)
-    jobs = parent, job("charge", after=["invoice"]), job("receipts", after=["charge"])
-    async with Cluster(*jobs, at=DUE - 1, election="claims", state=state).running() as fleet:
-        node = await fleet.start("a")
-        await fleet.wait_until(30)
-        await type_in(node, f"dismiss invoice {NIGHT} --reason needless")
-        await anyio.sleep(10)
-        assert count(await audit(node)) == {"left_out": 3}
-        assert (await type_in(node, "audit --to-repair")).commands == []
-        assert not fleet.starts
 
 
 @pytest.mark.parametrize(

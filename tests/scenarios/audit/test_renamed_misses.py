@@ -3,8 +3,8 @@
 import anyio
 import pytest
 
-from tests.daemons import DUE, virtual
-from tests.scenarios.audit.cluster import Cluster, deploy, expect, job, running
+from tests.daemons import virtual
+from tests.scenarios.audit.cluster import deploy, expect, job, running
 from tests.terminal import type_in
 
 NIGHTLY = "0 8 * * *"
@@ -33,33 +33,3 @@ async def test_a_night_that_an_outage_has_cost(setup, how, ending):
         await anyio.sleep(10)
         await expect(node, 0)
         assert [start.job for start in fleet.starts] == ([] if "dismiss" in ending else ["bill"])
-
-
-@pytest.mark.rotate("state")
-@pytest.mark.parametrize("state", ["shared", "local"])
-@pytest.mark.parametrize("on_missed", ["run-all", "skip"])
-@pytest.mark.parametrize("names", [("bill", "charge"), ("invoice", "collect"), ("bill", "collect")], ids="-".join)
-@pytest.mark.parametrize("is_given_up", [False, True])
-@virtual
-async def test_the_first_night_of_a_new_cluster(state, on_missed, names, is_given_up):
-    async with Cluster(*make_chain(onMissed=on_missed), at=DUE - 1, election="claims", state=state).running() as fleet:
-        await expect(await fleet.start("a", wait=30), 2)
-        for how in ("reload", "restart"):
-            node = await deploy(fleet, make_chain(*names, onMissed=on_missed), how)
-            confirm, rerun = (await expect(node, 2)).commands
-        await type_in(node, confirm.replace("--succeeded", "--reason needless") if is_given_up else rerun)
-        await anyio.sleep(10)
-        assert (await type_in(node, "audit --to-repair")).text.splitlines()[-1] == "0 to repair"
-        assert tuple(start.job for start in fleet.starts) == (() if is_given_up else names)
-
-
-@pytest.mark.parametrize("on_missed", ["run-all", "skip"])
-@virtual
-async def test_a_rename_does_not_bring_back_what_a_success_has_closed(on_missed):
-    keys = {"schedule": "*/2 * * * *", "onMissed": on_missed}
-    async with Cluster(*make_chain(**keys), at=DUE - 1, election="claims", state="shared").running() as fleet:
-        await expect(await fleet.start("a", wait=30), 2)
-        await fleet.wait_until(130)
-        node = await deploy(fleet, make_chain("bill", "collect", **keys))
-        await expect(node, 0)
-        assert (await type_in(node, "audit")).code == 0

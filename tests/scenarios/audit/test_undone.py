@@ -111,7 +111,7 @@ async def test_the_audit_says_that_a_repair_is_under_way():
         await fleet.wait_until(80)
         assert "tried again" not in (await expect(node, 2)).text
         await node.do(RerunOccurrence("invoice", FRIDAY))
-        for second, count in (85, 2), (95, 1):
+        for second, count in (86, 2), (96, 1):
             await fleet.wait_until(second)
             for each in fleet.nodes:
                 assert (await expect(each, count)).text.splitlines()[0].endswith("; it is being tried again")

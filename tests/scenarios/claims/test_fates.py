@@ -168,14 +168,13 @@ async def test_backlog_rule_lets_a_successor_continue_a_long_catch_up_without_a_
 
 
 @virtual
-async def test_a_new_log_runs_prefer_leader_jobs_and_records_the_skip_of_leader_jobs():
+async def test_a_new_log_runs_prefer_leader_jobs_at_once_and_leader_jobs_later():
     async with Cluster(job(), job(name="eager", clusterPolicy="PreferLeader"), at=DUE + 0.5).running() as f:
         node = await f.start()
         await f.wait_until(10.5)
         assert f.times("eager") == [*range(1, 11)]
         assert f.times() == [*range(6, 11)]
-        assert await read_skips(node) == [("fate-unknown", 1, 5)]
-        assert await read_skips(node, "eager") == []
+        assert await read_skips(node) == await read_skips(node, "eager") == []
 
 
 # -- the size of the log ----------------------------------------------------------------------------------------------

@@ -360,11 +360,11 @@ async def test_prefer_leader_runs_of_another_node_are_not_caught_up():
 
 
 @virtual
-async def test_the_first_seconds_of_a_new_log_are_recorded_but_not_missed():
+async def test_the_first_seconds_of_a_new_cluster_were_never_due():
     async with World(job(SECONDS), state=None, **LOGGED).running() as world:
         node = await world.live(0.5, 12)
-    first = min(list_times(world))
-    assert (list_gaps(node), count_missed(node)) == ([("fate-unknown", 1, first - 1, first - 1)], 0)
+    assert (min(list_times(world)), list_gaps(node), count_missed(node)) == (6, [], 0)
+    assert node.logged("its history begins at 2027-01-15T08:00:06Z")
 
 
 @pytest.mark.parametrize(

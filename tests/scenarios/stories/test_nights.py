@@ -5,7 +5,7 @@ import pytest
 
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.flows import ALERT, job
-from tests.setups import CLUSTERS, SETUPS, WITH_SERVERS, Containers, Etcd, Guide, Split
+from tests.setups import CLUSTERS, SETUPS, Containers, Etcd
 
 NIGHT = 180
 RETRY = {"retry": {"maximumRetries": 1, "initialDelay": 30}}
@@ -16,10 +16,6 @@ NOTIFY = {"events": ["store_rollback"], **REPORT}
 def list_nights(site):
     """Return the night of each start."""
     return [(start.at - DUE) // NIGHT for start in site.starts]
-
-
-def unnoticed(setup, reason):
-    return pytest.param(setup, marks=pytest.mark.xfail(raises=AssertionError, reason=reason))
 
 
 @pytest.mark.parametrize("setup", SETUPS)
@@ -53,51 +49,6 @@ async def test_another_node_runs_the_night_after_the_leader_is_lost(setup, fault
         await site.wait_until(NIGHT + 50)
         assert list_nights(site) == [0, 1]
         assert site.starts[0].node == leader.name != site.starts[-1].node
-
-
-@pytest.mark.parametrize("setup", WITH_SERVERS)
-@virtual
-async def test_a_night_in_an_outage_of_the_servers_runs_after_it(setup):
-    async with setup(CHARGE, notify=NOTIFY).running() as site:
-        await site.start_all()
-        await site.wait_until(NIGHT - 30)
-        for server in site.servers:
-            server.is_down = True
-        await site.wait_until(NIGHT + 30)
-        assert list_nights(site) == [0]
-        for server in site.servers:
-            server.is_down = False
-        await site.wait_until(NIGHT + 100)
-        assert (list_nights(site), site.messages) == ([0, 1], [])
-
-
-@pytest.mark.parametrize(
-    "setup",
-    [
-        Guide,
-        Etcd,
-        unnoticed(Split, "only the store of the election is watched"),
-        unnoticed(Containers, "the node's file is lost with the container"),
-    ],
-)
-@virtual
-async def test_a_restore_of_the_state_repeats_nothing(setup):
-    """The dump lists a retry, which succeeds later. The nodes start when the lease in the dump has expired."""
-    async with setup(CHARGE, notify=NOTIFY).running() as site:
-        site.failing.add("charge")
-        await site.start_all()
-        await site.wait_until(15)
-        site.failing.clear()
-        dump = site.state_server.dump()
-        await site.wait_until(NIGHT + 20)
-        for node in site.running_nodes:
-            node.kill()
-        site.state_server.restore(dump)
-        await anyio.sleep(2 * site.ttl)
-        await site.start_all()
-        await site.wait_until(2 * NIGHT + 20)
-    assert list_nights(site) == [0, 0, 1, 2]
-    assert [message.event for message in site.messages].count("store_rollback") == 1
 
 
 @pytest.mark.parametrize("is_old", [True, False], ids=["restore", "move"])

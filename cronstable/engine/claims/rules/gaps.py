@@ -201,9 +201,13 @@ class Gaps:
                     first[job] = min(at, first.get(job, at))
         return clocks.IdleRange(after, gap.until, first) if gap.until - after > clocks.MAX_BEHIND_FLOOR else None
 
-    def record_schedules(self, schedules: Json) -> None:
-        """Log the schedules that are in force."""
-        self._metadata[SCHEDULES] = schedules
+    def set_item(self, key: str, value: Json) -> None:
+        """Have a metadata item logged. None removes it."""
+        self._metadata[key] = value
+
+    def get_item(self, key: str, ledger: Ledger) -> Json:
+        """Return the value that a metadata item has once this term's changes are logged."""
+        return self._metadata.get(key, ledger.get_value(key))
 
     # -- the backlog
 

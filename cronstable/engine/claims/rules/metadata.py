@@ -26,6 +26,10 @@ UNKNOWN: Final = "unknown"
 """The key of the range of times about which the log has lost its records."""
 FORGOTTEN: Final = "forgotten"
 """The key of the time up to which the last rollback may have removed starts."""
+STAMP: Final = "stamp"
+"""The key of the count that a leader has last written to the shared state store."""
+LOSS: Final = "loss"
+"""The key of the ``Loss`` whose occurrences still need their rows."""
 IDLE: Final = "idle"
 """The key of the last long ranges of times for which nothing was started."""
 EARLY: Final = "early"
@@ -55,6 +59,14 @@ class LoggedWait(Struct, frozen=True, array_like=True):
     attempt: int = 0
     awaited: tuple[tuple[str, int], ...] = ()
     by: str | None = None  # who asked for a rerun
+
+
+class Loss(Struct, frozen=True, array_like=True):
+    """A period whose rows are lost. It excludes ``after``. With ``is_total``, so is all older history."""
+
+    after: EpochSeconds
+    until: EpochSeconds
+    is_total: bool = False
 
 
 def read_metadata(ledger: Ledger, key: str, kind: type[T]) -> T | None:

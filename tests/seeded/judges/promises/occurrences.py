@@ -110,6 +110,7 @@ def _is_reason_true(evidence, track, row):
             is_new |= track.claimed and bool(evidence.find_new_logs(row.at - WINDOW, row.made))
             # A leader that can write nothing trims without a record, so its successor finds a hole.
             is_new |= track.claimed and happened("no-room")
+            is_new |= track.claimed and happened("full") and happened("kill")
             # A daemon that stops as it notices a jump of its clock leaves a hole that no store explains.
             # The hole includes the downtime before a start under the wrong clock.
             stop = next((life.stopping for life in track.lives if life.stopping >= row.at), row.at)
