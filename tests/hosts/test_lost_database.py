@@ -51,13 +51,13 @@ def test_no_night_is_charged_twice_and_the_next_one_runs(lab):
         node.sh("systemctl restart cronstable")
 
     set_up_postgres(lab, "db2")
-    type_on(lab.database, "dropdb cronstable; dropuser cronstable\n" + PAGE["Restore the dump"][0])
-    site.type_in(*PAGE["Deploy the new address"])
+    type_on(lab.database, "dropdb cronstable; dropuser cronstable\n" + PAGE["2. Restore the dump"][0])
+    site.type_in(*PAGE["3. Deploy the new address"])
     leader = wait_for_leader(site.nodes)
     assert wait_for_night() > forgotten
     assert sum("has forgotten" in text for text in site.messages) == 1
 
-    audit, confirm = PAGE["Check the forgotten work"]
+    (audit,), (confirm,) = PAGE["5. List the forgotten work"], PAGE["6. Confirm what has run"]
     print(listed := leader.sh(audit))
     assert "may have run" in listed
     assert forgotten in listed
