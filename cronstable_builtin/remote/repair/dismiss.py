@@ -106,22 +106,16 @@ def dismiss_command(
         response = _close_incident(node, job, body | {"incident": True, "dryRun": dry_run}, asks=asks)
         _show(response, _format_incident(response), as_json=as_json)
         return OK
-    entry, now, path = _fetch_job(node, job), read_node_time(node), build_job_path(job, "/dismiss")
+    entry, now = _fetch_job(node, job), read_node_time(node)
     zone = get_job_zone(entry)
     if when is None or entry.get("removed"):
         begin, end = _parse_range(*period, now, zone)
     else:
         begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
-    body |= {"from": format_rfc3339(begin), "to": format_rfc3339(end)}
-    body |= {"succeeded": True} if succeeded else {}
-    if asks:
-        plan = node.post(DismissedJson, path, body | {"dryRun": True})
-        click.echo(_format(plan, zone), err=True)
-        if not click.confirm("Confirm?" if succeeded else "Dismiss?", err=True):
-            raise click.ClickException(f"nothing was {'confirmed' if succeeded else 'dismissed'}")
-        # A newer occurrence may have failed during the question.
-        body["to"] = to_rows(plan.get("dismissed"))[-1].get("last")
-    response = node.post(DismissedJson, path, body | {"dryRun": dry_run})
+    body |= {"from": format_rfc3339(begin), "to": format_rfc3339(end), "dryRun": dry_run}
+    if succeeded:
+        body["succeeded"] = True
+    response = _close_occurrences(node, job, body, zone, asks=asks)
     _show(response, _format(response, zone), as_json=as_json)
     return OK
 
@@ -152,6 +146,21 @@ def _build_query(node: NodeClient, patterns: Sequence[str], period: tuple[str, s
         raise click.UsageError("these jobs have different time zones; give an offset, as in 2026-11-30T02:30:00Z")
     begin, end = ranges.pop()
     return [*(("job", each) for each in patterns), ("from", max(0, begin)), ("to", max(0, end))]
+
+
+def _close_occurrences(
+    node: NodeClient, job: str, body: dict[str, Json], zone: tzinfo | None, *, asks: bool
+) -> DismissedJson:
+    path = build_job_path(job, "/dismiss")
+    if asks:
+        plan = node.post(DismissedJson, path, body | {"dryRun": True})
+        click.echo(_format(plan, zone), err=True)
+        question, done = ("Confirm?", "confirmed") if "succeeded" in body else ("Dismiss?", "dismissed")
+        if not click.confirm(question, err=True):
+            raise click.ClickException(f"nothing was {done}")
+        # A newer occurrence may have failed during the question.
+        body = body | {"to": to_rows(plan.get("dismissed"))[-1].get("last")}
+    return node.post(DismissedJson, path, body)
 
 
 def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: bool) -> DismissedJson:

@@ -30,7 +30,7 @@ RECENT: Final = 30.0
 
 
 def describe_health(judge: HealthJudge, job: Job, own_node: str) -> JobExtrasJson:
-    """Return the fields ``health`` and ``incident``, and those that say what of a job is to repair."""
+    """Return the fields about a job's health, its incident and its occurrences to repair."""
     health = judge.judge(job)
     fields: JobExtrasJson = {"health": health.name}
     if health.note:
