@@ -37,6 +37,8 @@ class SeenWrites:
         """When this node last saw a working cluster before its present election began, or 0."""
         self.earlier_term_at: EpochSeconds = 0
         """When this node last saw a term before the present one, or 0."""
+        self.has_moved = False
+        """True if the backend had other settings in the term of ``earlier_term_at``."""
         self.advanced_at = 0.0
         """The boot time at which this daemon last saw a new write."""
 
@@ -77,6 +79,7 @@ class SeenWrites:
         if key is not None:
             self._newest = self._found[key]
         seen_at = 0 if self._newest is None else self._newest.at
+        self.has_moved = self._newest is not None and self._newest.store != self._store
         # A time in the future comes from a wrong clock.
         self.up_until = self.earlier_term_at = seen_at if seen_at <= self._clock.now().wall else 0
         return key
@@ -98,6 +101,7 @@ class SeenWrites:
             # A vacancy has no token. A new store may report a fence in it, although no node has led.
             if before.version.token and not seen.version.has_term_of(before.version):
                 self.earlier_term_at = min(before.at, seen.at)
+                self.has_moved = before.store != seen.store
         self._newest, self.advanced_at = seen, self._clock.now().boot
         self.file.save(seen)
 

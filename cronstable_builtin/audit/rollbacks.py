@@ -35,9 +35,9 @@ TEXT: Final = (
     "Check the pauses too, because one that has ended may be back."
 )
 EMPTIED: Final = (
-    "The store is empty, although the cluster has run before. It has forgotten what happened until {}, with the "
-    "pauses and retries. No earlier work starts by itself. `cronstable audit --to-repair` lists only what was due "
-    "while the store was away, so check older work in the jobs' own records."
+    "The store is empty, although the cluster has run before. It has forgotten what happened until {}. No earlier "
+    "occurrence starts by itself. `cronstable audit --to-repair` lists what was due while the store was away. Check "
+    "older work in the jobs' own records, and check the pauses."
 )
 EDITED: Final = " The audit may not know when these jobs were edited, so check them by their own records: {}."
 

@@ -129,7 +129,7 @@ class LossDetector:
     async def _check_new_log(self, log: OpenLog) -> bool:
         """Tell a new cluster and an orderly move from stores that were emptied or filled from an old backup."""
         seen_at, led_since = self._seen_writes.earlier_term_at, self._last_leader.earlier_since
-        if led_since is None and seen_at:
+        if self._is_emptied():
             loss = Loss(min(seen_at, log.floor), log.floor, is_total=True)
             return await self._log_loss(log, loss, int(self._clock.now().wall), Stamp())
         if led_since is None:
@@ -141,6 +141,14 @@ class LossDetector:
         after = min(stored.stamp.at or led_since, seen_at)
         return await self._log_loss(log, Loss(after, seen_at), seen_at, stored.stamp)
 
+    def _is_emptied(self) -> bool:
+        """Return True if this node remembers a cluster of which no store knows."""
+        if not self._seen_writes.earlier_term_at:
+            return False
+        if self._state.shared:
+            return self._last_leader.earlier_since is None
+        return not self._seen_writes.has_moved  # Without shared state, an orderly move takes nothing along.
+
     def _may_be_old_backup(self) -> bool:
         """Return True if this node has seen the cluster at work after the last stop that the state store knows."""
         up_until = self._seen_writes.up_until
@@ -151,8 +159,8 @@ class LossDetector:
     async def _begin_history(self, log: OpenLog) -> bool:
         if not await self._beginning.refresh():
             return False
-        if self._beginning.at < log.opened_at - FIRST_TERM_DELAY:
-            return True  # The state store has served daemons before this cluster.
+        if self._seen_writes.earlier_term_at or self._beginning.at < log.opened_at - FIRST_TERM_DELAY:
+            return True  # The jobs have had another election, or a single daemon.
         if not await self._beginning.move_to(log.floor):
             return False
         text = "cluster: the cluster is new, and its history begins at %s; no Leader job was due before that"
@@ -160,8 +168,12 @@ class LossDetector:
         return True
 
     async def _log_loss(self, log: OpenLog, loss: Loss, forgot_until: EpochSeconds, stamp: Stamp) -> bool:
+        if not self._state.shared:
+            log.record_loss(loss, 0)  # Each node still has its own history and retries.
+            self._claims.wake()
+            return True
         # The followers must find the period in the state store before the two counts agree again.
-        if self._state.shared and not await self._forgotten.store(forgot_until):
+        if not await self._forgotten.store(forgot_until):
             return False
         if loss.is_total and not await self._beginning.move_to(loss.until):
             return False

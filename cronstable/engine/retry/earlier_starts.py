@@ -86,7 +86,7 @@ class EarlierStarts:
             return Trace.LOST if was_elsewhere and earliest <= await self._forgotten.read_end() else Trace.NONE
         if (log := await self._wait_for_log()) is None:
             return Trace.UNREADABLE if job.options.cluster_policy is ClusterPolicy.LEADER else Trace.NONE
-        if log.is_new and not log.stamp and is_adopted:
+        if is_adopted and log.is_new and self._forgotten.awaits_stamp(log.stamp):
             return Trace.UNREADABLE  # The leader has yet to find out whether the state is from an old backup.
         floor = log.floor
         if self._claims.find_attempt(name, at, planned.attempt).may_be_running:

@@ -53,6 +53,10 @@ class ForgottenPeriod:
         stored = decode_as(EpochSeconds, found.data.get("until")) if isinstance(found, Stored) else None
         return max(stored or 0, self._seen_writes.forgot_until, self._behind_at)
 
+    def awaits_stamp(self, logged: int) -> bool:
+        """Return True if the state store is shared, and no leader has logged a count for it yet."""
+        return self._state.shared and not logged
+
     async def is_behind(self, logged: int) -> bool:
         """Return True if the state store answers with a stamp that is lower than the ``logged`` count."""
         if not (logged and self._state.shared):

@@ -647,3 +647,14 @@ async def test_a_daemon_shows_a_repeated_gap_once(policy, counts):
             assert [row.skipped_count for row in rows] == counts
         day = snapshot.cluster_runs.get_day("job", None, None)
         assert sum(skipped for _, (*_, skipped) in day.quarters(DUE)) == sum(counts)
+
+
+@pytest.mark.parametrize("has_moved", [True, False])
+@virtual
+async def test_without_shared_state_an_empty_store_is_a_loss_only_at_the_old_address(has_moved):
+    async with World(job(TEN_MINUTES), state="local", **LOGGED).after_first_life() as world:
+        world.lease = MemoryLease()
+        if has_moved:
+            world.locate_election = lambda: {"backend": "filesystem", "filesystem": {"path": "/elsewhere"}}
+        node = await world.live(200, 20)
+    assert bool(node.logged("The store is empty")) != has_moved

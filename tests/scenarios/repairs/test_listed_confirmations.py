@@ -140,9 +140,9 @@ async def test_a_terminal_asks_and_a_child_that_has_not_run_starts(monkeypatch):
         await expect(node, 0)
 
 
-@pytest.mark.parametrize(("keys", "left"), [(EACH, 0), ({}, 1)])
+@pytest.mark.parametrize("keys", [EACH, {}])
 @virtual
-async def test_a_child_whose_repair_is_forgotten_does_not_start(keys, left):
+async def test_a_child_whose_repair_is_forgotten_does_not_start(keys):
     async with Guide(job("charge", ONCE, **keys), job("mail", after="charge")).running() as site:
         site.machines = "a"
         (node,) = await interrupt(site)
@@ -152,8 +152,8 @@ async def test_a_child_whose_repair_is_forgotten_does_not_start(keys, left):
         node.kill()
         site.state_server.restore(dump)
         node = await site.start(wait=60)
-        await confirm(node, f"'*' {PERIOD}", code=left)
-        await expect(node, left)
+        await confirm(node, f"'*' {PERIOD}")
+        await expect(node, 0)
         assert [each.job for each in site.starts] == ["charge", "mail"]
 
 

@@ -252,12 +252,13 @@ async def test_a_refused_attempt_remains_available_to_other_nodes(monkeypatch):
 
 @virtual
 async def test_an_already_claimed_attempt_advances_to_the_next():
-    """The state store is restored from a backup, in which an attempt of the claim log is still pending."""
+    """The state store loses writes that its stamp does not show, so an attempt of the claim log is still pending."""
     async with World(**FENCED).running() as world:
         (node,) = await world.start_until(20)
         backup = deepcopy(world.get_contents())
         await world.wait_until(65)
         await node.stop()
+        backup.documents["roster/stamp"] = world.get_contents().documents["roster/stamp"]
         world.stores["all"] = backup
         await world.wait_until(70)
         await world.start_until(135)
