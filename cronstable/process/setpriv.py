@@ -22,7 +22,10 @@ MAX_SCRIPT_BYTES: Final = 64 * 1024
 """So much fits into the buffer of a socket, and is within the kernel's limits for arguments."""
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_SHELL_VARIABLES: Final = re.compile(r"BASH\w*|E?UID|GROUPS|LINENO|OPTIND|PPID|RANDOM|SECONDS|SHELLOPTS")
+_SHELL_VARIABLES: Final = re.compile(
+    r"BASH\w*|DIRSTACK|EPOCH(REALTIME|SECONDS)|E?UID|FUNCNAME|GROUPS|HISTCMD|LINENO|OPTIND|PIPESTATUS|PPID|S?RANDOM"
+    r"|SECONDS|SHELLOPTS"
+)
 """A shell refuses or changes these."""
 
 
@@ -50,8 +53,9 @@ def make_script(argv: Sequence[str], env: Mapping[str, str], cwd: str | None) ->
         lines.append(_require(f"cd -P {quote(cwd)}", f"enter the working directory {cwd!r} as the job's user"))
     lines += [
         _require(" || ".join(f"[ -x {quote(path)} ]" for path in programs), f"execute {argv[0]!r}"),
-        "unset PWD OLDPWD SHLVL",
+        "{ unset PWD OLDPWD SHLVL",
         *(f"export {name}={quote(value)}" for name, value in env.items()),
+        "} 2>/dev/null",  # bash warns of a locale that is not installed.
         f"printf ok >&0 && exec {' '.join(map(quote, words))} </dev/null",
     ]
     # The braces make the shell read the whole script before it runs any of it.
