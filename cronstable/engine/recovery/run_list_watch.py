@@ -228,7 +228,8 @@ class RunListWatch(RunObserver):
     async def _recover(self, run: OpenRun) -> bool:
         """Resolve a run and start its repeat. Return False if something is left for later or for another node."""
         fate = await self._interruptions.resolve(run)
-        repeat = await self._repeats.settle(run) if fate is Fate.INTERRUPTED else RepeatState.SETTLED
+        is_interrupted = fate in (Fate.INTERRUPTED, Fate.MAY_HAVE_STARTED)
+        repeat = await self._repeats.settle(run) if is_interrupted else RepeatState.SETTLED
         if fate is None or repeat is RepeatState.WAITING:
             self._watched.add(run.key.run_id)
             return False

@@ -65,7 +65,7 @@ async def test_an_unconfirmed_timeout_is_interrupted_until_the_engine_answers(fl
         assert ([row.exit_code for row in a.get_rows()], len(engine.runs)) == ([code], 1)
 
 
-@pytest.mark.parametrize("setup", ["single", "log"])
+@pytest.mark.parametrize("setup", ["single", "single local", "log", "shared"])
 @pytest.mark.parametrize("policy", ["skip", "rerun"])
 @virtual
 async def test_an_unconfirmed_start_is_interrupted(fleet, engine, policy):
@@ -74,7 +74,7 @@ async def test_an_unconfirmed_start_is_interrupted(fleet, engine, policy):
     async with fleet.running(**make_job("job", lasts=1, retry=True, onUnfinishedClaim=policy)):
         await fleet.wait_until(4.5)
         engine.delay = 0.01
-        await fleet.wait_until(20)
+        await fleet.wait_until(40)
         reason = "interrupted: engine did not confirm the start (the engine is down); the run may have started"
         assert list_reports(fleet) == [(0, 0, reason)] + [(0, 1, 0)] * (policy == "rerun")
 
