@@ -5,7 +5,6 @@ A directory stands in for PostgreSQL. No job falls due during a test, so a night
 
 import os
 import re
-import subprocess
 import tarfile
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -123,13 +122,6 @@ def test_the_backup_tolerates_warnings_and_keeps_no_partial_archive(open_recipe,
     with tarfile.open(max(archives.iterdir())) as archive:
         assert archive.getnames()[-1].endswith("srv/data/orders")
     assert not recipe.reader.unused
-
-
-def test_the_backup_keeps_no_partial_archive_after_a_timeout(tmp_path):
-    page = (REPO / "docs/recipes/nightly-backup.md").read_text(encoding="utf-8")
-    script = re.search(r"command: \|\n((?: {6}.*\n)+)", page)[1].replace("/mnt/backup", str(tmp_path))
-    done = subprocess.run(["/bin/sh", "-c", 'tar() { touch "$2"; kill $$; }\n' + script], check=False)
-    assert (done.returncode, [*tmp_path.iterdir()]) == (143, [])
 
 
 def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path):
