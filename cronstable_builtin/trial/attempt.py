@@ -34,6 +34,7 @@ from cronstable.model.job import MASK, Job
 from cronstable.model.redaction import is_secret_variable
 from cronstable.model.renames import Renames
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
+from cronstable.plugin.contract.runner import read_no_site
 from cronstable.plugin.manager import Plugins
 from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
@@ -81,7 +82,12 @@ class Trial:
             )
             self._factories = RunnerFactories(tasks=self._tasks, backends=self._plugins.runners, host=host)
             self._remote = RemoteRuns(
-                factories=self._factories, active=self._active, host=host, sink=self._sink, secrets=self._secrets
+                factories=self._factories,
+                active=self._active,
+                host=host,
+                sink=self._sink,
+                secrets=self._secrets,
+                read_site=read_no_site,
             )
             yield
             self._tasks.cancel_scope.cancel()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.api import RunEnd
+from cronstable.api import RunEnd, RunnerUnavailable
 from tests.conftest import RELEASES
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -106,3 +106,18 @@ async def test_2_6_notices_a_timeout_and_the_parts_that_it_cannot_read(site):
     handle = await runner.start(new.request(options={"execution_timeout": 5}))
     end, _ = await old.follow(old.runner(), handle)
     assert (end.interrupted, bool(end.missing_output)) == (True, True)
+
+
+@pytest.mark.parametrize("released", ["2.7.0"], indirect=True)
+@pytest.mark.parametrize("order", [1, -1], ids=["upgrade", "downgrade"])
+async def test_a_night_is_found_and_runs_once_although_2_7_knows_no_site(site, order):
+    old, new, db1 = site
+    first, second = (old, new)[::order]
+    request = new.request_night("production", "run-1")
+    _, handle = await first.start(db1, f"{WAIT}; echo done", request)
+    with pytest.raises(RunnerUnavailable, match="another daemon"):
+        await second.runner().start(new.request_night("production", "run-2"))
+    found = await second.runner().find(request.occurrence)
+    (db1.home / "go").touch()
+    for each in (handle, found):
+        assert await second.follow(second.runner(), each) == (RunEnd(), {"stdout": b"done\n"})

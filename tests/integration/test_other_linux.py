@@ -76,7 +76,6 @@ def test_a_job_has_the_named_programs_also_as_another_user(linux, daemon):
     assert run_twice(daemon, "other") == [(3, [*PROGRAMS[linux.name], "nobody"])] * 2
 
 
-@pytest.mark.xfail(raises=AssertionError, reason="the bash behind setpriv warns of the locale on the job's stderr")
 @pytest.mark.parametrize("linux", ["bash"], indirect=True)
 def test_a_missing_locale_adds_nothing_to_the_output_of_another_user(daemon, tmp_path):
     if ExecPaths().may_hang("/bin/echo", {}, str(tmp_path)) or not setpriv.make_script(["/bin/echo"], os.environ, "/"):
@@ -86,7 +85,7 @@ def test_a_missing_locale_adds_nothing_to_the_output_of_another_user(daemon, tmp
     assert run_twice(daemon, "export") == [(0, ["done"])] * 2
 
 
-def test_the_exit_code_and_the_output_arrive_from_a_target(linux, daemon, request):
+def test_the_exit_code_and_the_output_arrive_from_a_target(linux, daemon):
     target = linux.add_target()
     command = f"touch began; until [ -e go ]; do sleep 0.1; done; {IDENTIFY} exit 3"
     daemon.start({"jobs": [make_job("backup", ssh=linux.targets.section(command))]})
@@ -99,6 +98,4 @@ def test_the_exit_code_and_the_output_arrive_from_a_target(linux, daemon, reques
         daemon.wait_until(lambda: result.read_text().strip(), "the end on the target")
     exit_code, lines = wait_for_result(daemon, "backup", run_id)
     assert exit_code == 3
-    if linux.name == "uutils":
-        request.applymarker(pytest.mark.xfail(reason="the last dd of the target's script empties the stored output"))
     assert lines == PROGRAMS[linux.name]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.daemon import wait_for_run_list
+from tests.integration.daemon import Daemon, wait_for_run_list
 
 pytestmark = pytest.mark.integration
 
@@ -116,3 +116,17 @@ def test_a_cancelled_run_stays_active_while_a_process_of_another_user_is_left(da
     for process in db1.find("sleep 700"):
         process.kill()
     assert "may still be going" not in wait_for_rows(daemon, "other", "cancelled")[0]["fail_reason"]
+
+
+@pytest.mark.parametrize("sections", [{"state": {"path": "state"}}, {}], ids=["store", "no store"])
+def test_two_sites_with_equal_files_both_run_each_occurrence(targets, tmp_path_factory, sections):
+    def has_run_twice():
+        return any(path.read_text() == "\n\n" for path in db1.home.glob("*Z"))
+
+    db1 = targets.add("db1")
+    job = {"name": "backup", "schedule": "* * * * * * *", "ssh": targets.section("echo >>$CRONSTABLE_SCHEDULED_AT")}
+    staging, production = (Daemon(tmp_path_factory.mktemp("site"), may_fork=True) for _ in range(2))
+    with staging, production:
+        for daemon in (staging, production):
+            daemon.start({"jobs": [job], **sections})
+        production.wait_until(has_run_twice, "an occurrence of both sites")

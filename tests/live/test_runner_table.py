@@ -49,13 +49,6 @@ def command():
 
 
 @pytest.fixture
-def ssh():
-    with load_support("ssh", "targets.py")["open_targets"]() as targets:
-        targets.add("db1")
-        yield targets.section
-
-
-@pytest.fixture
 def docker(shared, monkeypatch):
     with load_support("docker", "engines.py")["run_engine"]("Docker") as engine:
         engine.add_image()
@@ -238,14 +231,26 @@ QUESTIONS = {
     "A run that ends well while the daemon is dead": ask_unseen_end,
     "The work at a timeout while the daemon is dead": ask_unseen_timeout,
 }
-FOR_RELEASES = [pytest.param(key, marks=pytest.mark.release) for key in ("docker", "kubernetesJob", "celery", "http")]
 
 
-@pytest.mark.parametrize("key", ["command", "ssh", *FOR_RELEASES])
+@pytest.mark.release
+@pytest.mark.parametrize("key", ["command", "docker", "kubernetesJob", "celery", "http"])
 def test_the_reference_has_each_runners_answers(key, shared, tmp_path, request):
-    expected, make_section = read_table()[key], request.getfixturevalue(key)
-    answers = dict.fromkeys(QUESTIONS, NOT_ASKED)
-    with Daemon(tmp_path, may_fork=True) as daemon:
+    check_answers(Daemon(tmp_path, may_fork=True), shared, key, request.getfixturevalue(key))
+
+
+def test_a_command_answers_alike_on_each_linux(linux, shared, tmp_path, command):
+    check_answers(Daemon(tmp_path, prefix=linux.prefix), shared, "command", command)
+
+
+def test_ssh_answers_alike_on_each_linux(linux, shared, tmp_path):
+    linux.add_target()
+    check_answers(Daemon(tmp_path, may_fork=True), shared, "ssh", linux.targets.section)
+
+
+def check_answers(daemon, shared, key, make_section):
+    expected, answers = read_table()[key], dict.fromkeys(QUESTIONS, NOT_ASKED)
+    with daemon:
         daemon.start({"jobs": [], "state": {"path": "state"}})
         for question, ask in QUESTIONS.items():
             if expected[question] != NOT_ASKED:

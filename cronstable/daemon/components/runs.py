@@ -29,6 +29,7 @@ from cronstable.engine.runs.lost_runs import LostRuns
 from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.output_sink import OutputSink
 from cronstable.engine.runs.remote_run import RemoteRuns
+from cronstable.engine.state.site import SiteName
 from cronstable.system.wakeup import EventWakeup
 
 
@@ -139,6 +140,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         host=parts.daemon_host,
         sink=parts.output_sink,
         secrets=parts.secrets,
+        read_site=SiteName(parts.state_client, parts.cluster_manager, parts.daemon_id.token).read,
     )
     parts.durable_runs = DurableRuns(
         current=parts.current,

@@ -95,7 +95,7 @@ class RunRequest(Struct, frozen=True):
         if key.requested_for is not None:
             # An engine that knows the occurrence would answer with the earlier run's result, and run nothing.
             occurrence_id = make_start_id(self.first_run_id or key.run_id)
-        occurrence = Occurrence(key.job, occurrence_id, key.attempt, key.nominal_time)
+        occurrence = Occurrence(key.job, occurrence_id, key.attempt, key.nominal_time, key.run_id)
         params = self.job.options.fill_params(key.params)
         params |= {name: self.variables[name] for name in self.job.options.secret_params}
         return StartRequest(occurrence, self.variables, params, self.job.options, lambda: self.cancellation.requested)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import anyio
@@ -91,6 +91,7 @@ class RemoteRun:
     _sink: LineSink
     _secrets: Secrets
     _is_interrupted_if_unknown: bool
+    _read_site: Callable[[], Awaitable[str]]
 
     def __attrs_post_init__(self) -> None:
         self.handle = ""
@@ -108,7 +109,7 @@ class RemoteRun:
         """Start the run and return its record."""
         request = self.request
         try:
-            handle = await self.runner.start(request.to_start_request())
+            handle = await self.runner.start(dataclasses.replace(request.to_start_request(), read_site=self._read_site))
         except (StartRefused, RunnerUnavailable) as error:
             now = self._host.clock.now().wall
             reason = await self._secrets.open(request).apply_to_error(str(error))
@@ -239,6 +240,7 @@ class RemoteRuns:
     _host: Host
     _sink: LineSink
     _secrets: Secrets
+    _read_site: Callable[[], Awaitable[str]]
 
     def __attrs_post_init__(self) -> None:
         self._runs: dict[str, RemoteRun] = {}
@@ -268,6 +270,8 @@ class RemoteRuns:
         is_idempotent = self._factories.is_idempotent(job)
         guarded = GuardedRunner(runner, request, self._host, self._secrets, idempotent=is_idempotent)
         interrupts = self._factories.is_interrupted_if_unknown(job)
-        run = RemoteRun(guarded, request, self._active, self._host, self._sink, self._secrets, interrupts)
+        run = RemoteRun(
+            guarded, request, self._active, self._host, self._sink, self._secrets, interrupts, self._read_site
+        )
         self._runs[request.key.run_id] = run
         return run

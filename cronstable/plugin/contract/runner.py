@@ -20,12 +20,19 @@ class Occurrence:
     ``id`` has 32 hex digits and is equal for all attempts. With ``attempt``, it is the identity of the run in an
     engine. Each manual start has its own ``id``, even if it names the time of another run.
     ``scheduled_at`` is None for @reboot runs, and for manual runs that name no time.
+    ``run_id`` is that of the run to start or to find. It differs if two daemons start one attempt, and may be blank.
     """
 
     job: str
     id: str
     attempt: int = 0
     scheduled_at: EpochSeconds | None = None
+    run_id: str = field(default="", compare=False, repr=False)
+
+
+async def read_no_site() -> str:
+    """Stand in for ``StartRequest.read_site`` where there is no daemon."""
+    return ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +43,8 @@ class StartRequest:
     so pass them on as data, and never put them into a command or a template.
     ``options`` has the job's other keys. With them, an engine can enforce ``executionTimeout`` while no daemon does.
     ``is_cancelled()`` returns True once the run has been cancelled. A slow start can then raise ``StartRefused``.
+    ``await read_site()`` returns within 2 s a text that tells this cluster or single daemon from others with the same
+    jobs. It is blank without a daemon. It can change during a run, so ``find`` must use ``Occurrence.run_id`` instead.
     """
 
     occurrence: Occurrence
@@ -43,6 +52,7 @@ class StartRequest:
     params: Mapping[str, str] = field(default_factory=dict, repr=False)
     options: JobOptions = field(default_factory=lambda: JobOptions(capture_stdout=True), compare=False, repr=False)
     is_cancelled: Callable[[], bool] = field(default=bool, compare=False, repr=False)
+    read_site: Callable[[], Awaitable[str]] = field(default=read_no_site, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,6 +49,15 @@ class Node:
         occurrence = Occurrence("backup", f"{next(NUMBERS):032x}", attempt)
         return StartRequest(occurrence, variables, options=JobOptions(capture_stdout=True, **dict(options)))
 
+    def request_night(self, site, run_id):
+        """Return a site's request for the one night that all sites have."""
+
+        async def read_site():
+            return site
+
+        occurrence = Occurrence("backup", "f" * 32, 0, 1_800_000_000, run_id)
+        return StartRequest(occurrence, {"CRONSTABLE_RUN_ID": run_id}, read_site=read_site)
+
     async def start(self, target, command, request=None):
         """Return the runner and the handle, once the command has created the file ``began``."""
         runner = self.runner(command)
@@ -98,8 +107,10 @@ def db2(targets):
     return targets.add("db2")
 
 
-@pytest.fixture(params=SYSTEMS)
+@pytest.fixture(params=[*SYSTEMS, pytest.param("uutils", marks=pytest.mark.release)])
 def any_system(request, targets):
+    if request.param == "uutils":
+        return targets.add("db1", system="uutils")
     if not shutil.which(request.param):
         pytest.skip(f"needs another shell: apt-get install {request.param}")
     return targets.add("db1", **SYSTEMS[request.param])

@@ -39,17 +39,38 @@ async def test_the_command_has_its_own_output_and_exit_code(node, db1, command, 
     assert await node.run(command) == (RunEnd(code), output)
 
 
-async def test_a_missing_program_is_named(node, db1):
+async def test_a_missing_program_is_named(node, any_system):
     end, output = await node.run(["/opt/nothing"])
     assert (end, b"/opt/nothing" in output["stderr"]) == (RunEnd(127), True)
 
 
-async def test_a_background_child_goes_on_and_fills_no_disk(node, db1):
+async def test_a_background_child_goes_on_and_fills_no_disk(node, any_system):
     assert await node.run(f"({WAIT}; seq 99999 && touch done) & echo a") == (RunEnd(), {"stdout": b"a\n"})
-    await node.wait_for(lambda: not db1.find("supervise"))
-    (db1.home / "go").touch()
-    await node.wait_for((db1.home / "done").exists)
-    assert [path.read_text() for path in db1.runs.glob("*/stdout")] == ["a\n"]
+    await node.wait_for(lambda: not any_system.find("supervise"))
+    (any_system.home / "go").touch()
+    await node.wait_for((any_system.home / "done").exists)
+    assert [path.read_text() for path in any_system.runs.glob("*/stdout")] == ["a\n"]
+    await node.wait_for(lambda: not any_system.find("cat"))
+
+
+async def test_a_missing_locale_adds_no_output(node, targets):
+    targets.add("db1", system="bash", options="AcceptEnv LC_*")
+    targets.configure("db1", "SetEnv LC_ALL=xx_XX.UTF-8")
+    request = node.request(LC_TIME="yy_YY", LC_ALL="zz_ZZ")
+    assert await node.run(["printenv", "LC_ALL"], request=request) == (RunEnd(), {"stdout": b"zz_ZZ\n"})
+
+
+async def test_variables_that_are_special_in_bash_arrive(node, any_system):
+    variables = dict.fromkeys(("UID", "EUID", "GROUPS", "RANDOM", "SECONDS", "LINENO"), "a b")
+    end, output = await node.run(["env"], request=node.request(**variables))
+    assert (end, [*output]) == (RunEnd(), ["stdout"])
+    assert {f"{name}=a b" for name in variables} <= set(output["stdout"].decode().splitlines())
+
+
+async def test_a_variable_that_the_shell_refuses_is_named(node, targets):
+    targets.add("db1", system="bash")
+    end, output = await node.run(["true"], request=node.request(PPID="1"))
+    assert (end, b"reserves the variable PPID" in output["stderr"]) == (RunEnd(127), True)
 
 
 async def test_the_text_of_a_login_is_no_output(node, targets):
@@ -59,8 +80,9 @@ async def test_the_text_of_a_login_is_no_output(node, targets):
     assert await node.run("ls") == (RunEnd(), {"stdout": b"read\n"})
 
 
-async def test_a_full_disk_costs_only_output(node, targets):
-    targets.add("db1", prelude="mount -t tmpfs -o size=128k none home")
+@pytest.mark.parametrize("system", ["dash", "busybox", pytest.param("uutils", marks=pytest.mark.release)])
+async def test_a_full_disk_costs_only_output(node, targets, system):
+    targets.add("db1", system=system, prelude="mount -t tmpfs -o size=128k none home")
     end, output = await node.run("seq 200000 && exit 3")
     assert end == RunEnd(3, missing_output="db1 could not store it, and its disk may be full")
     assert output["stdout"].startswith(b"1\n2\n")

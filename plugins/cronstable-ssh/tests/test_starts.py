@@ -168,7 +168,7 @@ async def test_a_start_without_an_answer_stays_with_its_host(node, db1, db2, mon
 async def test_another_daemons_run_is_neither_repeated_nor_taken_for_ours(node, db1, db2):
     runner, request = node.runner("touch again", BOTH), node.request()
     await node.run("true", request=request)
-    with pytest.raises(RunnerUnavailable, match="separate accounts"):
+    with pytest.raises(RunnerUnavailable, match="deploymentId"):
         await runner.start(request)
     with pytest.raises(RunnerUnavailable):
         await runner.find(request.occurrence)

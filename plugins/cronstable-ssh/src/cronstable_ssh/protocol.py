@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shlex
 from bisect import insort
@@ -34,9 +35,11 @@ class Handle(Struct, frozen=True):
     note: str = ""
 
     @classmethod
-    def of(cls, target: str, occurrence: Occurrence, note: str = "") -> Handle:
-        """Return the handle that an attempt has on ``target``."""
-        return cls(target, f"{occurrence.id}-{occurrence.attempt}", note)
+    def of(cls, target: str, occurrence: Occurrence, note: str = "", site: str = "") -> Handle:
+        """Return the handle that an attempt has on ``target``. Without a site, it has the attempt's plain name."""
+        # Release 2.7 follows only a handle that has nothing but hex digits before the attempt.
+        suffix = hashlib.sha256(site.encode(errors="replace")).hexdigest()[:8] if site else ""
+        return cls(target, f"{occurrence.id}{suffix}-{occurrence.attempt}", note)
 
     @classmethod
     def parse(cls, text: str) -> Handle | None:
@@ -65,8 +68,18 @@ def format_command(argv: Sequence[str], variables: Mapping[str, str]) -> str:
     for name, value in variables.items():
         if not VARIABLE.fullmatch(name) or "\0" in value:
             raise StartRefused(f"a shell cannot set the variable {name!r}")
-    exports = "".join(f"export {name}={shlex.quote(value)}; " for name, value in variables.items())
-    return f"{{ {exports}exec {shlex.join(argv)} </dev/null; }}\n"
+    exports = "".join(_format_export(name, value) for name, value in variables.items())
+    code = f"{{ {exports}exec {shlex.join(argv)} </dev/null 2>&3 3>&-; }}\n"
+    if inherited := " ".join(f"{name}=0" for name in ("UID", "EUID") if name in variables):
+        # In bash, these are read-only unless it has inherited them. The new bash reads on at the next line.
+        return f"(unset UID EUID) || exec env {inherited} /bin/sh\n{code}"
+    return code
+
+
+def _format_export(name: str, value: str) -> str:
+    """``unset`` makes a variable such as ``GROUPS`` an ordinary one. With ``command``, the shell survives an error."""
+    fail = f"echo '/bin/sh on this host reserves the variable {name}; set it with env in ssh.command' >&3; exit 127"
+    return f"command unset {name}; command export {name}={shlex.quote(value)} || {{ {fail}; }}; "
 
 
 def format_time(seconds: Seconds | None) -> str:

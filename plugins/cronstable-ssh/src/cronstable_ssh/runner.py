@@ -77,9 +77,11 @@ class SshRunner:
         command = format_command(self._settings.argv, request.variables)
         first, deadline = occurrence.attempt % len(hosts), self._now() + START_TIMEOUT
         run_id = request.variables.get("CRONSTABLE_RUN_ID")
+        site = await self._choose_site(request)
         reasons: list[str] = []
         for target in hosts[first:] + hosts[:first]:
-            run = Handle.of(target, occurrence, shorten(f"passed over {'; '.join(reasons)}") if reasons else "")
+            note = shorten(f"passed over {'; '.join(reasons)}") if reasons else ""
+            run = Handle.of(target, occurrence, note, site)
             try:
                 await self._start_on(run, command, request, deadline, has_fallback=target != hosts[first - 1])
             except StartRefused as error:
@@ -94,6 +96,11 @@ class SshRunner:
                 log.info("job %s: sent to %s (run %s)", occurrence.job, target, run_id)
                 return str(run)
         raise StartRefused(f"no host took the run: {'; '.join(reasons)}")
+
+    async def _choose_site(self, request: StartRequest) -> str:
+        if request.occurrence.scheduled_at is None:
+            return ""  # Its id is random, so no other site has it.
+        return self._settings.deployment or await request.read_site()
 
     async def _start_on(
         self, run: Handle, command: str, request: StartRequest, deadline: float, *, has_fallback: bool
@@ -115,7 +122,8 @@ class SshRunner:
             cleans = "yes" if self._logins.take_cleanup(run.target, self._settings.config_file) else "no"
             run_id = request.variables.get("CRONSTABLE_RUN_ID", "")
             limits = format_time(job.execution_timeout), format_time(job.kill_timeout)
-            arguments = (command, _list_streams(job), run.note, math.ceil(left), cleans, run_id, *limits)
+            plain = Handle.of(run.target, request.occurrence).name
+            arguments = (command, _list_streams(job), run.note, math.ceil(left), cleans, run_id, *limits, plain)
             self._heard_at = self._now()
             with anyio.move_on_after(left):
                 await connection.send(format_request("start", run, *arguments))
@@ -130,7 +138,7 @@ class SshRunner:
         elif word == "exists":
             raise RunnerUnavailable(
                 f"another daemon has started this occurrence on {run.target}; "
-                "two clusters with a job of the same name need separate accounts"
+                "if it belongs to another site, upgrade both sites and give each its own `ssh.deploymentId`"
             )
 
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
@@ -244,7 +252,7 @@ class SshRunner:
     async def find(self, occurrence: Occurrence) -> str | None:
         """Ask all hosts at once. A silent host may have the run, until ``lostAfter`` is over."""
         runs = [Handle.of(target, occurrence) for target in self._settings.hosts]
-        questions = {run.target: self._ask(run, format_request("find", run)) for run in runs}
+        questions = {run.target: self._ask(run, format_request("find", run, occurrence.run_id)) for run in runs}
 
         async def wait(question: _Question) -> None:
             await question.done.wait()
@@ -258,7 +266,8 @@ class SshRunner:
         for target, question in questions.items():
             if question.word == "found":
                 self._heard_at = self._now()
-                return str(Handle.of(target, occurrence, shorten(question.text)))
+                name, _, note = question.text.partition(" ")
+                return str(Handle(target, shorten(name), shorten(note)))
         silent = [f"{target}: {each.text or 'no answer yet'}" for target, each in questions.items() if not each.word]
         if silent and not self._is_silent_for_too_long():
             raise RunnerUnavailable("; ".join(silent))

@@ -45,6 +45,12 @@ SCHEMA: Final[JsonSchema] = {
             "minLength": 1,
             "examples": ["ssh/config"],
         },
+        "deploymentId": {
+            "description": "Names this site among those that share an account. By default, the daemons choose a name.",
+            "type": "string",
+            "minLength": 1,
+            "examples": ["staging"],
+        },
         "lostAfter": {
             "description": "Seconds of silence from its host after which a run counts as interrupted.",
             "type": "number",
@@ -65,6 +71,7 @@ class Settings(Struct, frozen=True):
     argv: tuple[str, ...]
     config_file: str | None
     lost_after: Seconds
+    deployment: str | None
 
 
 def parse(section: Mapping[str, Any]) -> Settings:
@@ -73,7 +80,8 @@ def parse(section: Mapping[str, Any]) -> Settings:
     if problems := [*_check_hosts(hosts), *_check_command([command] if isinstance(command, str) else command)]:
         raise InvalidSettings(problems)
     argv = ("/bin/sh", "-c", command) if isinstance(command, str) else tuple(command)
-    return Settings(tuple(hosts), argv, section.get("configFile"), section.get("lostAfter", LOST_AFTER))
+    lost_after = section.get("lostAfter", LOST_AFTER)
+    return Settings(tuple(hosts), argv, section.get("configFile"), lost_after, section.get("deploymentId"))
 
 
 def describe(settings: Settings) -> str:

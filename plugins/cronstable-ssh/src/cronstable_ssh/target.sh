@@ -5,6 +5,7 @@
 #
 #   stdout, stderr               the first part of each stream
 #   stdout.N, stderr.N           its last three parts; N is the offset in the stream
+#   mark                         the run's id, which its processes inherit
 #   note                         the hosts that were passed over
 #   result                       "EXIT-CODE CENTISECONDS FIRST-PARTS CANCELLED STDOUT-STATE STDERR-STATE TOTAL"
 #
@@ -14,13 +15,13 @@
 #
 #   script                       this script
 #   supervisor, command          "PID START-TIME BOOT-ID" of the leaders of the run's two sessions
-#   mark                         the run's id, which its processes inherit
 #   cancelled                    "yes" after a cancel, or "timeout"
 #   killer, kill_at              the process that ends the run, and the time of SIGKILL in centiseconds since the boot
 #   stdout.pipe, stderr.pipe     the pipes to which the command writes
 #   stdout.state, stderr.state   once the stream has ended: "none", "some", or "cut" if it could not be stored
 #
 # Release 2.6 writes and reads only the first parts, and the first three words of a result. It has no mark and no killer.
+# Release 2.7 removes the mark at the end. Both know only a run's plain name, which has no site.
 
 # Sets $value to the line in the file $1. Fails if it is blank.
 get() {
@@ -155,7 +156,7 @@ do_supervise() {
   began=$now
   [ "$2" = - ] || time_out $((began + $2)) "$3" &
   # A command in the background would ignore SIGINT and SIGQUIT.
-  (exec setsid /bin/sh "$folder/script" execute "$folder" >"$folder/stdout.pipe" 2>"$folder/stderr.pipe")
+  (exec setsid /bin/sh "$folder/script" execute "$folder" >"$folder/stdout.pipe" 3>"$folder/stderr.pipe")
   code=$?
   read_clock
   took=$((now - began)) cancelled=no
@@ -170,7 +171,7 @@ do_supervise() {
   wait_for_output
   # A file system that copies on write needs free space even for this.
   until put result "$code $took $output $cancelled$states $((now - began))" || [ ! -d "$folder" ]; do sleep 1; done
-  cd "$folder" && rm -f script supervisor command mark cancelled killer kill_at ./*.state ./*.pipe
+  cd "$folder" && rm -f script supervisor command cancelled killer kill_at ./*.state ./*.pipe
   # Stop storing what the command's background children print.
   kill -s TERM 0
 }
@@ -188,16 +189,17 @@ time_out() {
   done
 }
 
+# The command's stderr is descriptor 3 until its exec, because bash warns of a locale that is not installed.
 do_execute() {
   identify $$ && put command "$identity" && exec /bin/sh
 }
 
 # Stores standard input as the stream $1, if $2 names it. Drops what it cannot store, so that the command goes on.
+# Only dd gets SIGTERM. The shell must not catch it, because the next read of BusyBox 1.38 would never return.
 store() {
-  trap : TERM
+  trap '' TERM
   state=none
   case $2 in *"$1"*) write_parts "$folder/$1" || state=cut ;; esac
-  trap '' TERM
   get result || put "$1.state" $state
   exec cat
 }
@@ -206,8 +208,13 @@ store() {
 write_parts() {
   part=$1 offset=0 older= oldest=
   until get result; do
-    report=$(LC_ALL=C dd bs=8192 count=128 2>&1 >>"$part") || return
-    case $report in 0+0*) return 0 ;; esac
+    # The dd of uutils must not write the file: it empties it, and with conv=notrunc it holds output back.
+    report=$(exec 3>&1 && copy_piece 2>&3 | cat >>"$part") || return
+    case $report in
+      0+0*) return 0 ;;
+      *"records in"*) ;;
+      *) return 1 ;;
+    esac
     state=some
     if size=$(stat -c %s "$part") && [ "$size" -ge 3145728 ]; then
       [ "${oldest:-$1}" = "$1" ] || rm -f "$oldest"
@@ -215,6 +222,13 @@ write_parts() {
       oldest=$older older=$part part=$1.$offset
     fi
   done
+}
+
+# Without of=, the dd of an older uutils drops parts of long lines.
+copy_piece() {
+  trap - TERM
+  export LC_ALL=C
+  exec dd bs=8192 count=128 of=/proc/self/fd/1
 }
 
 # Sets $output and $states. A background child can keep a stream open, so this waits only for two seconds.
@@ -235,7 +249,7 @@ wait_for_output() {
 # -- the daemon's requests ---------------------------------------------------------------------------------------------
 
 # Starts the shell code $1, and follows it. The daemon sets $script, and the login sets $cronstable_login.
-# Arguments: CODE STREAMS NOTE SECONDS-SINCE-LOGIN CLEAN-UP RUN-ID TIMEOUT GRACE
+# Arguments: CODE STREAMS NOTE SECONDS-SINCE-LOGIN CLEAN-UP RUN-ID TIMEOUT GRACE PLAIN-NAME
 do_start() {
   [ "$5" = no ] || clean_up </dev/null >/dev/null &
   identify $$ || refuse "it has no /proc of Linux"
@@ -250,6 +264,11 @@ do_start() {
   read_clock
   [ $((now / 100 - ${cronstable_login%.*})) -le "$4" ] || undo "the start reached it too late"
   unset cronstable_login
+  if ! link_plain_name "${folder%/*}/$9"; then
+    rm -rf "$folder"
+    echo exists
+    exit
+  fi
   # The second setsid leads a process group, so it forks. The substitution ends when the supervisor closes its output.
   error=$(printf %s "$1" | setsid setsid /bin/sh "$folder/script" supervise "$folder" "$2" "$7" "$8" 2>&1)
   # The supervisor removes its file only after the run.
@@ -267,6 +286,18 @@ create_files() {
   mkfifo stdout.pipe stderr.pipe
 }
 
+# Links $1 to the run's folder, unless another site has that link. A daemon of 2.7 then finds the run, and does not start
+# it again. Fails if such a daemon has started it.
+link_plain_name() {
+  [ "$1" != "$folder" ] || return 0
+  ln -sT "${folder##*/}" "$1"
+  ! is_real_folder "$1"
+}
+
+is_real_folder() {
+  [ -d "$1" ] && [ ! -L "$1" ]
+}
+
 refuse() {
   printf 'refused %s\n' "$1"
   exit
@@ -281,6 +312,9 @@ undo() {
 clean_up() {
   find "${folder%/*}/" -mindepth 1 -maxdepth 1 -type d -mmin +2880 | while read -r folder; do
     is_active || rm -rf "$folder"
+  done
+  for link in "${folder%/*}"/*; do
+    [ -L "$link" ] && [ ! -e "$link" ] && rm -f "$link"
   done
 }
 
@@ -345,8 +379,18 @@ do_discard() {
   echo accepted
 }
 
+# Looks for the run with the id $1 in the folders of all sites, and then under its plain name, which is in $folder.
 do_find() {
-  if [ -d "$folder" ]; then printf 'found %s\n' "$(cat "$folder/note")"; else echo unknown; fi
+  plain=$folder
+  for folder in "${plain%-*}"?*"-${plain##*-}"; do
+    get mark && [ "$value" = "$1" ] && print_found && return
+  done
+  folder=$plain
+  if is_real_folder "$folder"; then print_found; else echo unknown; fi
+}
+
+print_found() {
+  printf 'found %s %s\n' "${folder##*/}" "$(cat "$folder/note")"
 }
 
 # Ends the run, by force after $1 centiseconds. That goes on without the connection.
