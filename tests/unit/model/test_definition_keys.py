@@ -49,7 +49,7 @@ report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromF
 report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.at schedule.cron schedule.dayMatch
 schedule.dayOfMonth schedule.dayOfWeek schedule.every schedule.from schedule.hour schedule.minute schedule.month
 schedule.second schedule.until schedule.year shell sla.lateAfterSeconds sla.maxRuntimeSeconds
-sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds ssh.command ssh.configFile ssh.hosts ssh.lostAfter
+sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds ssh.command ssh.configFile ssh.deploymentId ssh.hosts ssh.lostAfter
 startingDeadlineSeconds statsd.host statsd.port statsd.prefix streamPrefix successExitCodes timezone user utc
 workingDirectory
 """
