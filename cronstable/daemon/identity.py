@@ -42,13 +42,13 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
         # Without a store, a copy of the files is an independent daemon.
         files = sorted(map(os.path.realpath, config.file_keys))
         return [of_path, _make_name(common, config.job_set_id, files, variables)]
-    surroundings = {job.name: _describe_surroundings(job) for job in config.jobs}
-    return [of_path, _make_name(common, config.job_set_id, surroundings)]
+    return [of_path, _make_name(common, config.job_set_id, _describe_surroundings(config.jobs))]
 
 
-def _describe_surroundings(job: Job) -> object:
-    """Return the settings that tell two jobs apart, although the job-set ID leaves them out."""
-    return _drop_secrets(job.options.environment), job.options.working_directory
+def _describe_surroundings(jobs: Iterable[Job]) -> list[str]:
+    """Return the settings that tell two job sets apart, although the job-set ID leaves them out."""
+    distinct = {(job.options.environment, job.options.working_directory) for job in jobs}
+    return sorted(dump_canonical((_drop_secrets(variables), directory)) for variables, directory in distinct)
 
 
 def _drop_secrets(variables: Iterable[tuple[str, str]]) -> dict[str, str]:
