@@ -39,7 +39,6 @@ from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.features import import_features
 from cronstable.daemon.host import Seams
 from cronstable.election import manager
-from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH
 from cronstable.engine.state.rules import records
 from cronstable.leadership import LeaseBackend, LeaseTiming
@@ -345,7 +344,6 @@ class Node:
             spawner=self,
             reaper=_Reaper(frozenset, self.clock),
             stdout=Mock(congested=False, write=self.console.extend),
-            render_output=LineBatch.format_text,
             is_log_json=False,
             instance_lock=None,
             streams=self.streams,

@@ -27,9 +27,8 @@ from cronstable.daemon.features import import_features
 from cronstable.daemon.host import Seams
 from cronstable.daemon.identity import list_daemon_names
 from cronstable.daemon.instance_lock import InstanceLock
-from cronstable.daemon.json_log import JsonFormatter, format_json_lines, format_json_message
+from cronstable.daemon.json_log import JsonFormatter, format_json_message
 from cronstable.daemon.stray_output import print_as_json
-from cronstable.engine.journal.capture import LineBatch
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Severity
 from cronstable.plugin.contract.election import Election, ElectionContext
@@ -160,7 +159,6 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         spawner=spawner,
         table=ProcTable(scanner),
         stdout=output,
-        render_output=format_json_lines if options.is_log_json else LineBatch.format_text,
         is_log_json=options.is_log_json,
         streams=(PosixStream("stdout", output, threads), PosixStream("stderr", errors, threads)),
         load=load,

@@ -13,7 +13,6 @@ from cronstable.daemon.host import Seams
 from cronstable.daemon.instance_lock import InstanceLock
 from cronstable.daemon.services import MakeService
 from cronstable.election.manager import MakeElection
-from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.reporting.reports import MakeNotifier
 from cronstable.engine.state.client import MakeStore
 from cronstable.model.clock import Seconds
@@ -56,8 +55,6 @@ class Dependencies(Struct, frozen=True, kw_only=True):
     table: ProcessTable
     reaper: Reaper
     stdout: Console
-    render_output: Callable[[LineBatch], str]
-    """Formats the output of runs for ``stdout``."""
     is_log_json: bool
     """Whether the output of runs is written as JSON. Commands then inherit no stream."""
     streams: Sequence[StandardStream]

@@ -6,12 +6,14 @@ import anyio
 
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
+from cronstable.daemon.json_log import format_json_lines
 from cronstable.daemon.runners import Runners
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.context import DaemonAdmissionContext
 from cronstable.engine.admission.stored import StoredWaits
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.recovery.interruptions import Interruptions
@@ -133,7 +135,8 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
     parts.lease_guard = LeaseGuard(
         gate=parts.gate, cluster=parts.cluster_manager, active=parts.active_runs, clock=parts.clock, log=parts.log
     )
-    parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.log_stores, parts.clock, deps.render_output)
+    render = format_json_lines if deps.is_log_json else LineBatch.format_text
+    parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.log_stores, parts.clock, render)
     remote_runs = RemoteRuns(
         factories=parts.runner_factories,
         active=parts.active_runs,
@@ -164,6 +167,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         deps.environ,
         deps.streams,
         on_stuck=parts.active_runs.set_stuck,
+        render_uncaptured=render if deps.is_log_json else None,
     )
     runners = Runners(tools=run_tools, factories=parts.runner_factories, remote=remote_runs, durable=parts.durable_runs)
     parts.launcher = Launcher(

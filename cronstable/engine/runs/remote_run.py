@@ -21,6 +21,7 @@ from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Instant, Seconds
+from cronstable.model.log_fields import about_run
 from cronstable.model.runs import (
     EXECUTION_TIMEOUT,
     INTERRUPTED,
@@ -218,7 +219,7 @@ class RemoteRun:
             reason = self._add_doubt(reason)
             if not is_interruption(reason):
                 # A cancelled run is not reported, and its log line has no reason.
-                self._host.log.warning("job %s: %s (run %s)", key.job, reason, key.run_id)
+                self._host.log.warning("job %s: %s (run %s)", key.job, reason, key.run_id, extra=about_run(key))
         return RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, reason)
 
     def _judge_unknown(self, end: RunEnd | None) -> RunVerdict:

@@ -1,0 +1,89 @@
+"""The log of a real daemon, as text and as JSON."""
+
+import json
+
+import pytest
+
+from tests.integration.daemon import DEADLINE
+
+pytestmark = pytest.mark.integration
+
+JSON = ("--log-format", "json")
+
+
+def run_once(daemon, job, *options, **sections):
+    daemon.start({"jobs": [{"name": "export", "schedule": "@reboot", **job}], **sections}, *options)
+    daemon.wait_for_log("(run ")
+    daemon.stop()
+
+
+def read_entries(daemon):
+    return [json.loads(line) for line in daemon.read_log().splitlines()]
+
+
+def test_output_that_is_not_captured_is_masked_json_and_fails_no_run(daemon):
+    job = {
+        "command": r"echo $PASSWORD; printf 'a\377'; echo warning >&2",
+        "environment": [{"key": "PASSWORD", "value": "hunter22"}],
+        "captureStderr": False,
+        "failsWhen": {"producesStdout": True, "producesStderr": True},
+    }
+    run_once(daemon, job, *JSON)
+    *output, result = [entry for entry in read_entries(daemon) if "run_id" in entry]
+    lines = sorted((entry["stream"], entry["number"], entry["line"]) for entry in output)
+    assert lines == [("stderr", 1, "warning"), ("stdout", 1, "[redacted]"), ("stdout", 2, "a\ufffd")]
+    assert {entry["run_id"] for entry in output} == {result["run_id"]}
+    assert result.items() >= {"job": "export", "scheduled_at": None, "outcome": "success", "exit_code": 0}.items()
+    assert result["duration"] > 0
+
+
+def test_the_output_comes_before_the_result_in_text(daemon):
+    run_once(daemon, {"command": "echo exported", "captureStdout": True})
+    assert daemon.read_log().index("exported") < daemon.read_log().index("job export: success")
+
+
+def test_a_handler_of_the_logging_section_writes_json_too(daemon):
+    handlers = {"plain": {"class": "logging.StreamHandler"}}
+    section = {"version": 1, "handlers": handlers, "loggers": {"cronstable": {"handlers": ["plain"]}}}
+    run_once(daemon, {"command": "true"}, *JSON, logging=section)
+    assert ("stderr", "stopped") in [(entry["logger"], entry["message"]) for entry in read_entries(daemon)]
+
+
+def test_the_findings_of_a_refused_start_are_json_at_every_level(daemon):
+    daemon.start("jobs: [{name: a, command: b, schedule: never}]", *JSON, "-l", "critical", wait=False)
+    assert daemon.exit_code(DEADLINE) == 1
+    [entry] = read_entries(daemon)
+    assert (entry["level"], entry["finding"]["line"], entry["finding"]["path"]) == ("error", 4, "jobs[0].schedule")
+
+
+def test_a_bad_option_is_json(daemon):
+    assert daemon.start({}, *JSON, "--shutdown-grace", "soon", wait=False).exit_code(DEADLINE) == 2
+    assert [entry["level"] for entry in read_entries(daemon)] == ["error"]
+
+
+NOISY_CRASH = """
+import threading, warnings
+from cronstable.cli import serve
+
+def assemble(*arguments):
+    print("a library prints")
+    print('{"message": "its own JSON"}')
+    warnings.warn("a library warns")
+    thread = threading.Thread(target=lambda: 1 / 0)
+    thread.start()
+    thread.join()
+    raise RuntimeError("a bug")
+
+serve.assemble = assemble
+"""
+
+
+def test_prints_warnings_and_tracebacks_are_one_entry_each(daemon, tmp_path):
+    (tmp_path / "sitecustomize.py").write_text(NOISY_CRASH)
+    daemon.start({"jobs": []}, *JSON, wait=False, environ={"PYTHONPATH": str(tmp_path)})
+    assert daemon.exit_code(DEADLINE) == 1
+    *others, warning, thread, crash = read_entries(daemon)
+    assert {"a library prints", "its own JSON"} <= {entry["message"] for entry in others}
+    assert "UserWarning: a library warns" in warning["message"]
+    assert "ZeroDivisionError" in thread["exception"]
+    assert "RuntimeError: a bug" in crash["exception"]
