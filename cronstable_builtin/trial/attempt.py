@@ -53,7 +53,10 @@ class _Untracked:
 
 
 class Trial:
-    """One attempt of ``job`` for the Unix time ``at``. Use it inside ``open``."""
+    """One attempt of ``job`` for the Unix time ``at``. Use it inside ``open``.
+
+    ``variables`` has the run's parameters and ``CRONSTABLE_*`` variables. ``is_interrupted`` is True after Ctrl-C.
+    """
 
     def __init__(self, config: Config, plugins: Plugins, job: Job, at: int | None, params: Params) -> None:
         self._config, self._plugins, self._job = config, plugins, _capture_all(job)
@@ -61,7 +64,8 @@ class Trial:
         # A manual start has its own identity in an engine, even if it names the time of another run.
         key = RunKey(host.ids.token(8), job.name, None, trigger=Trigger.MANUAL, requested_for=at, params=params)
         self._run = ActiveRun(self._job, key, host.clock.now().wall, None)
-        variables = build_variables(job, key, host.snapshot().node_name, None, None)
+        self.node, self.is_interrupted = host.snapshot().node_name, False
+        variables = self.variables = build_variables(job, key, self.node, None, None)
         # A receiver would otherwise drop the cluster's run as a duplicate of this one.
         variables["CRONSTABLE_OCCURRENCE_ID"] = make_start_id(key.run_id)
         self._request = RunRequest(key, self._job, self._run.cancellation, variables)
@@ -116,6 +120,20 @@ class Trial:
             for name, value in variables.items()
         }
 
+    async def preview_request(self) -> str | None:
+        """Return the masked request of an HTTP job, or None for any other job. Raise ``StartRefused``."""
+        job = self._job
+        if job.runner != "http":
+            return None
+        # Imported late, because Jinja2 is slow to load.
+        from cronstable_builtin.http.runner import HttpRunner
+
+        runner = await self._factories.create(job.runner, job.runner_settings)
+        if not isinstance(runner, HttpRunner):
+            return None  # A plugin owns the key.
+        remote = await self._remote.prepare_start(self._request)
+        return await runner.preview(remote.request.to_start_request())
+
     async def run(self) -> RunRecord:
         """Execute the attempt, and return its record."""
         host, run = self._host, self._run
@@ -153,7 +171,7 @@ class Trial:
         with anyio.open_signal_receiver(*numbers) as signals:
             task_status.started()
             for grace, text in (None, "ending the run; Ctrl-C kills it"), (FORCED_KILL_GRACE, "killing the run"):
-                await anext(signals)
+                self.is_interrupted |= await anext(signals) == signal.SIGINT
                 self._run.cancellation.request("cancelled", grace=grace)
                 self._host.log.info(text)
             async for _ in signals:

@@ -6,7 +6,7 @@ import json
 import os
 import shlex
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from contextlib import redirect_stderr, suppress
 from dataclasses import replace
 from datetime import datetime
@@ -14,9 +14,11 @@ from datetime import datetime
 import anyio
 import click
 
+from cronstable.api import StartRefused
 from cronstable.cli.loading import load_plugins_and_warn, warn
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.cli.schedule_tools import read_clock
+from cronstable.cli.subcommand import INTERRUPTED
 from cronstable.cli.terminal import format_duration, sanitize
 from cronstable.model.definition import definitions
 from cronstable.model.job import Job
@@ -28,13 +30,18 @@ from cronstable.system.console import hold_standard_descriptors
 from cronstable_builtin.remote.param_options import param_options, read_values
 from cronstable_builtin.trial.attempt import Trial
 from cronstable_builtin.trial.environment import (
+    SERVICE_UMASK,
     build_environment,
+    list_lacking,
+    list_notable,
+    list_withheld,
     override_variables,
     parse_variables,
     swap_environment,
 )
-from cronstable_builtin.trial.inputs import check_params, check_user, choose_time, load_job
+from cronstable_builtin.trial.inputs import check_params, check_user, choose_time, explain_passing, load_job
 from cronstable_builtin.trial.output import open_log
+from cronstable_builtin.trial.surprises import list_losses, list_used
 
 
 @click.command("try")
@@ -48,11 +55,11 @@ from cronstable_builtin.trial.output import open_log
     metavar="NAME[=VALUE]",
     multiple=True,
     callback=parse_variables,
-    help="Pass on one of your variables, or set one. It wins over the job's own. May be repeated.",
+    help="Pass on one of your variables, or set one. It wins over the job's `environment`. May be repeated.",
 )
 @param_options
 @click.option("--as-me", is_flag=True, help="Ignore the job's `user` and `group`.")
-@click.option("--dry-run", is_flag=True, help="Print the command, user, directory and masked variables. Run nothing.")
+@click.option("--dry-run", is_flag=True, help="Print the command or request and its variables, masked. Run nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
 @click.pass_context
 def try_command(
@@ -72,8 +79,13 @@ def try_command(
     The work is real, and can overlap a run of the cluster. Nothing is recorded, reported or retried, and no parent or
     child is started. A terminal asks first. Ctrl-C ends the run, also on another machine.
 
-    The job gets a service's environment and not yours: PATH, LANG, HOME, USER, LOGNAME and SHELL. -e adds to that,
-    also for ${VAR} in the configuration and for SSH_AUTH_SOCK. A remote run gets only the variables that its job sets.
+    The job gets a service's environment and not yours: PATH, LANG, HOME, USER, LOGNAME, SHELL and the umask 022. Your
+    TZ and the switches for crontabs are kept. -e adds a variable, also for ${VAR} in the configuration and for
+    SSH_AUTH_SOCK. A remote run gets only the variables that its job sets.
+
+    A job is refused if its command or keys use a variable of yours that is not passed on. Scripts are not searched, so
+    your other variables are listed. An -e is refused if a parameter, the run or the command would replace its value.
+
     Only this job's secrets and variables must exist. The run has its own CRONSTABLE_OCCURRENCE_ID, and no fence. A job
     without `workingDirectory` runs in the current directory.
 
@@ -83,14 +95,17 @@ def try_command(
     cronstable try export -c site/cronstable.d --dry-run
     cronstable try export -c site/cronstable.d --scheduled-at 2026-10-25 -e PGHOST
 
-    Exit code: 0 if the run succeeded, 1 if it did not or could not start, 2 for wrong usage.
+    Exit code: 0 if the run succeeded, 1 if it did not or could not start, 2 for wrong usage. After Ctrl-C, the process
+    ends by SIGINT, so that a shell's loop ends too.
     """
     hold_standard_descriptors()
     keep_descriptors_from_children()
     clean_signal_state()
     plugins, environ, now = load_plugins_and_warn(warn), build_environment(passed), read_clock(context)
     callers = swap_environment(environ)
-    config, job = load_job(path, name, plugins, environ, now)
+    os.umask(SERVICE_UMASK)
+    withheld = list_withheld(callers, environ)
+    config, job = load_job(path, name, plugins, environ, withheld, now)
     job = override_variables(job, passed)
     if as_me:
         job = replace(job, options=replace(job.options, user=None, group=None))
@@ -100,17 +115,68 @@ def try_command(
     swap_environment(environ)
     open_log()
     trial = Trial(config, plugins, job, at, values)
+    if losses := list(list_losses(job, passed, trial.variables)):
+        raise click.ClickException("\n".join(map(sanitize, losses)))
+    _check_lacking(job, list_lacking(job, withheld - {*trial.variables, *account}), dry_run=dry_run)
     time = "none" if at is None else datetime.fromtimestamp(at, job.schedule.zone).isoformat()
+    remarks = _list_remarks(job, trial.node)
     if dry_run:
+        for remark in remarks:
+            click.echo(sanitize(remark), err=True)
         return anyio.run(_describe, trial, job, time, account)
-    subject = name if at is None else f"{name}, for {time}"
-    click.echo(f"This really runs {sanitize(subject)}. The run is not recorded.", err=True)
+    subject = f"{name} {_say_how(job)}"
+    if at is not None:
+        subject += f", for {time}"
+    click.echo(sanitize(" ".join([f"This really runs {subject}.", *remarks, "The run is not recorded."])), err=True)
     if not yes and os.isatty(0) and not _confirm():
         raise click.ClickException("not started")
     record = anyio.run(_run, trial)
     with suppress(OSError):  # The terminal may have been closed.
         _show_verdict(job, record)
+    if trial.is_interrupted:
+        return INTERRUPTED
     return OK if record.outcome is Outcome.SUCCESS else FAILED
+
+
+def _check_lacking(job: Job, lacking: Set[str], *, dry_run: bool) -> None:
+    """Refuse a command that uses one of the caller's variables and would not get it. Name the other such variables."""
+    if used := list_used(job, lacking):
+        message = f"the command uses {', '.join(used)}, which you have and the job would not; {explain_passing(used)}"
+        if not dry_run:
+            raise click.ClickException(message)
+        warn(message)
+    if others := list_notable(lacking - set(used)):
+        click.echo(sanitize(f"cronstable: not passed on without -e: {', '.join(others)}"), err=True)
+
+
+def _list_remarks(job: Job, node: str) -> list[str]:
+    """Return the reasons why a daemon on this machine would not run the job."""
+    remarks = []
+    if not job.options.enabled:
+        remarks.append("The job is disabled.")
+    if not job.options.runs_on(node):
+        remarks.append(f"The job is for another node ({', '.join(job.options.on_nodes)}), and this is {node}.")
+    return remarks
+
+
+def _say_how(job: Job) -> str:
+    """Name the user. For a runner, add its summary, which has the target."""
+    if job.runner is None:
+        return f"as {_name_user(job)}"
+    section = job.options.raw.get(job.runner)
+    if isinstance(section, Mapping) and section.get("user"):
+        return f"({job.command}) as {section['user']}"
+    return f"({job.command}), started by {_name_caller()}"
+
+
+def _name_user(job: Job) -> str:
+    user, group = job.options.user, job.options.group
+    name = _name_caller() if user is None else str(user)
+    return name if group is None else f"{name}, group {group}"
+
+
+def _name_caller() -> str:
+    return build_environment({}).get("USER", f"uid {os.geteuid()}")
 
 
 def _confirm() -> bool:
@@ -131,10 +197,12 @@ async def _describe(trial: Trial, job: Job, time: str, account: Mapping[str, str
     async with trial.open():
         try:
             mask, variables = await trial.describe(account)
-        except (PluginError, SpawnFailed) as error:
+            request = await trial.preview_request()
+        except (PluginError, SpawnFailed, StartRefused) as error:
             click.echo(f"Error: {sanitize(error)}", err=True)
             return FAILED
-        for label, value in {"time": time, **_describe_work(job, mask)}.items():
+        work = _describe_work(job, mask) if request is None else {"runner": "http", "request": mask(request)}
+        for label, value in {"time": time, **work}.items():
             click.echo(f"{label + ':':<11}" + f"\n{'':<11}".join(map(sanitize, value.splitlines())))
         click.echo("variables:")
         for name, value in sorted(variables.items()):
@@ -149,11 +217,10 @@ def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
         ((_, definition),) = definitions([job])
         section = json.dumps(definition.keys.get(job.runner), indent=2, ensure_ascii=False)
         return {"runner": job.runner, "command": command, "settings": mask(section)}
-    user = os.environ.get("USER", os.geteuid()) if options.user is None else options.user
     return {
         "command": command,
         "shell": (options.shell or "/bin/sh") if isinstance(job.command, str) else "none",
-        "user": str(user) if options.group is None else f"{user}, group {options.group}",
+        "user": _name_user(job),
         "directory": mask(
             options.working_directory or f"{os.getcwd()} (a daemon uses its own; set `workingDirectory`)"
         ),

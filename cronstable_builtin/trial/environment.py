@@ -4,16 +4,27 @@ from __future__ import annotations
 
 import os
 import pwd
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 import click
 
+from cronstable.config.crontabs.reader import CAPTURE_STDOUT, LIKE_CRON
+from cronstable.config.envfile import read_env_file
 from cronstable.model.job import Job
 
 _SERVICE: Final = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
+SERVICE_UMASK: Final = 0o022
+_KEPT: Final = ("TZ", "TZDIR", LIKE_CRON, CAPTURE_STDOUT)
+"""The variables that decide how the configuration is read. ``next`` follows them too."""
+_SET_BY_SHELL: Final = frozenset({"PWD", "OLDPWD", "SHLVL", "IFS", "_"})
+_OF_LOGIN: Final = re.compile(
+    r"(XDG|LC|SUDO|DBUS|GNOME|GTK|QT|KDE|VSCODE|BASH|MOTD|CRONSTABLE)_.*|(TERM|LESS|TMUX|HIST|VIRTUAL_ENV)\w*"
+    r"|SSH_(CLIENT|CONNECTION|TTY)|\w*(COLORS?|COLORTERM|DISPLAY|EDITOR|PAGER)|PS\d|HOSTNAME|MAIL|LANGUAGE|VISUAL"
+)
 
 
 def parse_variables(context: click.Context, option: click.Parameter, texts: Sequence[str]) -> dict[str, str]:
@@ -29,12 +40,33 @@ def parse_variables(context: click.Context, option: click.Parameter, texts: Sequ
 
 
 def build_environment(passed: Mapping[str, str]) -> dict[str, str]:
-    """Return what systemd gives to a service of this user, and the ``passed`` variables."""
+    """Return what systemd gives to a service of this user, the caller's zone, and the ``passed`` variables."""
     account = {}
     with suppress(KeyError):  # The user of a container may have no account.
         entry = pwd.getpwuid(os.geteuid())
         account = {"HOME": entry.pw_dir, "LOGNAME": entry.pw_name, "USER": entry.pw_name, "SHELL": entry.pw_shell}
-    return {**_SERVICE, **account, **passed}
+    kept = {name: os.environ[name] for name in _KEPT if name in os.environ}
+    return {**_SERVICE, **account, **kept, **passed}
+
+
+def list_withheld(callers: Mapping[str, str], environ: Mapping[str, str]) -> set[str]:
+    """Return the names of the caller's variables that have a value, and that ``environ`` lacks."""
+    return {name for name, value in callers.items() if value and name not in environ}
+
+
+def list_lacking(job: Job, withheld: Set[str]) -> set[str]:
+    """Return those of the ``withheld`` variables that neither the job nor its shell sets."""
+    options = job.options
+    own = {*dict(options.environment), *dict(options.secret_files)}
+    if options.env_file is not None:
+        with suppress(OSError, ValueError):  # The start reports it.
+            own.update(read_env_file(options.env_file))
+    return set(withheld) - own - _SET_BY_SHELL
+
+
+def list_notable(names: Set[str]) -> list[str]:
+    """Return the names without those that every login or desktop has."""
+    return sorted(name for name in names if not _OF_LOGIN.fullmatch(name))
 
 
 def override_variables(job: Job, passed: Mapping[str, str]) -> Job:

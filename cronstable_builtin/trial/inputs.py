@@ -7,7 +7,7 @@ import math
 import os
 import re
 import socket
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from functools import partial
 from typing import Final
 
@@ -30,19 +30,21 @@ from cronstable.process.user import UserSwitchError, resolve_process_user
 from cronstable_builtin.remote.start_options import check_range, choose_occurrence
 from cronstable_builtin.remote.time_of_day import parse_moment
 
-_RUN_KEYS: Final = frozenset({"environment", "params", "memoryLimit"})
+_RUN_KEYS: Final = frozenset({"environment", "params", "memoryLimit", "successExitCodes"})
 """The keys that affect an attempt, apart from those with a field in ``JobOptions`` and the runner's."""
 _LOCAL_KEYS: Final = frozenset({"env_file", "workingDirectory", "user", "group", "memoryLimit"})
 
 
-def load_job(path: str, name: str, plugins: Plugins, environ: Mapping[str, str], now: float) -> tuple[Config, Job]:
+def load_job(
+    path: str, name: str, plugins: Plugins, environ: Mapping[str, str], withheld: Set[str], now: float
+) -> tuple[Config, Job]:
     """Load a configuration that may lack whatever this job does not use. Print the job's advisories."""
     read = partial(load, path, plugins=plugins, environ=environ, hostname=socket.gethostname(), now=now, offline=True)
-    result = load_in_time(read, ShareReads())
+    result = load_in_time(partial(read, withheld=withheld), ShareReads())
     config = require_valid(path, result)
     jobs = {job.name: job for job in config.jobs}
     gaps = [*list_time_gaps(config, [name]), *(gap for gap in config.gaps if gap.job == name and _is_needed(gap, jobs))]
-    refuse_gaps(path, map(_explain_variable, gaps))
+    refuse_gaps(path, (_explain_variable(gap, withheld) for gap in gaps))
     if name not in jobs:
         near = difflib.get_close_matches(name, jobs, n=1)
         raise click.ClickException(f"{path} has no job {name!r}{f'; did you mean {near[0]!r}?' if near else ''}")
@@ -72,13 +74,23 @@ def _is_needed(gap: Gap, jobs: Mapping[str, Job]) -> bool:
     return is_used and (gap.is_unset or gap.path[-1] != "fromFile")
 
 
-def _explain_variable(gap: Gap) -> Gap:
+def _explain_variable(gap: Gap, withheld: Set[str]) -> Gap:
     if not gap.is_unset and gap.path[-1:] != ("fromEnvVar",):
         return gap
+    named = re.search(r"variable `?(\w+)", gap.finding.message)
+    if named is not None and (name := named[1]) in withheld:
+        message = f"your variable {name} is not passed on"
+        return replace(gap, finding=replace(gap.finding, message=message, hint=explain_passing([name])))
     hint = "pass it on with -e NAME, or set it with -e NAME=VALUE"
     if re.search("CRONSTABLE_(SCHEDULED_|TIMEZONE)", gap.finding.message):
         hint = "only a run has it, so use it in `command`"
     return replace(gap, finding=replace(gap.finding, hint=hint))
+
+
+def explain_passing(names: list[str]) -> str:
+    """Return the remedy for variables of the caller that the job uses and would not get."""
+    options = " ".join(f"-e {name}" for name in names)
+    return f"add {options} to use yours, or -e {names[0]}= for an empty value"
 
 
 def choose_time(job: Job, text: str | None, now: float) -> int | None:

@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import pwd
 import re
 import runpy
 import signal
@@ -29,6 +30,7 @@ AT = "2025-03-30T23:30:00Z"
 IDS = ("CRONSTABLE_RUN_ID", "CRONSTABLE_OCCURRENCE_ID")
 NOTE = 'env -0 >"$OUT/$CRONSTABLE_JOB_NAME"; '
 MINE = {"MINE": "from my shell"}
+ME = pwd.getpwuid(os.geteuid()).pw_name
 NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch users")
 TRY_EACH = """
 import sys
@@ -144,7 +146,7 @@ def test_it_masks_secrets_and_neither_records_nor_reports_nor_retries(tmp_path, 
     (tmp_path / "key").write_text("hunter2-hunter2")
     report = {"shell": {"command": "touch reported"}, "webhook": {"url": {"fromFile": "missing"}}}
     job = {
-        "command": 'echo "$KEY $PIN, $MINE"; exit 1',
+        "command": 'echo "$KEY $PIN, $(env | grep ^MINE=)"; exit 1',
         "environment": [{"key": "KEY", "fromFile": "key"}],
         "params": {"PIN": {"secret": True}},
         "onFailure": {"report": report, "retry": {"maximumRetries": 1, "initialDelay": 0}},
@@ -152,10 +154,10 @@ def test_it_masks_secrets_and_neither_records_nor_reports_nor_retries(tmp_path, 
     }
     write_jobs(tmp_path, job, state={"path": "state"})
     code, output = run_try(tmp_path, "job", "--scheduled-at", "2025-03-31", "--param-from", "PIN=env:MINE")
-    assert (code, re.sub(r" in [^:]+:", ":", output).splitlines()) == (
+    assert (code, re.sub(r" in [^:]+:", ":", output).splitlines()[1:]) == (
         1,
         [
-            "This really runs job, for 2025-03-31T01:30:00+02:00. The run is not recorded.",
+            f"This really runs job as {ME}, for 2025-03-31T01:30:00+02:00. The run is not recorded.",
             "[redacted] [redacted], ",
             "job: failure: exit 1",
         ],
@@ -187,7 +189,12 @@ def test_a_passed_variable_wins_over_the_jobs_own(tmp_path):
 @pytest.mark.parametrize(
     ("keys", "arguments", "message"),
     [
-        ({"environment": [{"key": "A", "value": "${MINE}"}]}, [], "MINE is not set; pass it on with -e NAME"),
+        ({"environment": [{"key": "A", "value": "${MINE}"}]}, [], "MINE is not passed on; add -e MINE"),
+        ({"workingDirectory": "${MINE:-.}"}, [], "MINE is not passed on; add -e MINE"),
+        ({"successExitCodes": ["${NOT_SET}"]}, [], "NOT_SET is not set; pass it on with -e NAME"),
+        ({"command": "touch ran $MINE"}, [], "add -e MINE"),
+        ({"params": {"A": {"default": "1"}}}, ["-e", "A=2"], "write -p A=VALUE"),
+        ({}, ["-e", "CRONSTABLE_SCHEDULED_AT=2"], "use --scheduled-at"),
         ({"environment": [{"key": "A", "fromFile": "key"}]}, [], "of the variable A cannot be read"),
         ({"workingDirectory": "/${CRONSTABLE_SCHEDULED_DATE}"}, [], "use it in `command`"),
         ({"user": "no-such-user"}, [], "add --as-me"),
@@ -213,7 +220,22 @@ def test_only_root_may_try_the_job_of_another_user(monkeypatch):
 @pytest.mark.parametrize(("arguments", "user"), [([], "nobody"), (["--as-me"], "root")])
 def test_it_becomes_the_user_of_a_job_even_if_that_is_disabled(tmp_path, arguments, user):
     write_jobs(tmp_path, {"command": "id -un", "user": "nobody", "workingDirectory": "/", "enabled": False})
-    assert run_try(tmp_path, "job", *arguments)[1].splitlines()[1] == user
+    question, printed, _ = run_try(tmp_path, "job", *arguments)[1].splitlines()[-3:]
+    assert printed == user
+    assert re.match(f"This really runs job as {user}, .* The job is disabled", question)
+
+
+def test_it_keeps_the_zone_takes_a_services_umask_and_names_what_differs(tmp_path, monkeypatch):
+    monkeypatch.setenv("TZ", "Pacific/Kiritimati")
+    monkeypatch.setenv("IN_FILE", "mine")
+    (tmp_path / "vars").write_text("IN_FILE=its\n")
+    job = {"command": "echo $(umask) $TZ $IN_FILE", "timezone": None, "utc": False, "env_file": "vars"}
+    write_jobs(tmp_path, job | {"clusterPolicy": "EveryNode", "onNodes": ["tape-*"]})
+    with start_try(tmp_path, "job", umask=0o077) as process:
+        output = process.communicate(timeout=DEADLINE)[0]
+    assert "0022 Pacific/Kiritimati its" in output
+    assert "01:30:00+14:00. The job is for another node (tape-*)" in output
+    assert re.search("not passed on without -e: .*MINE", output)
 
 
 @pytest.mark.parametrize(("typed", "arguments", "code"), [("n\n", [], 1), ("y\n", [], 0), ("n\n", ["--yes"], 0)])
@@ -240,7 +262,7 @@ def test_a_second_interrupt_kills_a_run_that_ignores_the_first(tmp_path):
             read_until(process, text)
             process.send_signal(signal.SIGINT)
         read_until(process, "job: cancelled")
-    assert process.returncode == 1
+    assert process.returncode == -signal.SIGINT
 
 
 def test_a_request_has_the_date_and_an_identity_of_its_own(tmp_path, receiver):
@@ -250,9 +272,24 @@ def test_a_request_has_the_date_and_an_identity_of_its_own(tmp_path, receiver):
     assert [run_try(tmp_path, "job", "--scheduled-at", AT, "-e", "MINE=x")[0] for _ in range(2)] == [0, 0]
     assert {body[:13] for body in receiver.bodies} == {"2025-03-31 x "}
     assert len(set(receiver.bodies)) == 2
-    shown = run_try(tmp_path, "job", "--dry-run", "-e", "MINE=x")[1]
-    assert '"contentType": "text/plain"' in shown
+    shown = run_try(tmp_path, "job", "--dry-run", "--scheduled-at", AT, "-e", "MINE=x")[1]
+    assert "2025-03-31 [redacted] " in shown
     assert "not sent along: MINE" in shown
+
+
+def test_a_dry_run_shows_a_request_without_its_secrets(tmp_path, receiver):
+    http = {
+        "url": receiver.url + "/v2/close-day/Zq7xT0k3nZq7xT0k3n?shop=north&token=Zq1",
+        "headers": {"X-Shop": "north", "Authorization": "Bearer Zq2", "X-Own": {"value": "Zq3"}},
+        "body": '{"job": "{{ name }}", "a": "{{ secrets.a | upper }}", "b": "{{ params.P }}", "password": "Zq4"}',
+        "secrets": {"a": {"value": 'Zq5"'}},
+    }
+    write_jobs(tmp_path, {"http": http, "params": {"P": {"secret": True}}})
+    code, output = run_try(tmp_path, "job", "--dry-run", "--param-from", "P=env:MINE")
+    assert (code, receiver.bodies, re.findall("(?i)zq|my shell", output)) == (0, [], [])
+    assert f"POST {receiver.url}/v2/close-day/[redacted]?shop=north&token=[redacted]" in output
+    assert "x-shop: north" in output
+    assert '{"job": "job", "a": "[redacted]", "b": "[redacted]", "password": "[redacted]"}' in output
 
 
 def test_a_run_over_ssh_is_new_each_time_and_ends_with_an_interrupt(tmp_path):
@@ -265,7 +302,7 @@ def test_a_run_over_ssh_is_new_each_time_and_ends_with_an_interrupt(tmp_path):
             wait_until(lambda: host.find("sleep 4711"), DEADLINE, "the work")
             os.killpg(process.pid, signal.SIGINT)
             read_until(process, "job: cancelled")
-        assert (process.returncode, host.find("sleep 4711")) == (1, [])
+        assert (process.returncode, host.find("sleep 4711")) == (-signal.SIGINT, [])
         (host.home / "go").touch()
         assert run_try(tmp_path, "job", "--scheduled-at", AT)[0] == 0
         assert len((host.home / "starts").read_text().splitlines()) == 2
