@@ -52,7 +52,18 @@ def _build_tools(sink: LineCounter) -> RunTools:
     clock, threads = SystemClock(), ThreadLanes()
     secrets = Secrets(list_sources=tuple, environ=os.environ, threads=threads, start=lambda work: None, clock=clock)
     spawner = PosixSpawner(create_scanner(threads, clock))
-    return RunTools(spawner, clock, threads, sink, secrets, log, dict(os.environ), (), on_stuck=lambda key, now: None)
+    return RunTools(
+        spawner,
+        clock,
+        threads,
+        sink,
+        secrets,
+        log,
+        dict(os.environ),
+        (),
+        on_stuck=lambda key, now: None,
+        render_uncaptured=None,
+    )
 
 
 async def _run(command: str | tuple[str, ...], tools: RunTools, **options: bool) -> RunRecord:

@@ -148,6 +148,7 @@ class Trial:
             os.environ,
             (),
             self._active.set_stuck,
+            render_uncaptured=None,
         )
         durable = cast(DurableRuns, _Untracked())
         runners = Runners(tools=tools, factories=self._factories, remote=self._remote, durable=durable)

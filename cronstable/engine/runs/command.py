@@ -60,9 +60,9 @@ class RunTools(Struct, frozen=True):
     environ: Mapping[str, str]
     streams: Sequence[StandardStream]
     on_stuck: OnStuck
-    helper_starts: HelperStarts = field(default_factory=HelperStarts)
-    render_uncaptured: Callable[[LineBatch], str] | None = None
+    render_uncaptured: Callable[[LineBatch], str] | None
     """Formats the output that a job does not capture. With None, that output stays as it is."""
+    helper_starts: HelperStarts = field(default_factory=HelperStarts)
 
 
 class _CancelledBeforeSpawn(Exception):

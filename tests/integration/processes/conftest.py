@@ -77,6 +77,7 @@ def tools(sink: RecordingSink, spawner: PosixSpawner) -> RunTools:
         dict(os.environ),
         (),
         on_stuck=lambda key, now: None,
+        render_uncaptured=None,
     )
 
 

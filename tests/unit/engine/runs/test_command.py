@@ -173,6 +173,7 @@ class RunHarness:
             (),
             self.stuck.__setitem__,
             self.starts,
+            render_uncaptured=None,
         )
         request = RunRequest(KEY, self.job, self.cancellation)
         return await run_command(request, tools, on_started=self.started.append)
