@@ -172,7 +172,7 @@ class RunHarness:
             {"PATH": "/bin"},
             (),
             self.stuck.__setitem__,
-            self.starts,
+            helper_starts=self.starts,
             render_uncaptured=None,
         )
         request = RunRequest(KEY, self.job, self.cancellation)
