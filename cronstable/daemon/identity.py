@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from cronstable.config.model import Config, StateConfig
+from cronstable.config.model import ClusterConfig, Config, StateConfig
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, Json
 from cronstable.model.redaction import is_secret_variable
@@ -16,9 +16,9 @@ from cronstable.plugin.connection import redact_urls
 
 _NOT_THE_PLACE: Final = frozenset(
     {"maxRunsPerJob", "onStoreUnavailable", "gcGraceSeconds", "maxOpsPerSecond", "slotTtlSeconds"}
-    | {"tls", "password", "value", "fromFile", "fromEnvVar"}
+    | {"ttl", "tls", "password", "value", "fromFile", "fromEnvVar"}
 )
-"""The keys below ``state`` that say how to use the store, and not where it is."""
+"""The keys that say how to use a store, and not where it is."""
 _URL_PASSWORD: Final = re.compile(r"(://[^:/@]*):.*(?=@)|password=[^&]*")
 """The user and the query of a store's URL are kept, because they can select the database."""
 
@@ -33,7 +33,7 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     store = _locate_store(config.state)
     # Containers on the host's network share its names, but a path means something else in each of them.
     root = os.stat("/")
-    common = (root.st_dev, root.st_ino, node, store)
+    common = (root.st_dev, root.st_ino, node, store or _locate_election(config.cluster))
     variables = _drop_secrets((name, environ.get(name, "")) for name in config.job_variables)
     of_path = _make_name(common, os.path.realpath(path), variables)
     if not config.jobs:
@@ -65,6 +65,11 @@ def _locate_store(state: StateConfig | None) -> Json:
     if isinstance(path := section.get("path"), str):
         section["path"] = os.path.realpath(path)
     return _select_place(section)
+
+
+def _locate_election(cluster: ClusterConfig | None) -> Json:
+    """Return the settings that tell two clusters apart which have no state store."""
+    return None if cluster is None else _select_place(cluster.section.get(cluster.backend.name))
 
 
 def _select_place(value: Json) -> Json:

@@ -59,6 +59,7 @@ INDEPENDENT = {
     "environment": (STATE | with_variable("SHOP", "a"), STATE | with_variable("SHOP", "b") | {"file": "b.yaml"}),
     "host": ({}, {"hostname": "other"}),
     "node": (as_node("a"), as_node("b")),
+    "election": [{"cluster": {"backend": "etcd", "etcd": {"electionName": name}}} for name in "ab"],
     "folder": (STATE, {"state": {"path": "other"}}),
     "deployment": (STATE, {"state": {"path": "state", "deploymentId": "b"}}),
     "server": (in_postgres("/cron?host=/run/a"), in_postgres("/cron?host=/run/b")),
