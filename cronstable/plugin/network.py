@@ -39,7 +39,7 @@ def explain_connection_error(error: BaseException, ca_setting: str = "SSL_CERT_F
         case ssl.SSLCertVerificationError():
             parts = [f"its certificate is not trusted ({error.verify_message.rstrip('.')})"]
             if error.verify_code in UNKNOWN_ISSUER:
-                parts += [*getattr(error, "__notes__", ()), f"for a private CA, set {ca_setting}"]
+                parts += [*getattr(error, "__notes__", ()), f"for a private CA, set {ca_setting} to a file that has it"]
             return "; ".join(parts)
         case ssl.SSLError():
             return f"the TLS handshake failed ({error.reason or 'the connection was closed'})"

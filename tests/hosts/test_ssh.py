@@ -47,7 +47,7 @@ def deploy_recipe(site, machines):
     for machine in machines:
         machine.add_user("shop", f"restrict {key}")
         machine.write("/opt/shop/backup", script)
-        machine.sh("chmod +x /opt/shop/backup; install -d -o shop /srv/data/orders /mnt/backup")
+        machine.sh("chmod +x /opt/shop/backup; install -d -o shop /srv/data /mnt/backup; touch /srv/data/orders")
     site.write_configuration()
     site.write("backup.yaml", config)
     site.write("ssh/config", ssh_config)

@@ -98,7 +98,8 @@ def test_only_a_complete_backup_replaces_the_old_ones(site):
     site.add_old_file("data-2001-01-01.tar.gz")
     site.add_old_file("data-notes.txt")
     site.expect_no_change("failure", backup)
-    data.mkdir()
+    (data / "lost+found").mkdir(parents=True)
+    (data / "current").symlink_to("/etc")
     (site.folder / "data").symlink_to(data)
     site.expect_no_change("failure", backup)
     (data / "orders").write_text("1")
@@ -111,14 +112,23 @@ def test_only_a_complete_backup_replaces_the_old_ones(site):
     assert site.run(backup) == "success"
     assert sorted(os.listdir(site.disk)) == ["data-2028-03-01.tar.gz", "data-notes.txt"]
     with tarfile.open(site.disk / "data-2028-03-01.tar.gz") as archive:
-        assert archive.extractfile(archive.getnames()[-1]).read() == b"2"
+        assert archive.extractfile(str(data / "orders").lstrip("/")).read() == b"2"
 
 
 def test_only_gnu_tar_may_exit_with_1(linux, tmp_path):
-    for name in ("disk", "data", "data/orders"):
+    for name in ("disk", "data"):
         (tmp_path / name).mkdir()
+    (tmp_path / "data/orders").touch()
     done = linux.run("/bin/sh", "-c", 'tar() { command tar "$@"; return 1; }\n' + prepare_backup(tmp_path))
     assert (done.returncode, len(os.listdir(tmp_path / "disk"))) == ((1, 0) if linux.name == "busybox" else (0, 1))
+
+
+def test_data_that_vanishes_during_the_backup_is_a_failure(linux, tmp_path):
+    for name in ("disk", "data"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "data/orders").touch()
+    done = linux.run("/bin/sh", "-c", 'tar() { rm -f "$data/orders"; command tar "$@"; }\n' + prepare_backup(tmp_path))
+    assert (done.returncode, os.listdir(tmp_path / "disk")) == (1, [])
 
 
 def test_only_a_complete_export_replaces_the_file_and_the_rows(site, free_ports):
