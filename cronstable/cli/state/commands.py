@@ -231,7 +231,8 @@ def _warn_of_repeats(path: str, newest: Mapping[str, float]) -> None:
         jobs = "any job with `onMissed`" if names is None else _format_names(names)
         click.echo(
             f"cronstable: warning: `onMissed` will start the occurrences of {jobs} since the backup, even if they "
-            "have run; to prevent that, set `onMissed: skip` until a daemon has recorded them as missed",
+            "have run, unless a cluster's nodes notice the restore; "
+            "to prevent that, set `onMissed: skip` until a daemon has recorded them as missed",
             err=True,
         )
 

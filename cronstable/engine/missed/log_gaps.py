@@ -224,7 +224,9 @@ class LogGaps(RunObserver):
 
     async def _is_store_read(self, term: _Term, gap: Gap) -> bool:
         """Return True if the state store, if there is one, is open, and all that the gap needs has been read."""
-        if gap.kind is GapKind.UNKNOWN and (term.log.has_open_loss or not self._loss_detector.is_checked):
+        if term.log.has_open_loss:
+            return False  # A catch-up would end the retries in the dump, as if they had failed.
+        if gap.kind is GapKind.UNKNOWN and not self._loss_detector.is_checked:
             return False
         if not gap.after and not await self._beginning.refresh():
             return False

@@ -100,14 +100,18 @@ class LossDetector:
         # A dump of 2.7 has no stamp either, but it knows of a leader.
         is_total = stored.stamp.count == 0 and await self._last_leader.is_unknown()
         loss = _measure_loss(log, stored.stamp, is_total=is_total)
-        return await self._log_loss(log, loss, int(self._clock.now().wall), stored.stamp)
+        if not await self._log_loss(log, loss, int(self._clock.now().wall), stored.stamp):
+            return False
+        self._last_leader.begin_term()  # The store may have lost that document too.
+        return True
 
     async def _raise_stamp(self, log: OpenLog, stored: StoredStamp) -> bool:
         if log.is_full or not self.needs_stamp:  # A full log needs its space for claims.
             return True
         self.needs_stamp = False
         # No count is used twice, so that a second restore of a newer dump is noticed too.
-        stamp = Stamp(max(stored.stamp.count, stored.stamp.below) + 1, int(self._claims.wall))
+        count = max(stored.stamp.count, stored.stamp.below) + 1
+        stamp = Stamp(count, at=max(int(self._claims.wall), self._beginning.at))
         if not await write_stamp(self._state, stamp, stored.version):
             self.needs_stamp = True
             return False

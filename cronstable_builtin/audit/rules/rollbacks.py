@@ -23,13 +23,20 @@ def make_doubts(history: JobHistory, until: EpochSeconds, now: float) -> list[Ru
         # A later success makes up for an occurrence, so only those after the last success were to repair.
         last_success = max((each.last for each in found if each.standing is Standing.DONE), default=0)
         found = [each for each in found if each.first > last_success]
-    undone = (each for each in found if each.standing is Standing.NOT_DONE and not each.may_have_run)
-    return [_make_doubt(history, each, each.row, now) for each in undone if each.row is not None]
+    return [_make_doubt(history, each, now) for each in found if _needs_doubt(each)]
 
 
-def _make_doubt(history: JobHistory, series: Series, last: RunRecord, now: float) -> RunRecord:
-    own = (row for row in history.rows if series.first <= (row.key.scheduled_at or 0) <= series.last)
-    key = RunKey("", series.job, series.first, 1 + max(row.key.attempt for row in (last, *own)))
+def _needs_doubt(series: Series) -> bool:
+    """A time without a row was waiting when the backup was made. ``status`` counts it only once it has a row."""
+    return series.standing is Standing.NOT_DONE and (series.row is None or not series.may_have_run)
+
+
+def _make_doubt(history: JobHistory, series: Series, now: float) -> RunRecord:
+    rows = [row for row in history.rows if series.first <= (row.key.scheduled_at or 0) <= series.last]
+    if series.row is not None:
+        rows.append(series.row)
+    attempt = 1 + max((row.key.attempt for row in rows), default=-1)
+    key = RunKey("", series.job, series.first, attempt)
     skip = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=Reason.FATE_UNKNOWN.value)
     return replace(skip, skip_detail=ROLLED_BACK, skipped_until=series.last, skipped_count=series.count)
 

@@ -10,6 +10,7 @@ import yaml
 
 from cronstable.api import template_variables
 from tests.daemons import DUE, REPORT, virtual
+from tests.scenarios.audit.cluster import expect
 from tests.scenarios.flows import ALERT, job
 from tests.setups import CLUSTERS, WITH_SERVERS, Containers, GossipCluster, Guide, Split
 from tests.terminal import type_in
@@ -138,6 +139,65 @@ async def test_a_night_that_a_separate_state_store_shows_as_failed_may_have_run(
     assert (list_starts(site, "charge"), list_starts(site, "receipts")) == ([0, 0], [0])
     (notice,) = list_notices(site)
     assert "as after a restore" in notice
+
+
+@pytest.mark.parametrize("nodes", ["running", "restarted"])
+@pytest.mark.parametrize("setup", [Guide, Split])
+@virtual
+async def test_all_views_agree_after_a_restore_of_repaired_nights(setup, nodes):
+    """The dump has a failed night, and the retry of the next one."""
+    async with make_site(setup).running() as site:
+        await site.start_all()
+        site.failing = {"charge"}
+        await site.wait_until(20)
+        site.failing = {"invoice"}
+        await site.wait_until(NIGHT + 15)
+        site.failing = set()
+        dump = site.state_server.dump()
+        await site.wait_until(NIGHT + 80)
+        await repair_blindly(site)
+        await site.wait_until(NIGHT + 100)
+        await lose(site, [site.state_server], nodes)
+        site.state_server.restore(dump)
+        await site.wait_until(2 * NIGHT + 20)
+        await bring_back(site)
+        await anyio.sleep(70)
+        count = 0 if nodes == "running" else {Split: 5, Guide: 8}[setup]
+        for node in site.running_nodes:
+            await expect(node, count)
+        starts = len(site.starts)
+        await repair_blindly(site)
+    assert len(site.starts) == starts
+
+
+@virtual
+async def test_a_follower_that_has_read_the_restored_history_learns_of_the_leaders_rows():
+    async with make_site(Split).running() as site:
+        leader = await site.start("a")
+        site.failing = {"charge"}
+        await site.wait_until(15)
+        site.failing = set()
+        dump = site.state_server.dump()
+        await repair_blindly(site)
+        await site.wait_until(46)
+        site.state_server.restore(dump)
+        follower = await site.start("b", wait=2)
+        await expect(follower, 2)
+        await anyio.sleep(60)
+        for node in (leader, follower):
+            await expect(node, 0)
+
+
+@virtual
+async def test_a_state_store_that_was_emptied_vouches_for_the_leader_again():
+    async with make_site(Split).running() as site:
+        empty = site.state_server.dump()
+        await site.start_all()
+        for server in (site.state_server, site.election_server):
+            await anyio.sleep(40)
+            server.restore(empty)
+        await anyio.sleep(40)
+    assert len(list_notices(site)) == 1
 
 
 @pytest.mark.parametrize("is_restored", [True, False])
