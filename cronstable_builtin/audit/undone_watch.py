@@ -28,8 +28,6 @@ from cronstable_builtin.audit.versions import JobVersions
 FIRST_PAUSE: Final[Seconds] = 5.0
 MAX_PAUSE: Final[Seconds] = 900.0
 """An incomplete read is repeated after a pause that doubles up to this one. A job with undone work is read as often."""
-SECOND_READ: Final[Seconds] = 40.0
-"""A new finding is read again after this time. After a restore, the leader stores lost rows without an update."""
 MAX_REST: Final[Seconds] = 0.5
 """After a read, the watch rests for twice as long as it took, but at most this long. That leaves time for runs."""
 
@@ -116,8 +114,6 @@ class UndoneWatch:
         for history in histories:
             self._warn_of_trim(history, [each for each in found[history.node] if each.first >= reach])
         has_changed = name in self._undone.counted and self._undone.get(name) != known
-        if has_changed and name in self._due:
-            self._due[name] = min(self._due[name], self._clock.now().boot + SECOND_READ)
         own = next((each.rows for each in histories if each.node in (None, self._current.node)), ())
         self._alerts.review_undone(job, own, has_changed=has_changed)
         for history in histories:

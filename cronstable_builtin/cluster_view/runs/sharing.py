@@ -12,7 +12,7 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
-from cronstable.model.clock import Seconds
+from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import SILENT_SKIPS, DecisionRecord, Verdict
 from cronstable.model.events import LeaderChanged
 from cronstable.model.job import Job
@@ -114,6 +114,10 @@ class RunSharing(RunObserver):
         self._replica.add_rows(job, rows, share=not self._state.shared)
         if len(rows) >= ROWS_KEPT:
             self._store.search_streak(job)
+
+    def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
+        if self._state.shared:
+            self._store.announce_all()
 
     def _announce(self, job: str) -> None:
         if self._channels.uses_store or (self._state.configured and self._state.info is None):

@@ -97,6 +97,11 @@ class StoreFeed:
         self._ran.add(job)
         self._writer.request()
 
+    def announce_all(self) -> None:
+        """Write the rows of earlier updates again, because a restore may have removed those before a node read them."""
+        self._written = Cursor()
+        self._writer.request()
+
     def announce_term(self) -> None:
         """Write an update, because this node has gained or lost the lease."""
         self._writer.request()
