@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.cli.shell_work import find_work, list_commands, split_commands
+from cronstable.cli.shell_work import find_work, is_guard, list_commands, split_commands
 from cronstable.config.crontabs.reader import CronLine
 from cronstable.model.redaction import looks_secret
 
@@ -21,7 +21,9 @@ _NEEDS_ARGUMENT: Final = re.compile(
 )
 """Programs whose name says nothing about the work."""
 _PLAIN_WORD: Final = re.compile(r"[A-Za-z][a-z]{0,19}(?:[A-Z][a-z]{2,15}){0,4}\d{0,2}|\d{1,4}")
-_FILLERS: Final = frozenset({"run", "runner", "system", "dev", "null", "usr", "local", "bin", "sbin"})
+_FILLERS: Final = frozenset(
+    {"then", "else", "do", "run", "runner", "system", "dev", "null", "usr", "local", "bin", "sbin"}
+)
 _LOGIN_OPTION: Final = re.compile(r"-[pPuaw]|--user")
 _MAX_DETAILS: Final = 3
 
@@ -63,7 +65,7 @@ def _describe(command: str, fallback: str) -> _Naming:
     details += _list_plain_parts(work[0].rpartition("/")[0])
     # The rest of the line has the folder, the container or the host. An echo may feed a password to the program.
     for other in (*commands, *split_commands(command)):
-        if _to_name(other[0]) not in ("echo", "printf"):
+        if _to_name(other[0]) not in ("echo", "printf") and not is_guard(other):
             details += [*_list_arguments(other), *_list_plain_parts(other[0])]
     return _Naming(command, name, list(dict.fromkeys(details)))
 

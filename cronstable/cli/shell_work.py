@@ -1,8 +1,9 @@
-"""Finds the program or script that does the work of a shell command. The result only names a job, so it may guess."""
+"""Finds the program or script that does the work of a shell command. It may guess, for a name or a warning."""
 
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -13,13 +14,14 @@ _QUOTING: Final = re.compile(r"""(['"])(.*?)\1|\\(.)""")
 _MAX_LENGTH: Final = 2000
 _MAX_DEPTH: Final = 20
 _BEFORE_PROGRAM: Final = re.compile(r"\w+=.*|[{}!]|if|then|elif|else|fi|while|until|do|done|esac", re.DOTALL)
+_TEST_OR_DELAY: Final = r"\[\[?|test|command -v|which|type|hash|sleep|exit|wait|(perl -l?e|python[\d.]* -c) .*sleep.*"
+_PROBE: Final = r"true|false|pgrep|pidof|ps|grep|mountpoint|ping|on_ac_power|systemctl .*is-active"
 _PREPARATION: Final = (
-    r"[.:]|\[\[?|test|command -v|which|type|hash|cd|pushd|popd|source|export|set|unset|umask|ulimit|sleep|exit|for|case"
-    r"|read|trap|eval|wait|workon|(conda|nvm|rvm|pyenv) (activate|use|shell)|(perl -l?e|python3? -c) .*sleep.*"
+    rf"{_TEST_OR_DELAY}|[.:]|cd|pushd|popd|source|export|set|unset|umask|ulimit|for|case"
+    r"|read|trap|eval|workon|(conda|nvm|rvm|pyenv) (activate|use|shell)"
 )
 _SIDE_WORK: Final = (
-    r"echo|printf|date|true|false|logger|tee|ts|cat|yes|mkdir|touch|pgrep|pidof|ps|grep|mountpoint|ping|on_ac_power"
-    r"|git (pull|fetch)|systemctl .*is-active|(curl|wget) .*/start"
+    rf"{_PROBE}|echo|printf|date|logger|tee|ts|cat|yes|mkdir|touch|git (pull|fetch)|(curl|wget) .*/start"
 )
 
 
@@ -32,12 +34,18 @@ class _Launcher(NamedTuple):
 
 
 _LAUNCHERS: Final = (
-    _Launcher(r"exec|command|nohup|setsid|chronic|cronic|run-one|busybox|xvfb-run|npx|uvx|dotnet|Rscript"),
+    _Launcher(
+        r"exec|command|nohup|setsid|chronic|cronic|run-one|busybox|xvfb-run|nocache|unbuffer|npx|uvx|dotnet|Rscript"
+    ),
     _Launcher(r"env|nice|ionice|stdbuf|time|systemd-cat", "-u -C -n -c -o -e -f -t -p"),
     _Launcher(r"sudo|doas|runuser(?= -u)", "-u -g --user --group"),
     _Launcher(r"su|runuser|gosu|su-exec|setuidgid|chroot|envdir|taskset|chrt|setlock|cronitor exec", "-s --shell", 1),
     _Launcher(r"flock|lockf", "-w -E -t --wait --timeout", 1),
     _Launcher(r"timeout", "-s -k --signal --kill-after", 1),
+    _Launcher(r"sshpass", "-p -f -d -P"),
+    _Launcher(r"screen(?!.* -X )", r"-\w*S -c -t -h -Logfile"),
+    _Launcher(r"tmux new(-session|-window)?", r"-\w*s -n -c -t -e"),
+    _Launcher(r"systemd-run|systemd-inhibit|daemonize", "-u -p -E -c -e -o -l --unit --property --uid --what --why"),
     _Launcher(r"ssh", "-i -p -o -l -F -J", 1),
     _Launcher(r"(bundle|rbenv|pyenv) exec|(poetry|pipenv|uv|conda|deno) run", "-n -p --project --directory"),
     _Launcher(
@@ -50,13 +58,18 @@ _LAUNCHERS: Final = (
     _Launcher(r"\$\{?(PHP|PYTHON|NODE)\w*\}?|(python|pypy|perl|ruby|node|nodejs|lua)[\d.]*", "-W -X -r"),
     _Launcher(r"java", "-cp -classpath"),
 )
-_TAKES_SCRIPT: Final = r"(ba|da|a|k|z)?sh|su|runuser|flock|ssh"
+_TAKES_SCRIPT: Final = r"(ba|da|a|k|z)?sh|su|runuser|flock|ssh|tmux"
 _INLINE_CODE: Final = r"(python[\d.]* -c|php[\d.]* -r|(perl|ruby|node) -l?e)"
 
 
-def list_commands(text: str, depth: int = 0) -> list[list[str]]:
+def list_commands(text: str) -> list[list[str]]:
     """Return the words of each command in ``text``, without launchers such as ``nice``, ``php`` and ``sh -c``."""
-    return [inner for words in split_commands(text) for inner in _unwrap(words, depth)]
+    return [words for words in _list_layers(text, 0) if not _find_launched(words)]
+
+
+def list_programs(text: str) -> list[str]:
+    """Return each program in ``text`` once, with the launchers."""
+    return list(dict.fromkeys(words[0] for words in _list_layers(text, 0)))
 
 
 def split_commands(text: str) -> list[list[str]]:
@@ -77,6 +90,14 @@ def find_work(commands: Sequence[list[str]]) -> list[str] | None:
     return next(iter(main or candidates), None)
 
 
+def is_guard(words: list[str]) -> bool:
+    """Return True if a command only decides whether or when the work starts."""
+    commands = list_commands(shlex.join(words))
+    if not commands:
+        return "=" not in words[0]  # Only an assignment says something, and a word such as `fi` does not.
+    return all(_match_start(f"{_TEST_OR_DELAY}|{_PROBE}", inner) for inner in commands)
+
+
 def _is_preparation(words: Sequence[str]) -> bool:
     is_own_script = words[0].rpartition("/")[0] not in ("", "/bin", "/usr/bin")
     return not is_own_script and _match_start(_PREPARATION, words) > 0
@@ -89,16 +110,22 @@ def _match_start(pattern: str, words: Sequence[str]) -> int:
     return len(found[0].split()) if found else 0
 
 
+def _list_layers(text: str, depth: int) -> list[list[str]]:
+    return [layer for words in split_commands(text) for layer in _unwrap(words, depth)]
+
+
 def _unwrap(words: list[str], depth: int) -> Iterator[list[str]]:
+    """Yield a command, and then those that it launches."""
     while words and _BEFORE_PROGRAM.fullmatch(words[0]):
         words = words[1:]
     if not words:
         return
+    yield words
     inner = _find_launched(words)
     if not inner or depth > _MAX_DEPTH:
-        yield words
-    elif _match_start(_TAKES_SCRIPT, words) and re.search(r"[\s;]", inner[0]):
-        yield from list_commands(inner[0], depth + 1)
+        return
+    if _match_start(_TAKES_SCRIPT, words) and re.search(r"[\s;]", inner[0]):
+        yield from _list_layers(inner[0], depth + 1)
     else:
         yield from _unwrap(inner, depth + 1)
 
@@ -119,6 +146,6 @@ def _find_launched(words: list[str]) -> list[str]:
 
 def _skip_options(words: list[str], launcher: _Launcher) -> list[str]:
     while words and words[0].startswith("-"):
-        has_value = words[0] in launcher.options.split()
+        has_value = any(re.fullmatch(option, words[0]) for option in launcher.options.split())
         words = words[2:] if has_value else words[1:]
     return words

@@ -40,6 +40,10 @@ def name(file, *commands):
         ("curl https://example.org/a/start; scan", "scan"),
         ("bash -euo pipefail -c 'rails runner -e production '\\''Order.close'\\'''", "rails-Order.close"),
         ("python -c 'import time; time.sleep(9)' && scan", "scan"),
+        ("sshpass -p word scp a host:", "scp"),
+        ("sleep 30 && screen -dmS bot python3 bot.py", "bot.py"),
+        ("screen -S game -X stuff save", "screen"),
+        ("tmux new -d -s bot 'cd /srv; ./bot.py'", "bot.py"),
         ("echo hello", "echo"),
         ("cat%text; scan", "cat"),
     ],
@@ -61,6 +65,19 @@ def test_a_job_is_named_after_its_work(command, expected):
 )
 def test_a_repeated_program_gets_the_word_that_differs(expected):
     assert name("-", *expected) == list(expected.values())
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        r"test -x /usr/bin/certbot -a \! -d /run/systemd/system && perl -e 'sleep int(rand(43200))' && {}",
+        "python3 -c 'import random, time; time.sleep(random.random() * 3600)' && {}",
+        "if [ -d /srv/shop ]; then {}; fi",
+        "sleep 30; mountpoint -q /mnt || exit 0; {}",
+    ],
+)
+def test_guards_and_delays_give_no_words(line):
+    assert name("-", line.format("certbot renew"), "certbot renew --force") == ["certbot", "certbot-force"]
 
 
 @pytest.mark.parametrize("option", ["-p", "-p ", "--password ", "--token="])
