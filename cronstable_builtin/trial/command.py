@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Set
 from contextlib import redirect_stderr, suppress
 from dataclasses import replace
 from datetime import datetime
+from typing import Final
 
 import anyio
 import click
@@ -32,8 +33,8 @@ from cronstable_builtin.trial.attempt import Trial
 from cronstable_builtin.trial.environment import (
     SERVICE_UMASK,
     build_environment,
-    list_lacking,
     list_notable,
+    list_own,
     list_withheld,
     override_variables,
     parse_variables,
@@ -41,7 +42,11 @@ from cronstable_builtin.trial.environment import (
 )
 from cronstable_builtin.trial.inputs import check_params, check_user, choose_time, explain_passing, load_job
 from cronstable_builtin.trial.output import open_log
-from cronstable_builtin.trial.surprises import list_losses, list_used
+from cronstable_builtin.trial.programs import compare_programs
+from cronstable_builtin.trial.service import list_service_files, read_service_variables
+from cronstable_builtin.trial.surprises import list_losses, list_unset, list_used
+
+_PASS_PATH: Final = "add -e PATH if the daemon has your PATH, as in a container"
 
 
 @click.command("try")
@@ -81,10 +86,17 @@ def try_command(
 
     The job gets a service's environment and not yours: PATH, LANG, HOME, USER, LOGNAME, SHELL and the umask 022. Your
     TZ and the switches for crontabs are kept. -e adds a variable, also for ${VAR} in the configuration and for
-    SSH_AUTH_SOCK. A remote run gets only the variables that its job sets.
+    SSH_AUTH_SOCK. A remote run gets only the variables that its job sets. A warning names a program that your PATH
+    finds elsewhere. In a container, the daemon has the image's PATH, so add -e PATH.
+
+    A job in /etc/cronstable.d also gets the variables in /etc/default/cronstable and /etc/default/cronstable-site, but
+    not those of `systemctl edit`. If you cannot read such a file, set each variable that the job uses with -e.
 
     A job is refused if its command or keys use a variable of yours that is not passed on. Scripts are not searched, so
     your other variables are listed. An -e is refused if a parameter, the run or the command would replace its value.
+
+    A warning names a variable that the command reads without a default, and that nobody sets. Under sudo, which drops
+    your variables, such a job is refused. Write -e NAME=VALUE, or -e NAME= for an empty value.
 
     Only this job's secrets and variables must exist. The run has its own CRONSTABLE_OCCURRENCE_ID, and no fence. A job
     without `workingDirectory` runs in the current directory.
@@ -101,11 +113,13 @@ def try_command(
     hold_standard_descriptors()
     keep_descriptors_from_children()
     clean_signal_state()
-    plugins, environ, now = load_plugins_and_warn(warn), build_environment(passed), read_clock(context)
+    plugins, now = load_plugins_and_warn(warn), read_clock(context)
+    service = read_service_variables(list_service_files(path))
+    environ = build_environment(service.values | passed)
     callers = swap_environment(environ)
     os.umask(SERVICE_UMASK)
     withheld = list_withheld(callers, environ)
-    config, job = load_job(path, name, plugins, environ, withheld, now)
+    config, job = load_job(path, name, plugins, environ, withheld, now, trust_defaults=service.is_complete)
     job = override_variables(job, passed)
     if as_me:
         job = replace(job, options=replace(job.options, user=None, group=None))
@@ -117,7 +131,14 @@ def try_command(
     trial = Trial(config, plugins, job, at, values)
     if losses := list(list_losses(job, passed, trial.variables)):
         raise click.ClickException("\n".join(map(sanitize, losses)))
-    _check_lacking(job, list_lacking(job, withheld - {*trial.variables, *account}), dry_run=dry_run)
+    own = {*list_own(job), *trial.variables, *account}
+    _check_lacking(job, withheld - own, dry_run=dry_run)
+    _warn_of_replaced(callers, environ, service.values.keys() - own - passed.keys())
+    unset = list_unset(job, {*own, *environ, *withheld}, with_defaults=not service.is_complete)
+    _check_unset(unset, callers, knows_service=service.is_complete, dry_run=dry_run)
+    has_default_path = "PATH" not in {*own, *service.values}
+    if has_default_path:
+        _warn_of_programs(job, callers, environ)
     time = "none" if at is None else datetime.fromtimestamp(at, job.schedule.zone).isoformat()
     remarks = _list_remarks(job, trial.node)
     if dry_run:
@@ -132,7 +153,7 @@ def try_command(
         raise click.ClickException("not started")
     record = anyio.run(_run, trial)
     with suppress(OSError):  # The terminal may have been closed.
-        _show_verdict(job, record)
+        _show_verdict(job, record, has_default_path=has_default_path)
     if trial.is_interrupted:
         return INTERRUPTED
     return OK if record.outcome is Outcome.SUCCESS else FAILED
@@ -142,11 +163,40 @@ def _check_lacking(job: Job, lacking: Set[str], *, dry_run: bool) -> None:
     """Refuse a command that uses one of the caller's variables and would not get it. Name the other such variables."""
     if used := list_used(job, lacking):
         message = f"the command uses {', '.join(used)}, which you have and the job would not; {explain_passing(used)}"
-        if not dry_run:
-            raise click.ClickException(message)
-        warn(message)
+        _refuse(message, dry_run=dry_run)
     if others := list_notable(lacking - set(used)):
         click.echo(sanitize(f"cronstable: not passed on without -e: {', '.join(others)}"), err=True)
+
+
+def _check_unset(names: list[str], callers: Mapping[str, str], *, knows_service: bool, dry_run: bool) -> None:
+    """Name the command's variables that nobody sets. Refuse it if a value may exist that this process cannot see."""
+    if not names:
+        return
+    fact = f"the command uses {', '.join(names)}"
+    remedy = f"add -e {names[0]}=VALUE, or -e {names[0]}= for an empty value"
+    if not knows_service:
+        _refuse(f"{fact}, which the service may set; {remedy}", dry_run=dry_run)
+    elif "SUDO_USER" in callers:
+        _refuse(f"{fact}, which nobody sets, and sudo drops your variables; {remedy}", dry_run=dry_run)
+    else:
+        warn(f"{fact}, which nobody sets; {remedy}")
+
+
+def _refuse(message: str, *, dry_run: bool) -> None:
+    if not dry_run:
+        raise click.ClickException(message)
+    warn(message)
+
+
+def _warn_of_replaced(callers: Mapping[str, str], environ: Mapping[str, str], of_service: Set[str]) -> None:
+    for name in sorted(of_service & callers.keys()):
+        if callers[name] != environ[name]:
+            warn(f"the job gets the service's {name}, which differs from yours; add -e {name} to use yours")
+
+
+def _warn_of_programs(job: Job, callers: Mapping[str, str], environ: Mapping[str, str]) -> None:
+    for difference in compare_programs(job, callers_path=callers.get("PATH", ""), jobs_path=environ["PATH"]):
+        warn(sanitize(f"{difference}; {_PASS_PATH}"))
 
 
 def _list_remarks(job: Job, node: str) -> list[str]:
@@ -227,11 +277,14 @@ def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
     }
 
 
-def _show_verdict(job: Job, record: RunRecord) -> None:
+def _show_verdict(job: Job, record: RunRecord, *, has_default_path: bool) -> None:
     reason = f": {record.fail_text}" if record.fail_text not in (None, record.outcome) else ""
     took = f" in {duration}" if (duration := format_duration(record.duration)) else ""
     print(sanitize(f"{job.name}: {record.outcome}{took}{reason}"), file=sys.stderr)
     if "producesStderr" in (record.fail_reason or ""):
         print("hint: to let only the exit code count, write `failsWhen: {producesStderr: false}`", file=sys.stderr)
     elif record.exit_code == 127 and record.started_at is not None and job.runner is None:
-        print("hint: the job has a service's PATH; write the program's whole path, or set PATH", file=sys.stderr)
+        remedy = "write the program's whole path, or set the job's PATH"
+        if has_default_path:
+            remedy = f"`try` uses a service's PATH; {_PASS_PATH}. Otherwise {remedy}"
+        print(f"hint: {remedy}", file=sys.stderr)

@@ -54,14 +54,14 @@ def list_withheld(callers: Mapping[str, str], environ: Mapping[str, str]) -> set
     return {name for name, value in callers.items() if value and name not in environ}
 
 
-def list_lacking(job: Job, withheld: Set[str]) -> set[str]:
-    """Return those of the ``withheld`` variables that neither the job nor its shell sets."""
+def list_own(job: Job) -> set[str]:
+    """Return the names of the variables that the job or its shell sets."""
     options = job.options
     own = {*dict(options.environment), *dict(options.secret_files)}
     if options.env_file is not None:
         with suppress(OSError, ValueError):  # The start reports it.
             own.update(read_env_file(options.env_file))
-    return set(withheld) - own - _SET_BY_SHELL
+    return own | _SET_BY_SHELL
 
 
 def list_notable(names: Set[str]) -> list[str]:

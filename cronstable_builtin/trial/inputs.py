@@ -7,7 +7,7 @@ import math
 import os
 import re
 import socket
-from collections.abc import Mapping, Set
+from collections.abc import Container, Mapping, Set
 from functools import partial
 from typing import Final
 
@@ -35,12 +35,32 @@ _RUN_KEYS: Final = frozenset({"environment", "params", "memoryLimit", "successEx
 _LOCAL_KEYS: Final = frozenset({"env_file", "workingDirectory", "user", "group", "memoryLimit"})
 
 
+class _AllBut:
+    """Contains every name but the ``known`` ones."""
+
+    def __init__(self, known: Container[str]) -> None:
+        self._known = known
+
+    def __contains__(self, name: object) -> bool:
+        return name not in self._known
+
+
 def load_job(
-    path: str, name: str, plugins: Plugins, environ: Mapping[str, str], withheld: Set[str], now: float
+    path: str,
+    name: str,
+    plugins: Plugins,
+    environ: Mapping[str, str],
+    withheld: Set[str],
+    now: float,
+    *,
+    trust_defaults: bool,
 ) -> tuple[Config, Job]:
-    """Load a configuration that may lack whatever this job does not use. Print the job's advisories."""
+    """Load a configuration that may lack whatever this job does not use. Print the job's advisories.
+
+    Without ``trust_defaults``, the job may not fall back on the default in any ``${NAME:-default}``.
+    """
     read = partial(load, path, plugins=plugins, environ=environ, hostname=socket.gethostname(), now=now, offline=True)
-    result = load_in_time(partial(read, withheld=withheld), ShareReads())
+    result = load_in_time(partial(read, withheld=withheld if trust_defaults else _AllBut(environ)), ShareReads())
     config = require_valid(path, result)
     jobs = {job.name: job for job in config.jobs}
     gaps = [*list_time_gaps(config, [name]), *(gap for gap in config.gaps if gap.job == name and _is_needed(gap, jobs))]

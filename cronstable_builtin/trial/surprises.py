@@ -14,7 +14,14 @@ _EXPANDS_AGAIN: Final = re.compile(
     r"(?<![\w.-])((?:ba|da|a|k|z)?sh|eval|trap|su|runuser|flock|envsubst|watch|parallel)\s|<<"
 )
 _READ: Final = re.compile(r"(?:\$\{?[#!]?|\bprintenv +)([A-Za-z_]\w*)")
+_WITH_DEFAULT: Final = re.compile(r"\$\{\w+:?[-+?]")
+_LOADS_VARIABLES: Final = re.compile(r"""(?:^|[;&|({\n'"]|\bthen )\s*(?:\. |source |eval |export +"?[$`])""")
+_ALWAYS_SET: Final = re.compile(
+    r"S?RANDOM|SECONDS|LINENO|PPID|E?UID|HOSTNAME|OSTYPE|PIPESTATUS|REPLY|OPTARG|OPTIND|(BASH|EPOCH)\w*"
+    r"|CRONSTABLE_(SCHEDULED_DATE|TIMEZONE)"
+)
 _ARITHMETIC: Final = re.compile(r"\$\(\((.*?)\)\)")
+_SUBSTITUTION: Final = re.compile(r"\$\([^()]*\)")
 _VALUE: Final = r"""(?:"[^"]*"|'[^']*'|`[^`]*`|\$\([^)]*\)+|[^\s;&|])*+"""
 _COMMAND_START: Final = r"(?:^|[;\n]|&&)\s*(?:(?:export|readonly|env) +)?"
 _OF_EACH_MACHINE: Final = frozenset({"HOME", "PATH", "USER", "SSH_AUTH_SOCK"})
@@ -26,6 +33,26 @@ def list_used(job: Job, names: Set[str]) -> list[str]:
     script = _get_script(job)
     used = names & _list_reads(script)
     return sorted(name for name in used if not _sets_first(script, name, for_the_shell=True))
+
+
+def list_unset(job: Job, known: Set[str], *, with_defaults: bool) -> list[str]:
+    """Return the variables that a local command reads, and that neither it nor ``known`` has.
+
+    ``with_defaults`` includes ``${NAME:-default}``. The search ends where the command loads a file, which may set any.
+    """
+    script = _LOADS_VARIABLES.split(_get_script(job))[0]
+    if not with_defaults:
+        script = _WITH_DEFAULT.sub("", script)
+    names = {name for name in _list_reads(script) - known if not _ALWAYS_SET.fullmatch(name)}
+    if with_defaults:
+        return list_used(job, names)
+    return sorted(name for name in names if not _may_set(script, name))
+
+
+def _may_set(script: str, name: str) -> bool:
+    return (
+        re.search(rf"(?<![\w$-]){name}:?=(?!\S*\$\{{?{name}\b)|\b(for|read)( +[-\w]+)* +{name}\b", script) is not None
+    )
 
 
 def list_losses(job: Job, passed: Mapping[str, str], of_run: Mapping[str, str]) -> Iterator[str]:
@@ -75,7 +102,7 @@ def _get_script(job: Job) -> str:
 
 
 def _list_reads(script: str) -> set[str]:
-    in_sums = re.findall(r"\w+", " ".join(_ARITHMETIC.findall(script)))
+    in_sums = re.findall(r"\b[A-Za-z_]\w*", " ".join(_ARITHMETIC.findall(_SUBSTITUTION.sub("0", script))))
     return {*_READ.findall(script), *in_sums}
 
 

@@ -334,3 +334,29 @@ def test_the_export_recipe_loads_each_hour_once_across_both_clock_changes(tmp_pa
         days = "SELECT (placed_at AT TIME ZONE 'Europe/Berlin')::date, count(*) FROM orders GROUP BY 1 ORDER BY 1"
         assert ask("warehouse", days) == ["2025-03-30|23", "2025-10-26|25"]
         assert ask("warehouse", "SELECT day FROM loaded_days ORDER BY 1") == ["2025-03-30", "2025-10-26"]
+
+
+def test_a_variable_that_nobody_sets_is_named_and_is_refused_under_sudo(tmp_path, monkeypatch):
+    write_jobs(tmp_path, {"command": "echo $NOBODYS/cache"})
+    monkeypatch.delenv("SUDO_USER", raising=False)
+    results = [run_try(tmp_path, "job")]
+    monkeypatch.setenv("SUDO_USER", "ann")
+    results += [run_try(tmp_path, "job", option) for option in ("--yes", "--dry-run", "-eNOBODYS=")]
+    told = [(code, "NOBODYS, which nobody sets" in output) for code, output in results]
+    assert told == [(0, True), (1, True), (0, True), (0, False)]
+
+
+@pytest.mark.parametrize(("file", "code"), [("default", 0), (".", 1)], ids=["readable", "unreadable"])
+def test_a_job_of_the_service_gets_its_variables_or_is_refused(tmp_path, file, code):
+    (tmp_path / "default").write_text("DB=staging\n")
+    write_jobs(
+        tmp_path,
+        {"name": "shell", "command": "echo got ${DB:-prod}"},
+        {"name": "key", "command": "echo got $A", "environment": [{"key": "A", "value": "${DB:-prod}"}]},
+        {"name": "plain", "command": "true"},
+    )
+    set_up = f"from cronstable_builtin.trial import service as s; s.DEFAULT_CONFIG, s._FILES = '.', [{file!r}]"
+    command = [sys.executable, "-c", set_up + TRY_EACH, "out", "key", "shell", "plain"]
+    output = subprocess.check_output(command, cwd=tmp_path, stdin=subprocess.DEVNULL, text=True, timeout=DEADLINE)
+    assert re.findall(r"exits with (\d)", output) == [str(code), str(code), "0"]
+    assert "got prod" not in output
