@@ -114,6 +114,7 @@ def write_starter(directory: str, port: int | None, *, has_store: bool, has_logs
     A section whose plugin is missing is written as a comment.
     Raises ``FileExistsError`` if the file exists, and ``OSError`` for other failures.
     """
+    is_new = not os.path.exists(directory)
     os.makedirs(directory, exist_ok=True)
     path = os.path.join(directory, FILE_NAME)
     state = "/var/lib/cronstable/state" if port is None else os.path.join(os.path.abspath(directory), "state")
@@ -123,7 +124,12 @@ def write_starter(directory: str, port: int | None, *, has_store: bool, has_logs
         file.write(_EXAMPLES + _STATE.format("" if has_store else "# ", _quote_path(state)))
         file.write(_LOGS.format("" if has_logs else "# ", _quote_path(logs)))
         file.write(_SERVICE_WEB if port is None else _WEB.format(port))
-    if port is not None and not os.path.lexists(token := os.path.join(directory, TOKEN_FILE_NAME)):
+    if port is None:
+        # The service's user must be able to read them, whatever root's umask is.
+        os.chmod(path, 0o644)
+        if is_new:
+            os.chmod(directory, 0o755)
+    elif not os.path.lexists(token := os.path.join(directory, TOKEN_FILE_NAME)):
         with open(os.open(token, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="ascii") as file:
             file.write(f"{SystemIds().token(32)}\n")
     return path

@@ -136,7 +136,8 @@ def _run_options(options: argparse.Namespace) -> int:
     try:
         grace = _parse_grace(options.shutdown_grace or os.environ.get("CRONSTABLE_SHUTDOWN_GRACE", ""))
     except ValueError:
-        print_refusal("--shutdown-grace must be seconds or a length such as 90s or 1h30m", as_json=as_json)
+        source = "--shutdown-grace" if options.shutdown_grace else "CRONSTABLE_SHUTDOWN_GRACE"
+        print_refusal(f"{source} must be seconds or a length such as 90s or 1h30m", as_json=as_json)
         return USAGE
     path = options.config
     if path is None:

@@ -46,6 +46,7 @@ from cronstable.process.spawn import PosixSpawner, clean_signal_state
 from cronstable.process.standard_stream import PosixStream
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng, read_monotonic
 from cronstable.system.console import Console, ConsoleHandler, format_plain_notice, hold_standard_descriptors
+from cronstable.system.directory_names import DirectoryNames
 from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
 from cronstable.system.machine_names import MachineNames
@@ -133,6 +134,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
     lock = InstanceLock(
         list_names=partial(list_daemon_names, path=options.path, hostname=socket.gethostname(), environ=os.environ),
         machine=MachineNames(),
+        directory=DirectoryNames(),
         service_uid=None if supervisor is None else os.geteuid(),
         threads=threads,
         clock=clock,

@@ -126,6 +126,7 @@ class _Loader(Struct):
     _section_documents: dict[str, YamlDocument] = field(default_factory=dict)
     _done: dict[int, FileDefaults] = field(default_factory=dict)
     _job_variables: set[str] = field(default_factory=set)
+    _job_name_variables: set[str] = field(default_factory=set)
     _file_keys: dict[str, set[str]] = field(default_factory=dict)
     _empty_files: set[str] = field(default_factory=set)
     _unset: dict[str, list[KeyPath]] = field(default_factory=dict)  # by file, and only offline
@@ -167,6 +168,7 @@ class _Loader(Struct):
             rules=rules,
             section_files={key: document.file for key, document in self._section_documents.items()},
             job_variables=self._job_variables,
+            job_name_variables=self._job_name_variables,
             file_keys=self._file_keys,
             empty_files=self._empty_files,
             min_nodes=read_min_nodes(self.sections.get("notify", {}), self.plugins),
@@ -410,7 +412,9 @@ class _Loader(Struct):
             interpolator.expand_job(job, ("jobs", i))
         self.findings.add_references(source.path, interpolator.references)
         self.variables.add_file(source.path, interpolator.references)
-        self._job_variables.update(name for path, name in interpolator.references if path[0] in ("jobs", "defaults"))
+        in_jobs = [(path, name) for path, name in interpolator.references if path[0] in ("jobs", "defaults")]
+        self._job_variables.update(name for _, name in in_jobs)
+        self._job_name_variables.update(name for path, name in in_jobs if path[0] == "jobs" and path[2:] == ("name",))
         for remark in interpolator.remarks:
             self.job_set.report_once(Layer(source.document, ()), remark)
         self._unset[source.path] = [problem.path for problem in interpolator.problems if self.findings.offline]

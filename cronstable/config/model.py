@@ -90,6 +90,7 @@ class Config(Struct, frozen=True, dict=True):
     ``section_files`` names the file of each section. ``file_keys`` has the top-level keys of each file and its
     includes, with ``jobs`` only if there is a job. ``empty_files`` hold nothing but white space and comments.
     ``job_variables`` has the name of each ``${VAR}`` in a job or in ``defaults``.
+    ``job_name_variables`` has those in a job's name.
     """
 
     jobs: tuple[Job, ...]
@@ -107,6 +108,7 @@ class Config(Struct, frozen=True, dict=True):
     min_nodes: int = 0  # ``notify.minNodes``
     gaps: tuple[Gap, ...] = ()
     job_variables: Set[str] = frozenset()
+    job_name_variables: Set[str] = frozenset()
 
     def explain_unread_calendars(self) -> str | None:
         """Say which calendars hold their jobs back because a file has never answered, or return None."""

@@ -5,8 +5,10 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
+
+from msgspec import Struct
 
 from cronstable.config.model import ClusterConfig, Config, StateConfig
 from cronstable.model.fingerprint import dump_canonical
@@ -23,10 +25,18 @@ _URL_PASSWORD: Final = re.compile(r"(://[^:/@]*):.*(?=@)|password=[^&]*")
 """The user and the query of a store's URL are kept, because they can select the database."""
 
 
-def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapping[str, str]) -> list[str]:
-    """Return one name for the configuration at ``path``, and one for its jobs. This resolves links, so it may block.
+class DaemonNames(Struct, frozen=True):
+    """The names that a daemon holds on the machine, and those in its state ``directory``, which containers share."""
 
-    The first name still matches after an edit that the running daemon has not loaded. The second matches a copy.
+    on_machine: Sequence[str]
+    directory: str | None = None
+    in_directory: Sequence[str] = ()
+
+
+def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapping[str, str]) -> DaemonNames:
+    """Return one name for the configuration at ``path``, and others for its jobs. This resolves links, so it may block.
+
+    The first name still matches after an edit that the running daemon has not loaded.
     Every user of the machine can list the names, so no secret goes into them.
     """
     node = hostname if config.cluster is None else config.cluster.node_name
@@ -34,15 +44,25 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     # Containers on the host's network share its names, but a path means something else in each of them.
     root = os.stat("/")
     common = (root.st_dev, root.st_ino, node, store or _locate_election(config.cluster))
-    variables = _drop_secrets((name, environ.get(name, "")) for name in config.job_variables)
+    # A store knows a job by its name, and a shell often lacks the service's other variables.
+    relevant = config.job_variables if store is None else config.job_name_variables
+    variables = _drop_secrets((name, environ.get(name, "")) for name in relevant)
     of_path = _make_name(common, os.path.realpath(path), variables)
     if not config.jobs:
-        return [of_path]
+        return DaemonNames([of_path])
+    files = sorted(map(os.path.realpath, config.file_keys))
     if store is None:
         # Without a store, a copy of the files is an independent daemon.
-        files = sorted(map(os.path.realpath, config.file_keys))
-        return [of_path, _make_name(common, config.job_set_id, files, variables)]
-    return [of_path, _make_name(common, config.job_set_id, _describe_surroundings(config.jobs))]
+        return DaemonNames([of_path, _make_name(common, config.job_set_id, files, variables)])
+    of_files = _make_name(files, sorted(job.name for job in config.jobs))
+    of_copies = _make_name(config.job_set_id, _describe_surroundings(config.jobs))
+    on_machine = [of_path, _make_name(common, of_files), _make_name(common, of_copies)]
+    directory = store.get("path")
+    if not isinstance(directory, str):
+        return DaemonNames(on_machine)
+    # Each container can mount the directory at another path.
+    place = (node, store | {"path": None})
+    return DaemonNames(on_machine, directory, [_make_name(place, of_files), _make_name(place, of_copies)])
 
 
 def _describe_surroundings(jobs: Iterable[Job]) -> list[str]:
@@ -57,14 +77,14 @@ def _drop_secrets(variables: Iterable[tuple[str, str]]) -> dict[str, str]:
     return {name: value for name, value in public if "***@" in value or not is_secret_variable(name, value)}
 
 
-def _locate_store(state: StateConfig | None) -> Json:
+def _locate_store(state: StateConfig | None) -> dict[str, Json] | None:
     """Return the settings that say where the state is, or None if no other daemon can share it."""
     if state is None or state.backend.name == "memory":
         return None
     section = dict(state.section)
     if isinstance(path := section.get("path"), str):
         section["path"] = os.path.realpath(path)
-    return _select_place(section)
+    return _select_keys(section)
 
 
 def _locate_election(cluster: ClusterConfig | None) -> Json:
@@ -72,9 +92,13 @@ def _locate_election(cluster: ClusterConfig | None) -> Json:
     return None if cluster is None else _select_place(cluster.section.get(cluster.backend.name))
 
 
+def _select_keys(section: Mapping[str, Json]) -> dict[str, Json]:
+    return {key: _select_place(item) for key, item in section.items() if key not in _NOT_THE_PLACE}
+
+
 def _select_place(value: Json) -> Json:
     if isinstance(value, Mapping):
-        return {key: _select_place(item) for key, item in value.items() if key not in _NOT_THE_PLACE}
+        return _select_keys(value)
     if isinstance(value, list | tuple):
         return [_select_place(item) for item in value]
     return _URL_PASSWORD.sub(r"\1", value) if isinstance(value, str) else value

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from attrs import define
 
 from cronstable.config import Config
+from cronstable.daemon.identity import DaemonNames
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import Threads
+from cronstable.system.directory_names import DirectoryNames
 from cronstable.system.machine_names import Holder, MachineNames
 
 LOOKUP_TIMEOUT: Final[Seconds] = 2.0
@@ -26,15 +28,16 @@ class InstanceLock:
     ``service_uid`` is the daemon's user if a service manager has started it, and otherwise None.
     """
 
-    _list_names: Callable[[Config], Sequence[str]]
+    _list_names: Callable[[Config], DaemonNames]
     _machine: MachineNames
+    _directory: DirectoryNames
     _service_uid: int | None
     _threads: Threads
     _clock: Clock
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._names: Sequence[str] = ()
+        self._names = DaemonNames(())
         self._named: Config | None = None
         self._is_released = False
         self._has_warned = False
@@ -68,6 +71,7 @@ class InstanceLock:
         """Let the next daemon start."""
         self._is_released = True
         self._machine.keep_only(())
+        self._directory.release()
 
     async def _take(self, config: Config) -> Holder | None:
         try:
@@ -75,27 +79,40 @@ class InstanceLock:
                 call = partial(self._list_names, config)
                 self._names = await self._threads.run(call, timeout=LOOKUP_TIMEOUT, lane="instance-lock")
                 self._named = config
-            return None if self._is_released else self._take_names()
+            if self._is_released:
+                return None
+            return self._take_on_machine() or await self._take_in_directory()
         except OSError as error:
             if not self._has_warned:
                 self._log.warning("a second daemon with these jobs would not be noticed: %r", error)
             self._has_warned = True
             return None
 
-    def _take_names(self) -> Holder | None:
-        self._machine.keep_only(self._names)
+    def _take_on_machine(self) -> Holder | None:
+        self._machine.keep_only(self._names.on_machine)
         # Stop at the first conflict. Otherwise two daemons that start together could each get one name.
-        for name in self._names:
+        for name in self._names.on_machine:
             if (holder := self._machine.take(name)) is not None:
                 return holder
         return None
+
+    async def _take_in_directory(self) -> Holder | None:
+        if self._names.directory is None:
+            self._directory.release()
+            return None
+        call = partial(self._directory.take, self._names.directory, self._names.in_directory)
+        is_taken = await self._threads.run(call, timeout=LOOKUP_TIMEOUT, lane="instance-lock")
+        if self._is_released:  # The stop began during the call.
+            self._directory.release()
+            return None
+        return None if is_taken else Holder()
 
     def _log_conflict(self, holder: Holder) -> None:
         self._log.error("%s; jobs can run twice until you stop one of the two", _describe(holder))
 
 
 def _describe(holder: Holder) -> str:
-    process = "an unknown process" if holder.pid is None else f"process {holder.pid}"
+    process = "an unknown process, probably in another container" if holder.pid is None else f"process {holder.pid}"
     if holder.uid is not None:
         process += f" (uid {holder.uid})"
     return f"a daemon with the same jobs, node name and state is already running as {process}"

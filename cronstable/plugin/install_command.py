@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 from collections.abc import Collection
 from importlib.metadata import Distribution
+from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
@@ -26,6 +28,8 @@ def format_install_command(plugin: str, host: Distribution | None, python: str) 
     environment = os.path.join(os.path.dirname(python), os.pardir)
     if (rebuild := _format_image_build(plugin, environment)) is not None:
         return rebuild
+    if Path(python).match("cronstable-versions/install-*/bin/*"):
+        return _format_make_install(plugin, Path(python).parents[1], host)
     if os.path.exists(os.path.join(environment, "pipx_metadata.json")):
         installer = ["pipx", "inject", "cronstable"]
     elif host is not None and (host.read_text("INSTALLER") or "").strip() == "uv":
@@ -59,6 +63,21 @@ def _format_image_build(plugin: str, environment: str) -> str | None:
     names = [*arguments.get("PLUGINS", "").replace(",", " ").split(), plugin.removeprefix("cronstable-")]
     extras = ["--build-arg", f"EXTRAS={arguments['EXTRAS']}"] if arguments.get("EXTRAS") else []
     return shlex.join(["docker", "build", "-t", "cronstable", ".", *extras, "--build-arg", _PLUGINS + " ".join(names)])
+
+
+def _format_make_install(plugin: str, environment: Path, host: Distribution | None) -> str:
+    """Return the command that repeats ``make install`` with one more plugin."""
+    words = ["sudo", "make"] if environment.stat().st_uid == 0 else ["make"]
+    if host is not None and (source := _find_source(plugin, "", host)):
+        words += ["-C", str(Path(source).parents[1])]
+    words.append("install")
+    if (top := environment.parents[1]).name == "lib":
+        words.append(f"PREFIX={top.parent}")
+    records = environment.glob("lib/*/site-packages/cronstable_*.dist-info/direct_url.json")
+    # PLUGINS takes only the checkout's plugins. The others are kept without being named.
+    found = (re.search(rb'/plugins/cronstable-([\w-]+)"', record.read_bytes()) for record in records)
+    names = sorted(match[1].decode() for match in found if match)
+    return shlex.join([*words, _PLUGINS + " ".join([*names, plugin.removeprefix("cronstable-")])])
 
 
 def _find_source(plugin: str, wheel: str, host: Distribution) -> str | None:

@@ -8,9 +8,16 @@ from __future__ import annotations
 
 import fcntl
 import os
+import stat
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 _MOUNTS: Final = "/proc/self/mounts"
+_LEFT_TO_ROOT: Final = (OSError, ImportError)
+"""If a file cannot be created as its directory's owner, root tries as itself. Python can be built without ctypes."""
 
 
 class SystemFiles:
@@ -20,6 +27,9 @@ class SystemFiles:
         self._mount_table = mount_table
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
+        if flags & os.O_CREAT and _is_for_other_user(path):
+            with suppress(*_LEFT_TO_ROOT), _act_as_owner(Path(path).parent) as parent:
+                return os.open(Path(path).name, flags | os.O_EXCL, mode, dir_fd=parent)
         return os.open(path, flags, mode)
 
     def read(self, fd: int, n: int) -> bytes:
@@ -62,6 +72,10 @@ class SystemFiles:
         parent = os.path.dirname(path)
         if parent and parent != path:
             self.makedirs(parent, mode)
+        if _is_for_other_user(path):
+            with suppress(*_LEFT_TO_ROOT), _act_as_owner(Path(path).parent) as fd:
+                os.mkdir(Path(path).name, mode, dir_fd=fd)
+                return
         try:
             os.mkdir(path, mode)
         except FileExistsError:
@@ -84,3 +98,33 @@ class SystemFiles:
                 return table.read()
         except OSError:
             return None
+
+
+def _is_for_other_user(path: str) -> bool:
+    """Return True if root is about to create ``path`` where only one other user may write, such as a service."""
+    if os.geteuid() != 0 or sys.platform != "linux":
+        return False
+    try:
+        parent = os.stat(Path(path).parent)
+    except OSError:
+        return False
+    # Where others may write too, root may lack the capability to use a file that it has given away.
+    return parent.st_uid != 0 and not parent.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+
+
+@contextmanager
+def _act_as_owner(directory: Path) -> Iterator[int]:
+    """Open a directory, and use files as its owner in this thread. Without the capability, the thread stays root.
+
+    Unlike a later chown, this cannot give an existing file away, whatever the owner renames or links meanwhile.
+    """
+    import ctypes
+
+    set_user = ctypes.CDLL(None).setfsuid
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        set_user(os.fstat(fd).st_uid)
+        yield fd
+    finally:
+        set_user(0)
+        os.close(fd)

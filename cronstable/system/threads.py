@@ -25,7 +25,7 @@ WORKERS_PER_LANE = 2
 IDLE_EXIT: Seconds = 10.0
 SINGLE_WORKER_LANES: Final = frozenset({"definitions", "node-files", "node-lock"})
 """Lanes with one worker, for slow calls that API clients can trigger repeatedly, or calls that must not overlap."""
-RARELY_USED_LANES: Final = frozenset({"config"})
+RARELY_USED_LANES: Final = frozenset({"config", "instance-lock"})
 """Lanes that are used once a minute. Their threads exit at once instead of waiting for more work."""
 FIXED_LANES: Final = frozenset({"config", "definitions", "node-files", "node-lock", "web"})
 """Lanes that never replace a thread. More threads would only add load, or let calls overlap that must not."""

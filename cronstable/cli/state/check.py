@@ -20,11 +20,12 @@ async def find_damage(store: StateStore, *, repair: bool) -> AsyncIterator[Damag
     damaged: list[str] = []
     if isinstance(store, Inspectable):
         async for damage in store.inspect(repair=repair):
-            damaged.append(damage.what)
+            if not damage.repaired:
+                damaged.append(damage.what)
             yield damage
     for name in await store.streams():
-        # Reading a stream quarantines its torn records, so read a damaged stream only when repairing.
-        if repair or not any(repr(name) in what for what in damaged):
+        # Reading a stream quarantines its torn records, so read a damaged stream only after its repair.
+        if not any(repr(name) in what for what in damaged):
             async for damage in _check_stream(store, name, repair):
                 yield damage
 

@@ -36,6 +36,7 @@ from cronstable.engine.retry.saved.closing import RetryClosing
 from cronstable.engine.retry.saved.saving import SavedRetries
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
+from cronstable.model.log_fields import about_run
 from cronstable.model.output import fit_into_queue
 from cronstable.model.runs import PendingRetry, RunRecord, find_own_exit_code
 
@@ -127,7 +128,7 @@ class RetrySequences:
 
     def apply(self, name: str, event: RetryEvent) -> Action:
         """Apply an event to the job's sequence. The caller starts the attempt if the action is ``Relaunch``."""
-        before = self._sequences.get(name)
+        before, failed = self._sequences.get(name), self._failures.get(name)
         sequence, action = step(before, event, self._clock.now().boot)
         if not isinstance(action, Relaunch) and self._reservations.cancel(name):
             self.wake()
@@ -136,7 +137,7 @@ class RetrySequences:
         elif before is not None:
             self._remove(name, event)
         self._update_pending(name, sequence)
-        self._log_action(name, before, action)
+        self._log_action(name, before, action, failed)
         return action
 
     def _keep(self, name: str, sequence: RetrySequence) -> None:
@@ -170,16 +171,19 @@ class RetrySequences:
         self.wake()
         self._observers.notify(RunObserver.on_retry_changed, name)
 
-    def _log_action(self, name: str, before: RetrySequence | None, action: Action) -> None:
+    def _log_action(self, name: str, before: RetrySequence | None, action: Action, failed: RunRecord | None) -> None:
+        extra = None if failed is None else about_run(failed.key)
         match action:
             case Arm(wait):
-                self._log.info("job %s: failed; retry %d in %g s", name, wait.attempt, wait.delay)
+                self._log.info("job %s: failed; retry %d in %g s", name, wait.attempt, wait.delay, extra=extra)
             case Defer(wait, again):
                 level = logging.DEBUG if again else logging.INFO
-                self._log.log(level, "job %s: retry %d may not start yet and is deferred", name, wait.attempt)
+                self._log.log(
+                    level, "job %s: retry %d may not start yet and is deferred", name, wait.attempt, extra=extra
+                )
             case GiveUp() if before is not None and (count := before.policy.count_retries(before.attempt)):
                 unit = "retry" if count == 1 else "retries"
-                self._log.warning("job %s: failed for good after %d %s", name, count, unit)
+                self._log.warning("job %s: failed for good after %d %s", name, count, unit, extra=extra)
             case Abandon() | GiveUp() | Nothing() | Relaunch():
                 pass
             case _:

@@ -43,7 +43,10 @@ class Threads(Protocol):
 
 
 class FileSystem(Protocol):
-    """The ``os`` functions that stores use. They block, so call them through ``Threads``."""
+    """The ``os`` functions that stores use. They block, so call them through ``Threads``.
+
+    What root creates in a directory that only one other user may write to belongs to that user.
+    """
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int: ...
     def read(self, fd: int, n: int) -> bytes: ...

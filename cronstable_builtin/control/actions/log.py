@@ -18,6 +18,7 @@ from cronstable.engine.state.rules.records import WriteKind
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decoding import decode_as
+from cronstable.model.log_fields import ATTRIBUTE
 from cronstable.plugin.contract.commands import Action, Actor, Command, CommandOutcome, PauseJobs, RerunJobs, ResumeJobs
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.control.actions import records, wording
@@ -48,7 +49,8 @@ class ActionLog(RunObserver):
         finally:
             action = wording.add_outcome(action, command, outcome)
             is_group = isinstance(command, RerunJobs | PauseJobs | ResumeJobs)
-            self._log.info("%s", wording.format_log_line(action, is_group=is_group))
+            line = wording.format_log_line(action, is_group=is_group)
+            self._log.info("%s", line, extra={ATTRIBUTE: wording.list_log_fields(action, command, outcome)})
             self._store(replace(action, jobs=tuple(dict.fromkeys((*action.jobs, *wording.list_affected(outcome))))))
         return outcome
 

@@ -131,6 +131,14 @@ def _list_reruns(done: Done) -> list[Rerun]:
     return [each for part in (done, *done.outcomes) if isinstance(part, Done) for each in part.reruns]
 
 
+def list_log_fields(action: Action, command: Command, outcome: CommandOutcome | None) -> dict[str, object]:
+    """Return the fields for the JSON log: the job if there is only one, and the run that was started."""
+    fields: dict[str, object] = {"job": action.jobs[0]} if len(action.jobs) == 1 else {}
+    if isinstance(command, StartRun) and isinstance(outcome, Done):
+        fields["run_id"] = outcome.detail
+    return fields
+
+
 def format_log_line(action: Action, *, is_group: bool) -> str:
     """Return an action as one line. ``is_group``: its command can name several jobs."""
     by, names = action.by, ", ".join((*action.jobs, *action.patterns))

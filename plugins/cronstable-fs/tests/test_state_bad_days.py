@@ -473,7 +473,7 @@ def test_inspection_finds_and_repairs_all_damage(node_store: NodeStore) -> None:
     assert node_store.run(node_store.store.documents()) == ["d"]
 
 
-@pytest.mark.parametrize("code", ["EIO", "EACCES"])
+@pytest.mark.parametrize("code", ["EIO", "EBADMSG"])
 def test_unreadable_record_is_reported_and_quarantined_only_by_repair(code: str, node_store: NodeStore) -> None:
     for data in ("1", "2", "3"):
         node_store.append(data)
@@ -528,6 +528,26 @@ def test_many_unreadable_records_fail_the_read(node_store: NodeStore) -> None:
     assert not isinstance(caught.value, RecordsUnreadable)
     # Each try on such a disk may take seconds.
     assert node_store.node.disk.calls.count("open") <= 17
+
+
+def test_forbidden_record_stays_and_its_remedy_is_chown(node_store: NodeStore) -> None:
+    node_store.append("1")
+    forbidden = str(node_store.records()[0])
+    real = node_store.node.disk.real.open
+
+    def denied(path: str, flags: int, mode: int = 0o600) -> int:
+        if path == forbidden:
+            raise PermissionError(errno.EACCES, "Permission denied", path)
+        fd: int = real(path, flags, mode)
+        return fd
+
+    node_store.node.disk.real.open = denied
+    with pytest.raises(RecordsUnreadable, match="chown"):
+        node_store.read()
+    (found,) = node_store.inspect(repair=True)
+    assert "chown" in found.detail
+    node_store.node.disk.real.open = real
+    assert node_store.read() == ["1"]
 
 
 def test_unreadable_directory_is_reported_but_not_repaired(node_store: NodeStore) -> None:

@@ -9,6 +9,7 @@ import pytest
 from cronstable_logs.settings import parse
 from cronstable_logs.store import open_store
 
+from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import VirtualClock, VirtualLoop
 from cronstable.testing.host import FakeHost
 
@@ -62,7 +63,7 @@ def open_node():
 
     @asynccontextmanager
     async def open_node(ahead=0, hang=(), **section):
-        host = FakeHost(VirtualClock.of_loop(wall=time.time() + ahead))
+        host = FakeHost(VirtualClock.of_loop(wall=time.time() + ahead), fs=SystemFiles())
         host.threads.hang.update(hang)
         section = {key: str(value) if isinstance(value, Path) else value for key, value in section.items()}
         async with open_store(parse(section), host) as store:

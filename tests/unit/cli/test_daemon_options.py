@@ -68,3 +68,9 @@ def test_an_unknown_log_format_is_a_usage_error(
     assert run(arguments) == 2
     assert "one of: text, json" in capsys.readouterr().err
     assert started_with == []
+
+
+def test_an_invalid_grace_in_the_environment_names_the_variable(started_with, monkeypatch, tmp_path, capsys):
+    monkeypatch.setenv("CRONSTABLE_SHUTDOWN_GRACE", "x")
+    assert run(["-c", str(tmp_path)]) == 2
+    assert "CRONSTABLE_SHUTDOWN_GRACE must be" in capsys.readouterr().err

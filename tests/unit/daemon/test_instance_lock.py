@@ -8,8 +8,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from cronstable.cli.loading import load_once
-from cronstable.daemon.identity import list_daemon_names
+from cronstable.daemon.identity import DaemonNames, list_daemon_names
 from cronstable.daemon.instance_lock import InstanceLock
+from cronstable.system.directory_names import DirectoryNames
 from cronstable.system.machine_names import Holder
 from tests.daemons import virtual
 
@@ -28,7 +29,8 @@ def find_names(file="a.yaml", path=None, hostname="host", **sections):
     Path(file).write_text(json.dumps({"jobs": [JOB]} | sections))
     result = load_once(path or file)
     assert result.config is not None, result.findings
-    return set(list_daemon_names(result.config, path=path or file, hostname=hostname, environ=os.environ))
+    names = list_daemon_names(result.config, path=path or file, hostname=hostname, environ=os.environ)
+    return {*names.on_machine, *((names.directory, name) for name in names.in_directory)}
 
 
 def with_variable(name, value):
@@ -85,15 +87,69 @@ def test_a_variable_tells_jobs_apart_unless_it_is_secret(monkeypatch, name, valu
     assert len(names[0] & names[1]) == shared
 
 
+@pytest.mark.parametrize(
+    ("key", "value", "added", "is_same"),
+    [
+        ("executionTimeout", "2h", [], True),
+        ("command", "2h", [JOB | {"name": "new"}], True),
+        ("name", "1h", [], True),
+        ("name", "2h", [], False),
+    ],
+)
+def test_with_a_store_a_variable_counts_only_if_it_changes_a_name(monkeypatch, key, value, added, is_same):
+    job = JOB | {"command": "echo ${TMO:-none}", key: "${TMO:-1h}"}
+    first = find_names(jobs=[job], **STATE)
+    monkeypatch.setenv("TMO", value)
+    assert bool(first & find_names(jobs=[job, *added], **STATE)) == is_same
+
+
+@pytest.mark.parametrize("exists", [True, False])
+@virtual
+async def test_containers_with_one_state_directory_exclude_each_other(tmp_path, monkeypatch, exists):
+    def make_lock(name, directory="state"):
+        return InstanceLock(
+            list_names=lambda config: DaemonNames([], str(tmp_path / directory), [name]),
+            machine=Mock(),
+            directory=DirectoryNames(),
+            service_uid=None,
+            threads=Mock(run=AsyncMock(side_effect=lambda call, **_: call())),
+            clock=AsyncMock(),
+            log=Mock(),
+        )
+
+    monkeypatch.setattr("cronstable.plugin.mounts.MOUNT_TABLE", os.devnull)
+    if exists:
+        os.mkdir("state")
+    first, *others = make_lock("a"), make_lock("b"), make_lock("a", "other")
+    for lock in (first, *others):
+        assert await lock.acquire(Mock()) is None
+    os.makedirs("state", exist_ok=True)
+    assert "another container" in await make_lock("a").acquire(Mock())
+    await first.follow(Mock())
+    assert "another container" in await make_lock("a").acquire(Mock())
+    first.release()
+    successor = make_lock("a")
+    assert await successor.acquire(Mock()) is None
+    assert os.listdir("state") == []
+    for lock in (successor, *others):
+        lock.release()
+
+
 def test_the_password_of_the_store_is_in_no_name():
     assert find_names(**in_postgres("u:first@db/x")) == find_names(**in_postgres("u@db/x", password={"value": "other"}))
 
 
 async def acquire(take, service_uid=None):
-    log, threads = Mock(), Mock(run=AsyncMock(return_value=["name"]))
+    log, threads = Mock(), Mock(run=AsyncMock(return_value=DaemonNames(["name"])))
     machine = Mock(take=Mock(side_effect=take))
     lock = InstanceLock(
-        list_names=Mock(), machine=machine, service_uid=service_uid, threads=threads, clock=AsyncMock(), log=log
+        list_names=Mock(),
+        machine=machine,
+        directory=Mock(),
+        service_uid=service_uid,
+        threads=threads,
+        clock=AsyncMock(),
+        log=log,
     )
     return await lock.acquire(Mock()), [call[0] for call in log.method_calls]
 

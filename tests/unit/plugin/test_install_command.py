@@ -61,3 +61,15 @@ def test_an_image_is_built_again_with_its_arguments_and_the_missing_plugins(tmp_
     (tmp_path / "image-arguments").write_text(arguments)
     commands = [format_install_command(f"cronstable-{name}", None, f"{tmp_path}/bin/python") for name in ("kv", "flow")]
     assert merge_install_commands(commands) == f"docker build -t cronstable . {options}"
+
+
+def test_make_install_is_repeated_with_its_prefix_and_plugins(tmp_path):
+    environment = tmp_path / "lib/cronstable-versions/install-x"
+    for name, url in [("fs", "file:///src/plugins/cronstable-fs"), ("own", "file:///cronstable-own")]:
+        record = environment / f"lib/python3/site-packages/cronstable_{name}-1.dist-info/direct_url.json"
+        record.parent.mkdir(parents=True)
+        record.write_text(json.dumps({"url": url}))
+    commands = [
+        format_install_command(f"cronstable-{name}", None, f"{environment}/bin/python") for name in ("kv", "flow")
+    ]
+    assert merge_install_commands(commands).endswith(f"make install PREFIX={tmp_path} 'PLUGINS=fs kv flow'")

@@ -93,3 +93,17 @@ def test_the_mount_table_is_text_or_none(tmp_path: Path) -> None:
     assert table is not None
     assert table.endswith(" ext4 rw 0 0\n")
     assert SystemFiles(mount_table=str(tmp_path / "none")).mounts() is None
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize(("mode", "owner"), [(0o700, 65534), (0o777, 0)])
+def test_root_creates_only_new_files_as_the_owner_of_a_private_directory(tmp_path, mode, owner):
+    files = SystemFiles()
+    os.chown(tmp_path, 65534, -1)
+    tmp_path.chmod(mode)
+    files.makedirs(f"{tmp_path}/a/b")
+    (tmp_path / "old").touch(0o600)
+    (tmp_path / "link").symlink_to("old")
+    for name in ("a/b/new", "old", "link"):
+        files.close(files.open(f"{tmp_path}/{name}", os.O_WRONLY | os.O_CREAT))
+    assert [(tmp_path / name).stat().st_uid for name in ("a", "a/b/new", "old")] == [owner, owner, 0]

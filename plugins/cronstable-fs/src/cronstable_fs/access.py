@@ -194,6 +194,8 @@ class Access:
     def _describe(self, error: OSError) -> str:
         if self._expects_share and error.errno in _BARE_MOUNT_POINT and (missing := check_shared(self.fs.mount)):
             return f"{missing} {disk.describe(error)}"
+        if error.errno == errno.EACCES:
+            return f"{disk.describe(error)}; use the directory as its owner, or change that with `chown -R`"
         return disk.describe(error)
 
     def _build_busy_error(self, operation: str, path: str, written: bool) -> StoreUnavailable:

@@ -31,7 +31,7 @@ from cronstable_fs.locked_file import Attempt
 from cronstable_fs.mounts import Mount, check_mount_options, check_nfs_options, check_shared
 from cronstable_fs.probe import check_locks, sweep
 from cronstable_fs.state_documents import DocumentFiles
-from cronstable_fs.state_inspect import Check, DamagedRecord, Inspection
+from cronstable_fs.state_inspect import OWNER_REMEDY, Check, DamagedRecord, Inspection
 from cronstable_fs.state_layout import StateLayout
 from cronstable_fs.state_records import NoLinksError, ReadResult, ReusedNumberError, StreamFiles
 from cronstable_fs.state_settings import StateSettings
@@ -166,10 +166,9 @@ class FilesystemStateStore:
             )
         for name, error in found.unreadable.items():
             where = f"{disk.describe(error)} ({self._layout.locate_stream(stream)})"
-            text = (
-                f"{operation}: record {name} cannot be read: {where}; `cronstable state check --repair` puts it aside"
-            )
-            raise RecordsUnreadable(text, found.records)
+            is_forbidden = isinstance(error, PermissionError)
+            remedy = OWNER_REMEDY if is_forbidden else "`cronstable state check --repair` puts it aside"
+            raise RecordsUnreadable(f"{operation}: record {name} cannot be read: {where}; {remedy}", found.records)
         return found.records
 
     async def trim(self, stream: str, keep: int) -> None:

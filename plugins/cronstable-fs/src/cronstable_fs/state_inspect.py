@@ -30,6 +30,8 @@ class DamagedRecord(Struct, frozen=True):
 Check: TypeAlias = Callable[[float, bool], "Iterator[Damage | DamagedRecord]"]
 """A check of one part of the store. It takes the file server's time and whether to repair."""
 
+OWNER_REMEDY: Final = "this is no damage: give the state directory to the daemon's user with `chown -R`"
+_FORBIDDEN: Final = f"it cannot be read: Permission denied; {OWNER_REMEDY}"
 _KERNEL_PREFIXES: Final = (".nfs", ".fuse_hidden")
 """Prefixes that network file systems give to files that were removed while open."""
 _ELECTION_NAMES: Final = frozenset({"reboot", "claims", "entries", "life", "store-id"})
@@ -37,7 +39,7 @@ _ELECTION_NAMES: Final = frozenset({"reboot", "claims", "entries", "life", "stor
 
 
 class Inspection:
-    """A scan of the store, split into blocking checks that each fit a timeout. Unreadable files count as damaged."""
+    """A scan of the store, split into blocking checks that each fit a timeout. A forbidden file is never moved."""
 
     def __init__(self, fs: FileSystem, layout: StateLayout, streams: StreamFiles, unique: Callable[[], str]) -> None:
         self._fs = fs
@@ -78,6 +80,9 @@ class Inspection:
         except NotADirectoryError:
             yield self._report_unknown(directory, label, repair)
             return
+        except PermissionError:
+            yield Damage(label, _FORBIDDEN)
+            return
         except OSError as error:
             yield Damage(label, f"the directory cannot be read: {disk.describe(error)}")
             return
@@ -103,6 +108,9 @@ class Inspection:
             return
         try:
             data = disk.read_file(self._fs, path, MAX_FILE)
+        except PermissionError:
+            yield Damage(f"stream {stream!r}, {stem}", _FORBIDDEN)
+            return
         except OSError as error:
             yield DamagedRecord(stream, stem, f"it cannot be read: {disk.describe(error)}")
             return
@@ -121,7 +129,7 @@ class Inspection:
             try:
                 data = disk.read_file(self._fs, path, MAX_FILE)
             except OSError as error:
-                yield self._report_damage(path, label, f"it cannot be read: {disk.describe(error)}", repair)
+                yield self._report_unreadable(path, label, error, repair)
                 continue
             payload = verify_checksum(data) if data is not None else None
             if isinstance(payload, Damaged):
@@ -145,7 +153,7 @@ class Inspection:
             try:
                 data = disk.read_file(self._fs, path, record.MAX_BYTES)
             except OSError as error:
-                yield self._report_damage(path, label, f"it cannot be read: {disk.describe(error)}", repair)
+                yield self._report_unreadable(path, label, error, repair)
                 continue
             found = record.decode(data, name, 1.0) if name is not None else None
             if isinstance(found, Unreadable):
@@ -156,6 +164,11 @@ class Inspection:
 
     def _report_unknown(self, path: str, label: str, repair: bool) -> Damage:
         return self._report_damage(path, label, "cronstable does not use this name", repair)
+
+    def _report_unreadable(self, path: str, label: str, error: OSError, repair: bool) -> Damage:
+        if isinstance(error, PermissionError):
+            return Damage(label, _FORBIDDEN)
+        return self._report_damage(path, label, f"it cannot be read: {disk.describe(error)}", repair)
 
     def _report_damage(self, path: str, label: str, detail: str, repair: bool) -> Damage:
         if repair:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
+from cronstable.api import FileSystem
 from cronstable_logs import nfs, rows
 from cronstable_logs.failures import StoreFailure
 from cronstable_logs.location import Entry, Part
@@ -29,9 +30,13 @@ class Folder:
     """Implements ``Location``. ``open_root`` returns the folder's path, and may block or fail.
 
     ``new_place`` is a random text for a folder that has no ``place`` yet. Without it, the folder has none.
+    With the host's ``fs``, the logs that root writes belong to the folder's owner. A spool stays its daemon's.
     """
 
-    def __init__(self, open_root: Callable[[], str], new_place: str | None = None) -> None:
+    def __init__(
+        self, open_root: Callable[[], str], new_place: str | None = None, fs: FileSystem | None = None
+    ) -> None:
+        self._fs = fs
         self._open_root = open_root
         self._new_place = new_place
         self._flags = 0
@@ -52,7 +57,14 @@ class Folder:
 
     def open(self, path: str, flags: int) -> int:
         """Open a file of this folder. Follow no link, and wait for no pipe."""
-        return os.open(path, flags | self._flags | os.O_NOFOLLOW | os.O_NONBLOCK, FILE_MODE)
+        open_file = os.open if self._fs is None else self._fs.open
+        return open_file(path, flags | self._flags | os.O_NOFOLLOW | os.O_NONBLOCK, FILE_MODE)
+
+    def make_folder(self, path: str) -> None:
+        if self._fs is None:
+            make_folder(path)
+        else:
+            self._fs.makedirs(path, FOLDER_MODE)
 
     def read(self, path: str, start: int, end: int) -> bytes:
         descriptor = self.open(path, os.O_RDONLY)
@@ -151,7 +163,7 @@ class Folder:
         self.remove(Entry(name, [self.get_path(name, EARLIER), self.get_path(name)], 0, 0.0))
 
     def probe(self) -> tuple[float, float]:
-        make_folder(root := self._open_root())
+        self.make_folder(root := self._open_root())
         self._flags = nfs.choose_flags(root)
         previous = os.stat(root).st_ctime
         if self._new_place is not None:
@@ -170,7 +182,7 @@ class Folder:
     def _read_place(self, new_place: str) -> None:
         """The place is the name of an empty folder. If two nodes have made one at once, all choose the same."""
         if not self._list_names(_PLACE):
-            make_folder(os.path.join(self._open_root(), _PLACE, new_place))
+            self.make_folder(os.path.join(self._open_root(), _PLACE, new_place))
         self.place = min(self._list_names(_PLACE), default=None)
 
     def _list_names(self, folder: str) -> list[str]:

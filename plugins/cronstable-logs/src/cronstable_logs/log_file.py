@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable_logs import rows
-from cronstable_logs.folder import Folder, make_folder
+from cronstable_logs.folder import Folder
 from cronstable_logs.location import Part, iter_blocks
 from cronstable_logs.names import EARLIER, PARTS, LogName
 
@@ -170,5 +170,5 @@ class LogFile:
             try:
                 return self._folder.open(path, flags)
             except FileNotFoundError:
-                make_folder(os.path.dirname(path))
+                self._folder.make_folder(os.path.dirname(path))
         return self._folder.open(path, flags)

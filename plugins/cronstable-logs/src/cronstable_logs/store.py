@@ -70,7 +70,7 @@ async def open_store(settings: Settings, host: Host) -> AsyncIterator[LogStore]:
 
 @asynccontextmanager
 async def _open_folder(path: str, settings: Settings, host: Host) -> AsyncIterator[LogStore]:
-    folder = Folder(lambda: path, host.ids.token())
+    folder = Folder(lambda: path, host.ids.token(), host.fs)
     health = Health(host, folder, "logs-probe", None)
     sweeper = Sweeper(host, folder, Limits(settings.keep, settings.max_size), health, partial(_log_removal, host))
     writers = Writers(host, folder, settings.max_run_size, lambda name, file: _count(sweeper, file))
