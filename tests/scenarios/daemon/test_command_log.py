@@ -2,7 +2,8 @@
 
 import pytest
 
-from cronstable.api import CancelRun, Drain, Pause, PauseJobs, Resume, Shutdown, StartRun, Undrain
+from cronstable.api import Action, Actor, CancelRun, Done, Drain, Pause, PauseJobs, Resume, Shutdown, StartRun, Undrain
+from cronstable_builtin.control.actions.wording import list_log_fields
 from tests.daemons import DUE, Fleet, virtual
 
 JOB = {"name": "job", "command": "true", "schedule": "0 0 1 1 *"}
@@ -31,3 +32,8 @@ async def test_a_command_is_logged_in_words(command, line):
         (logged,) = node.logged(BY)
         assert logged.startswith(line.replace("RUN", "".join(fleet.by_run_id)))
         assert not node.logged("secret-key")
+
+
+def test_a_start_has_its_job_and_run_as_fields():
+    action = Action("id", DUE, "node", "start", Actor("", "api"), jobs=("job",))
+    assert list_log_fields(action, StartRun("job"), Done(detail="run")) == {"job": "job", "run_id": "run"}
