@@ -9,8 +9,8 @@
   handover_without_state: 1
   result_was_never_stored: 1
 11:
+  decided_without_the_log: 4
   due_during_handover: 1
-  prefer_leader_without_store: 2
   silent_when_judged: 1
   skipped_by_another_node: 5
 20:
@@ -33,7 +33,7 @@
 49:
   handover_without_state: 3
   loaded_by_fast_clock_without_state: 4
-  node_down_without_state: 7
+  node_down_without_state: 8
 52:
   node_down_without_state: 1
 56:

@@ -35,6 +35,7 @@ def test_descriptor_declares_the_capabilities_of_the_store() -> None:
         Capability.LEASE,
         Capability.FENCED,
         Capability.EXPIRES_ITSELF,
+        Capability.KEEPS_NONCE,
         Capability.REBOOT_MARKS,
         Capability.OCCURRENCE_CLAIMS,
         Capability.LARGE_CLAIM_LOG,
