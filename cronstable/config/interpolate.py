@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os.path
 import re
-from collections.abc import Mapping, Set
+from collections.abc import Container, Mapping
 from typing import Final
 
 from msgspec import Struct, field
@@ -49,7 +49,7 @@ class Interpolator(Struct):
     directory: str
     verbatim: Mapping[str, frozenset[str]] = field(default_factory=dict)
     rule: Rule | None = None
-    withheld: Set[str] = frozenset()
+    withheld: Container[str] = frozenset()
     expanded: set[KeyPath] = field(default_factory=set)
     problems: list[Problem] = field(default_factory=list)
     remarks: list[Problem] = field(default_factory=list)

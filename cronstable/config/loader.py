@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -71,7 +71,7 @@ def load(
     now: float,
     offline: bool = False,
     make_reader: Callable[[Findings], Reader] = Reader,
-    withheld: Set[str] = frozenset(),
+    withheld: Container[str] = frozenset(),
 ) -> LoadResult:
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
@@ -118,7 +118,7 @@ class _Loader(Struct):
     job_set: JobCollector
     calendars: Calendars
     variables: VariableChecks
-    withheld: Set[str]
+    withheld: Container[str]
     cluster: ClusterConfig | None = None
     state: StateConfig | None = None
     sections: dict[str, Section] = field(default_factory=dict)
