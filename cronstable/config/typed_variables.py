@@ -140,6 +140,9 @@ def allow_variables(schema: JsonSchema) -> dict[str, Any]:
     widened: dict[str, Any] = _widen(schema)
     if "logging" in schema["properties"]:
         widened["properties"]["logging"] = schema["properties"]["logging"]
+    for section in ("cluster", "state"):
+        # Scripts read the installed backends from this `enum`, so it keeps its place.
+        widened["properties"][section]["properties"]["backend"] = schema["properties"][section]["properties"]["backend"]
     return widened
 
 

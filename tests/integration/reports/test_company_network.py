@@ -146,7 +146,7 @@ async def fail(url, timeout=30):
     [
         (lambda ca: ca.issue_cert("127.0.0.1", not_after=datetime(2020, 1, 1, tzinfo=UTC)), "certificate has expired)"),
         (lambda ca: ca.issue_cert("other.test"), "not valid for '127.0.0.1')"),
-        (lambda ca: trustme.CA().issue_cert("127.0.0.1"), "for a private CA, set SSL_CERT_FILE"),
+        (lambda ca: trustme.CA().issue_cert("127.0.0.1"), "for a private CA, set SSL_CERT_FILE to a file that has it"),
     ],
 )
 async def test_the_fault_of_a_certificate(encrypt, authority, monkeypatch, issue, fault):
