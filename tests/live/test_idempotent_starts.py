@@ -55,7 +55,10 @@ def deliver_everywhere(deliver, nodes, key):
 
 def start_without_election(fleet):
     for node in fleet.nodes:
-        node.config.write_text(node.config.read_text().replace(f"cluster:\n  nodeName: {node.name}\n", ""))
+        text = node.config.read_text().replace(f"cluster:\n  nodeName: {node.name}\n", "")
+        # One machine refuses a second daemon with the same jobs, node name and state.
+        own_job = f"  - {{name: only-{node.name}, schedule: '@manual', command: 'true'}}\n"
+        node.config.write_text(text.replace("  - name: hook\n", f"{own_job}  - name: hook\n"))
         node.start()
     wait_until(lambda: all(node.cluster() for node in fleet.nodes), 60, "the daemons")
 
