@@ -412,9 +412,11 @@ class _Loader(Struct):
             interpolator.expand_job(job, ("jobs", i))
         self.findings.add_references(source.path, interpolator.references)
         self.variables.add_file(source.path, interpolator.references)
-        in_jobs = [(path, name) for path, name in interpolator.references if path[0] in ("jobs", "defaults")]
-        self._job_variables.update(name for _, name in in_jobs)
-        self._job_name_variables.update(name for path, name in in_jobs if path[0] == "jobs" and path[2:] == ("name",))
+        for path, name in interpolator.references:
+            if path[0] in ("jobs", "defaults"):
+                self._job_variables.add(name)
+            if path[0] == "jobs" and path[2:] == ("name",):
+                self._job_name_variables.add(name)
         for remark in interpolator.remarks:
             self.job_set.report_once(Layer(source.document, ()), remark)
         self._unset[source.path] = [problem.path for problem in interpolator.problems if self.findings.offline]

@@ -23,8 +23,10 @@ CORRECTED = {
     "/jobs?words=true 200 2 to_repair": None,
 }
 """The right value of each wrong result of a release. None stands for a field that must be absent."""
-VARYING = ("version", "run_id", "last_contact", "expiry", "identity", "claims won")
-"""The fields of which only the type must stay. ``won`` counts all appends, also those without a claim."""
+STAMP_APPENDS = 6
+"""The appends that the state store's stamps add to the story. ``won`` counts all appends."""
+VARYING = ("version", "run_id", "last_contact", "expiry", "identity")
+"""The fields of which only the type must stay."""
 
 
 @pytest.fixture(scope="module", params=list_releases("2.5.0"))
@@ -52,6 +54,7 @@ def test_the_same_story_gets_the_same_answers(recorded, played):
         for answers in (recorded, played)
     )
     old = {place: right for place, value in old.items() if (right := CORRECTED.get(place, value)) is not None}
+    old["/cluster 200 claims won"] = str(int(old["/cluster 200 claims won"]) + STAMP_APPENDS)
     assert {place: new.get(place) for place in CORRECTED} == CORRECTED
     added = {place for place in new if place.startswith("/openapi") or {*place.split()} & {*ADDED}} - old.keys()
     added |= {place for place in new if re.search(NODE_RETRY, place)} - old.keys()

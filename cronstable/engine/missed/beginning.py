@@ -45,8 +45,9 @@ class HistoryBeginning:
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._own: EpochSeconds | None = None  # the beginning, if the first leader that this daemon saw was the first
+        self._own: EpochSeconds | None = None  # the beginning by the first leader that this daemon has seen
         self._known: _Beginning | None = None
+        self._has_run_alone = False  # the jobs were due before a reload added the election
         self._read_at = -math.inf
         self._lock = anyio.Lock()
 
@@ -59,6 +60,7 @@ class HistoryBeginning:
 
     async def run(self) -> None:
         """Wait for the first leader, and store its time."""
+        self._has_run_alone = not self._cluster.elects
         while self._cluster.elects:
             if await self.refresh() and self._own is not None:
                 return
@@ -112,7 +114,8 @@ class HistoryBeginning:
             self._known = decode_as(_Beginning, found.data)
             must_write = self._known == _Beginning(None) and self._own is not None
         else:
-            must_write = self._snapshots.is_first_daemon and self._known is None
+            is_new = self._snapshots.is_first_daemon and not self._has_run_alone
+            must_write = is_new and self._known is None
         if not must_write:
             return True
         if not await self._write(_Beginning(self._own), found):

@@ -1,4 +1,4 @@
-"""Names the site, which is this cluster or this single daemon, for runners whose engine serves several sites."""
+"""Names this site: a cluster or a single daemon. A runner uses the name to keep the runs of two sites apart."""
 
 from __future__ import annotations
 

@@ -658,3 +658,15 @@ async def test_without_shared_state_an_empty_store_is_a_loss_only_at_the_old_add
             world.locate_election = lambda: {"backend": "filesystem", "filesystem": {"path": "/elsewhere"}}
         node = await world.live(200, 20)
     assert bool(node.logged("The store is empty")) != has_moved
+
+
+@virtual
+async def test_a_single_daemon_that_becomes_a_cluster_records_what_the_change_skips():
+    async with World(job(), state="shared", at=DUE - 30).running() as world:
+        node = await world.start()
+        await world.wait_until(57)
+        world.election = "claims"
+        await node.reload()
+        await world.wait_until(80)
+        assert node.leads
+    assert (list_times(world), list_gaps(node)) == ([0], [("fate-unknown", 60, 60, 1)])

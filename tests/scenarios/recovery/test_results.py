@@ -7,6 +7,7 @@ import pytest
 
 from cronstable.api import NotDelivered, StartRun, StoreUnavailable
 from cronstable.engine.claims import outbox_store
+from cronstable.engine.claims.rules.records import decode as decode_record
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 
@@ -453,8 +454,12 @@ async def test_a_burst_of_successes_needs_no_outbox_entry_and_no_more_appends():
             await f.wait_until(10)
             assert len(f.starts) == 200
             assert b"duty/" not in f.log
-            sizes.append(len(f.lease.records))
-    assert sizes[1] <= sizes[0] + 1  # The state store's last stamp has its own append.
+            records = list(f.lease.records.values())
+            if state == "shared":
+                last = decode_record(records.pop())
+                assert (last.starts, list(last.changes.metadata)) == ((), ["stamp"])
+            sizes.append(len(records))
+    assert sizes[1] <= sizes[0]
 
 
 @pytest.mark.parametrize("dies_at", [2.1, 45])

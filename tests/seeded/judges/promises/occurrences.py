@@ -110,7 +110,9 @@ def _is_reason_true(evidence, track, row):
             is_new |= track.claimed and bool(evidence.find_new_logs(row.at - WINDOW, row.made))
             # A leader that can write nothing trims without a record, so its successor finds a hole.
             is_new |= track.claimed and happened("no-room")
-            is_new |= track.claimed and happened("full") and happened("kill")
+            if track.claimed and happened("full") and happened("kill"):
+                lines = (text for at, _, text in row.life.lines if row.at <= at <= row.made)
+                is_new |= any("of the claim log is missing" in text for text in lines)
             # A daemon that stops as it notices a jump of its clock leaves a hole that no store explains.
             # The hole includes the downtime before a start under the wrong clock.
             stop = next((life.stopping for life in track.lives if life.stopping >= row.at), row.at)
