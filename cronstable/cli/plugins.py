@@ -8,8 +8,11 @@ import os
 import click
 
 from cronstable.cli.terminal import BAD, GOOD, WARNING, Cell, sanitize, show_table
+from cronstable.plugin.hookspecs import CHECK_CONFIG, CHECK_JOBS
 from cronstable.plugin.manager import PluginHealth, load_plugins
 from cronstable.system.clock import SystemClock
+
+_VALIDATORS = {CHECK_CONFIG: "config validator", CHECK_JOBS: "job validator"}
 
 
 @click.command("plugins")
@@ -56,7 +59,7 @@ def _print_table(healths: tuple[PluginHealth, ...]) -> None:
             state = Cell("disabled", WARNING)
         else:
             state = Cell("ok", GOOD)
-        validator = ["config validator"] if "cronstable_check_config" in health.hooks else []
-        provides = ", ".join([*health.provides, *validator])
+        validators = [label for hook, label in _VALIDATORS.items() if hook in health.hooks]
+        provides = ", ".join([*health.provides, *validators])
         rows.append([Cell(plugin.name, "bold"), Cell(f"{plugin.distribution} {plugin.version}"), state, Cell(provides)])
     show_table(["plugin", "distribution", "health", "provides"], rows, flexible="health")

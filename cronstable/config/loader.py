@@ -36,7 +36,7 @@ from cronstable.config.model import (
 from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import compose, fill_defaults, to_dotted_path
 from cronstable.config.typed_variables import TypedVariables
-from cronstable.config.validation import no_effect, peers
+from cronstable.config.validation import all_jobs, no_effect, peers
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.foreign_keys import explain_foreign_key
 from cronstable.config.validation.host_zone import check_host_zone
@@ -145,6 +145,8 @@ class _Loader(Struct):
         rules = self._build_rules(path)
         if not self.findings.has_errors:
             self._check_effects()
+            all_jobs.check_all_jobs(self.job_set, self.plugins, path)
+        all_jobs.warn_of_unseen_crontabs(self.job_set, self.plugins)
         if "state" not in self._section_documents:
             self._check_jobs_without_state()
         if self.cluster is not None and peers.has_peers(self.cluster) and not self.findings.has_errors:

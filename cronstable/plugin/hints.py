@@ -112,3 +112,6 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
     }
 )
 """The distribution that owns each dotted key path."""
+
+FIRST_PARTY: Final = frozenset({"cronstable", *PROVIDERS.values(), *PATHS.values()})
+"""The distributions of this project."""

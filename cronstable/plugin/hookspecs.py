@@ -5,12 +5,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 import pluggy
 
 from cronstable.model.finding import Problem
-from cronstable.model.job import Json
+from cronstable.model.job import Job, Json
 from cronstable.plugin.descriptors import (
     CalendarSource,
     CliCommand,
@@ -27,6 +27,8 @@ from cronstable.plugin.descriptors import (
 
 PROJECT = "cronstable"
 ENTRY_POINT_GROUP = "cronstable.plugins"
+CHECK_CONFIG = "cronstable_check_config"
+CHECK_JOBS = "cronstable_check_jobs"
 
 hookspec = pluggy.HookspecMarker(PROJECT)
 hookimpl = pluggy.HookimplMarker(PROJECT)
@@ -184,10 +186,11 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
 
 @hookspec
 def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
-    """Yield the problems in one configuration file that JSON Schema cannot detect, such as conflicting keys.
+    """Yield the problems in one YAML file that JSON Schema cannot detect, such as conflicting keys.
 
-    ``config`` is a file's document after includes, defaults and interpolation; problem paths are relative to it.
-    Do not modify it. This is the only hook that follows ``tryfirst`` and ``trylast``, and that can be wrapped.
+    The host calls it once for each YAML file, also for an included one, and never for a crontab. ``config`` has that
+    file's own sections and jobs, with defaults merged and variables expanded. Problem paths are relative to it. Do not
+    modify it. For a rule that every job must follow, use ``cronstable_check_jobs``.
 
     A whole plugin::
 
@@ -198,6 +201,26 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
             for i, job in enumerate(config.get("jobs", [])):
                 if "team" not in job:
                     yield Problem(path=("jobs", i, "name"), message="every job here names its team")
+    """
+
+
+@hookspec
+def cronstable_check_jobs(jobs: Sequence[Job]) -> Iterable[Problem]:
+    """Yield the problems of all jobs together, after includes and defaults, and with the jobs of crontabs.
+
+    The host calls it once for each load that has no other error so far. Do not modify the jobs. A problem's path is
+    ``("jobs", i, KEY, ...)``, with the index in ``jobs`` and the keys as in YAML. The host finds the file and line: in
+    the job, in the ``defaults`` that it inherits, or in its crontab. An error of a disabled job becomes an advisory.
+
+    A whole plugin::
+
+        from cronstable.api import Problem, hookimpl
+
+        @hookimpl
+        def cronstable_check_jobs(jobs):
+            for i, job in enumerate(jobs):
+                if "reboot" in job.command:
+                    yield Problem(path=("jobs", i, "command"), message="no job may reboot the machine")
     """
 
 

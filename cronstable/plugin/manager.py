@@ -42,7 +42,7 @@ from cronstable.plugin.descriptors import (
 from cronstable.plugin.discovery import DISABLED_VARIABLE, DiscoveredPlugin, PluginInfo, discover, format_error
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.validate import check, is_first_party, list_key_paths, validate_schemas
-from cronstable.plugin.validators import Validators, iterate_result
+from cronstable.plugin.validators import ARGUMENT_BY_HOOK, Validators, iterate_result
 
 __all__ = ["PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
 
@@ -50,8 +50,6 @@ T = TypeVar("T")
 D = TypeVar("D", bound=Descriptor)
 
 TRACE_VARIABLE = "CRONSTABLE_TRACE_PLUGINS"
-
-_CHECK_CONFIG = "cronstable_check_config"
 
 _YIELDS: Mapping[str, tuple[str, type[Descriptor]]] = MappingProxyType(
     {
@@ -117,6 +115,7 @@ class Plugins(Struct, frozen=True):
     overridden: frozenset[str] = frozenset()
     rules: Mapping[str, Provided[RuleProvider]] = msgspec.field(default_factory=dict)
     log_stores: Mapping[str, Provided[LogStoreBackend]] = msgspec.field(default_factory=dict)
+    job_validators: Validators = msgspec.field(default_factory=Validators)
 
     def check_config(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
         """Run the validators on one configuration file, and yield each problem with its plugin."""
@@ -223,7 +222,7 @@ class _LoadedPlugin(Struct):
     error: str | None = None
     hooks: tuple[str, ...] = ()
     descriptors: list[Descriptor] = msgspec.field(default_factory=list)
-    validators: list[pluggy.HookImpl] = msgspec.field(default_factory=list)
+    validators: dict[str, list[pluggy.HookImpl]] = msgspec.field(default_factory=dict)
 
     @property
     def plugin(self) -> PluginInfo:
@@ -295,7 +294,7 @@ def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[pl
         caller.name: [each for each in caller.get_hookimpls() if each.plugin_name == name]
         for caller in catalogue.get_hookcallers(plugin) or ()
     }
-    known = (*_YIELDS, _CHECK_CONFIG)
+    known = (*_YIELDS, *ARGUMENT_BY_HOOK)
     for hook, implementations in implemented.items():
         if hook not in known and not all(each.optionalhook for each in implementations):
             raise PluginError(f"it implements an unknown hook {hook}; the hooks are {join_words(known)}")
@@ -306,18 +305,19 @@ def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[pl
 
 def _require_usable(hook: str, implementation: pluggy.HookImpl) -> pluggy.HookImpl:
     function, is_wrapper = implementation.function, implementation.wrapper or implementation.hookwrapper
-    if is_wrapper and hook != _CHECK_CONFIG:
-        raise PluginError(f"{hook} is a hook wrapper; only {_CHECK_CONFIG} can be wrapped")
+    argument = ARGUMENT_BY_HOOK.get(hook)
+    if is_wrapper and argument is None:
+        raise PluginError(f"{hook} is a hook wrapper; only {join_words(ARGUMENT_BY_HOOK)} can be wrapped")
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise PluginError(f"{hook} is async; hooks are plain functions, called before there is an event loop")
-    if hook == _CHECK_CONFIG and not is_wrapper and "config" not in implementation.argnames:
-        raise PluginError(f"{hook} takes no argument; its signature is {hook}(config)")
+    if argument is not None and not is_wrapper and argument not in implementation.argnames:
+        raise PluginError(f"{hook} takes no argument; its signature is {hook}({argument})")
     return implementation
 
 
 def _call_hook(hook: str, implementation: pluggy.HookImpl, loaded: _LoadedPlugin) -> None:
-    if hook == _CHECK_CONFIG:
-        loaded.validators.append(implementation)
+    if hook in ARGUMENT_BY_HOOK:
+        loaded.validators.setdefault(hook, []).append(implementation)
         return
     kind, expected = _YIELDS[hook]
     for descriptor in iterate_result(implementation.function()):
@@ -455,8 +455,13 @@ def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> P
             for entry in loaded
         ),
         unknown_disabled=tuple(sorted(disabled - {entry.plugin.name for entry in loaded})),
-        validators=Validators([(entry.plugin, each) for entry in usable for each in entry.validators]),
+        validators=_collect_validators(usable, hookspecs.CHECK_CONFIG),
+        job_validators=_collect_validators(usable, hookspecs.CHECK_JOBS),
     )
+
+
+def _collect_validators(usable: list[_LoadedPlugin], hook: str) -> Validators:
+    return Validators([(entry.plugin, each) for entry in usable for each in entry.validators.get(hook, ())], hook)
 
 
 def _trace(loaded: list[_LoadedPlugin], out: TextIO) -> None:

@@ -1,4 +1,4 @@
-"""Calls the validators, which implement ``cronstable_check_config``, through pluggy.
+"""Calls the validators, which implement ``cronstable_check_config`` or ``cronstable_check_jobs``, through pluggy.
 
 pluggy ends a call at the first exception, and does not tell which plugin gave a result. So each validator is registered
 inside a guard, which notes the plugin of each problem and turns a failure into one more problem.
@@ -10,38 +10,40 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from contextlib import contextmanager
 from copy import copy
 from types import SimpleNamespace
-from typing import TypeAlias, cast
+from typing import Final, TypeAlias, cast
 
 import pluggy
 
 from cronstable.model.finding import Problem
-from cronstable.model.job import Json
 from cronstable.plugin.discovery import DISABLED_VARIABLE, PluginInfo, format_error
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.hookspecs import PROJECT, hookimpl
+from cronstable.plugin.hookspecs import CHECK_CONFIG, CHECK_JOBS, PROJECT, hookimpl
+
+ARGUMENT_BY_HOOK: Final = {CHECK_CONFIG: "config", CHECK_JOBS: "jobs"}
+"""The hooks of validators, each with the name of its only argument."""
 
 _Results: TypeAlias = list[list[Problem]]
 """The result of a hook call: one list for each validator."""
 
 
 class Validators:
-    """The validators of the usable plugins. ``tryfirst`` and ``trylast`` override their given order."""
+    """The usable validators of one hook. ``tryfirst`` and ``trylast`` override their given order."""
 
-    def __init__(self, validators: Sequence[tuple[PluginInfo, pluggy.HookImpl]] = ()) -> None:
+    def __init__(self, validators: Sequence[tuple[PluginInfo, pluggy.HookImpl]] = (), hook: str = CHECK_CONFIG) -> None:
         manager = pluggy.PluginManager(PROJECT)
         # pluggy calls the last registered first, except among those with ``trylast``.
         last = [each for each in validators if each[1].trylast]
         for plugin, validator in (*(each for each in reversed(validators) if each not in last), *last):
             is_wrapper = validator.wrapper or validator.hookwrapper
-            guard = (_guard_wrapper if is_wrapper else _guard)(plugin, validator)
+            guard = (_guard_wrapper if is_wrapper else _guard)(plugin, validator, ARGUMENT_BY_HOOK[hook])
             mark = hookimpl(wrapper=is_wrapper, tryfirst=validator.tryfirst, trylast=validator.trylast)
             manager.register(SimpleNamespace(check=mark(guard)))
         self._hook = manager.hook.check if validators else None
 
-    def run(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
-        """Yield the problems of one configuration file, each with its plugin."""
+    def run(self, subject: object) -> Iterator[tuple[PluginInfo, Problem]]:
+        """Yield the problems of a file or of all jobs, each with its plugin."""
         owners = _Owners()
-        results: _Results = self._hook(config=config, owners=owners) if self._hook else []
+        results: _Results = self._hook(subject=subject, owners=owners) if self._hook else []
         problems = [problem for result in results for problem in result]
         # A wrapper cannot remove a failure, because the configuration would go unchecked.
         problems += [failure for failure in owners.failures if failure not in problems]
@@ -89,22 +91,22 @@ class _Owners:
             problems.append(self.failures[-1])
 
 
-def _guard(plugin: PluginInfo, validator: pluggy.HookImpl) -> Callable[..., object]:
-    def check(config: Mapping[str, Json], owners: _Owners) -> list[Problem]:
+def _guard(plugin: PluginInfo, validator: pluggy.HookImpl, argument: str) -> Callable[..., object]:
+    def check(subject: object, owners: _Owners) -> list[Problem]:
         problems: list[Problem] = []
         with owners.catch_failure(plugin, problems):
-            for problem in iterate_result(validator.function(config=config)):
+            for problem in iterate_result(validator.function(**{argument: subject})):
                 problems.append(owners.assign(plugin, problem))  # keeps those before a failure
         return problems
 
     return check
 
 
-def _guard_wrapper(plugin: PluginInfo, wrapper: pluggy.HookImpl) -> Callable[..., object]:
-    def check(config: Mapping[str, Json], owners: _Owners) -> Generator[None, _Results, _Results]:
+def _guard_wrapper(plugin: PluginInfo, wrapper: pluggy.HookImpl, argument: str) -> Callable[..., object]:
+    def check(subject: object, owners: _Owners) -> Generator[None, _Results, _Results]:
         failure: list[Problem] = []
         with owners.catch_failure(plugin, failure):
-            arguments = {"config": config} if "config" in (*wrapper.argnames, *wrapper.kwargnames) else {}
+            arguments = {argument: subject} if argument in (*wrapper.argnames, *wrapper.kwargnames) else {}
             steps = cast("Generator[object, object, object]", wrapper.function(**arguments))
             if next(steps, steps) is steps:
                 raise PluginError("its wrapper did not yield")

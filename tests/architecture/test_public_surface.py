@@ -7,6 +7,7 @@ import inspect
 import textwrap
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -74,5 +75,9 @@ def test_the_example_plugin_of_each_hook_loads(hook: str, tmp_path: Path, monkey
     if hook == "cronstable_check_config":
         found = [problem for plugin, problem in plugins.check_config({"jobs": [{}]}) if plugin == health.plugin]
         assert [problem.path for problem in found] == [("jobs", 0, "name")]
+    elif hook == "cronstable_check_jobs":
+        jobs = [SimpleNamespace(command="true"), SimpleNamespace(command="sudo reboot")]
+        found = [problem for plugin, problem in plugins.job_validators.run(jobs) if plugin == health.plugin]
+        assert [problem.path for problem in found] == [("jobs", 1, "command")]
     else:
         assert len(health.provides) == 1
