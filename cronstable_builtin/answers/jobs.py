@@ -9,6 +9,7 @@ from cronstable_builtin.answers.common import FindingJson, JsonObject, OnlyTrue,
 from cronstable_builtin.answers.runs import ActiveRunJson, FailTextJson, MissedJson, OutcomeName, RunJson
 
 HealthName = Literal["ok", "running", "retrying", "failing", "missed", "undone", "blocked", "stuck"]
+_State = Annotated[str, Meta(description="The word that `cronstable status` shows. A release may add words.")]
 _Except = TypedDict("_Except", {"except": list[str]}, total=False)
 
 
@@ -74,6 +75,7 @@ class RetryJson(TypedDict):
 class NodeRunsJson(RecentRunsJson):
     node: str
     retry: NotRequired[RetryJson]
+    state: NotRequired[_State]
 
 
 class BreachJson(TypedDict):
@@ -158,6 +160,7 @@ class JobExtrasJson(_Except, total=False):
     may_have_run: list[NodeCountJson]
     next_repair: AuditSeriesJson
     incident: RunJson
+    state: _State
 
 
 class JobHeadJson(ZonedJson):

@@ -31,9 +31,17 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
-from cronstable.model.decision import is_missed
 from cronstable.model.printable import format_count
-from cronstable_builtin.answers.jobs import HealthName, JobJson, NodeRunsJson
+from cronstable_builtin.answers.job_state import (
+    BAD_STATES,
+    NOT_RUN,
+    TROUBLE,
+    JobPart,
+    add_states,
+    count_doubtful,
+    select_node,
+)
+from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunJson
 from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
@@ -46,29 +54,14 @@ from cronstable_builtin.remote.waiting import (
     format_pools,
     format_retry,
     format_waiting,
-    name_outcome,
 )
 
-
-class _JobRow(JobJson, total=False):
-    """A job, or its part on ``node`` if it runs on every node."""
-
-    node: str
-
-
 _STATES: Final = {
-    "stuck": BAD, "failed": BAD, "interrupted": BAD, "may have run": BAD, "missed": BAD, "not done": BAD,
-    "retrying": BAD, "blocked": BAD,
+    **dict.fromkeys(BAD_STATES, BAD),
     "running": BUSY, "waiting": BUSY, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING,
     "skipped": DIM, "not known here": DIM, "no run yet": DIM, "disabled": DIM,
 }  # fmt: skip
 """The colour of each job state, in the order in which ``status`` lists them."""
-_OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
-_TROUBLE: Final[tuple[HealthName, ...]] = ("stuck", "failing", "missed", "undone", "retrying", "blocked")
-"""The values of a job's health that need a person."""
-_NOT_RUN: Final[tuple[HealthName, ...]] = ("missed", "undone")
-"""The values that would mislead if all the work may have run."""
-_WORDS: Final = {"undone": "not done", "failing": "failed"}
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 """The columns of ``status`` that move below their row first on a narrow terminal."""
 _STATUS_OPTIONAL: Final = ("TOOK", "EXIT")
@@ -217,30 +210,13 @@ def _is_cluster(entries: Sequence[JobJson]) -> bool:
     return any(entry.get("runs_source") for entry in entries)
 
 
-def _split_by_node(entry: JobJson) -> list[_JobRow]:
+def _split_by_node(entry: JobJson) -> list[JobPart]:
     """Return one entry per node for a job that runs on every node, or else the entry itself."""
     nodes = to_rows(entry.get("nodes"))
-    return [{**entry}] if len(nodes) < 2 else [_select_node(entry, part) for part in nodes]
+    return [{**entry}] if len(nodes) < 2 else [select_node(entry, part) for part in nodes]
 
 
-def _select_node(entry: JobJson, part: NodeRunsJson) -> _JobRow:
-    node = part.get("node")
-    waiting = [each for each in to_rows(entry.get("waiting")) if each.get("node") == node]
-    row: _JobRow = {**entry, "running": False, "running_on": [], "queued": False, **part, "waiting": waiting}
-    row.pop("undone", None)
-    row["may_have_run"] = [each for each in to_rows(entry.get("may_have_run")) if each.get("node") == node]
-    if to_object(row.get("retry")).get("node") != node:
-        row.pop("retry", None)
-    if to_object(entry.get("incident")).get("node") != node:
-        row.pop("incident", None)
-        row.pop("health", None)
-    is_listed = any(each.get("node") == node for each in to_rows(to_object(entry.get("undone")).get("series")))
-    if is_listed and _STATES.get(_get_state(row)) != BAD:
-        row["health"] = "undone"
-    return row
-
-
-def _name_nodes(entry: _JobRow) -> str:
+def _name_nodes(entry: JobPart) -> str:
     """Return the nodes on which a job is running or waiting, or else the node of the run that is shown."""
     runs = entry.get("running_on") or entry.get("waiting") or ()
     nodes = [run.get("node") for run in runs] or [_get_shown_run(entry).get("node") or entry.get("node")]
@@ -248,50 +224,9 @@ def _name_nodes(entry: _JobRow) -> str:
 
 
 def _format_last(entry: JobJson) -> Cell:
-    parts = [(_get_state(part), _name_nodes(part)) for part in _split_by_node(entry)]
+    parts = [(part["state"], _name_nodes(part)) for part in _split_by_node(entry)]
     text = ", ".join(f"{state} on {nodes}" if nodes else state for state, nodes in parts)
-    return Cell(text, _STATES.get(_get_state(entry), ""))
-
-
-def _get_state(entry: JobJson) -> str:
-    """Return the label for the STATE column of a job."""
-    last = entry.get("last_run")
-    if _is_only_in_doubt(entry):
-        return "may have run"
-    if (health := entry.get("health")) in _TROUBLE:
-        outcome = name_outcome(_get_shown_run(entry))
-        return _OUTCOME_STATES.get(outcome, outcome) if health == "failing" else _WORDS.get(str(health), str(health))
-    if entry.get("running") or entry.get("running_on"):
-        return "running"
-    if entry.get("enabled") is False:
-        return "disabled"
-    if entry.get("paused"):
-        return "paused"
-    if entry.get("waiting"):
-        return "waiting"
-    if entry.get("retry"):
-        return "retrying"
-    if entry.get("queued") or entry.get("rebootPending"):
-        return "waiting"
-    if not isinstance(last, dict):
-        return "not known here" if entry.get("runs_note") else "no run yet"
-    # A later success may have been for other parameters or an older time.
-    is_hidden = not health and entry.get("failing") and last.get("outcome") == "success"
-    outcome = "failure" if is_hidden else name_outcome(last)
-    if is_missed(str(last.get("skip_reason"))):
-        return "skipped" if health else "missed"
-    return _OUTCOME_STATES.get(outcome, outcome)
-
-
-def _count_doubtful(entry: JobJson) -> int:
-    return sum(each.get("count", 0) for each in to_rows(entry.get("may_have_run")))
-
-
-def _is_only_in_doubt(entry: JobJson) -> bool:
-    """Return True if all that a job has missed or not done may have run."""
-    if entry.get("health") not in _NOT_RUN:
-        return False
-    return _count_doubtful(entry) == entry.get("to_repair")
+    return Cell(sanitize(text), _STATES.get(entry["state"], ""))
 
 
 def _get_shown_run(entry: JobJson) -> RunJson:
@@ -302,6 +237,9 @@ def _get_shown_run(entry: JobJson) -> RunJson:
 
 def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[JobJson]:
     entries = node.get_rows(JobJson, f"/jobs{build_query(words='true', node=ran_on)}")
+    for entry in entries:
+        if "state" not in entry:  # The node is older than 2.8.
+            add_states(entry)
     if not patterns:
         return entries
     matches = [e for e in entries if any(fnmatchcase(str(e.get("name")), pattern) for pattern in patterns)]
@@ -346,7 +284,7 @@ def _build_status_table(entries: Sequence[JobJson], now: float) -> tuple[list[st
     ranks = {state: rank for rank, state in enumerate(_STATES)}
     unknown_rank = ranks["ok"] - 0.5  # A state from a newer node sorts just before "ok".
     parts = [part for entry in entries for part in _split_by_node(entry)]
-    ordered = sorted(parts, key=lambda entry: (ranks.get(_get_state(entry), unknown_rank), str(entry.get("name"))))
+    ordered = sorted(parts, key=lambda entry: (ranks.get(entry["state"], unknown_rank), str(entry.get("name"))))
     headings = ["STATE", "JOB", "LAST", "EXIT", "TOOK", "NEXT", "NOTE"]
     rows = [_format_status(entry, now) for entry in ordered]
     if _is_cluster(entries):
@@ -355,10 +293,10 @@ def _build_status_table(entries: Sequence[JobJson], now: float) -> tuple[list[st
 
 
 def _format_status(entry: JobJson, now: float) -> list[Cell]:
-    state, run = _get_state(entry), _get_shown_run(entry)
+    state, run = entry["state"], _get_shown_run(entry)
     code = run.get("exit_code")
     return [
-        Cell(state, _STATES.get(state, "")),
+        Cell(sanitize(state), _STATES.get(state, "")),
         Cell(sanitize(entry.get("name")), "bold"),
         Cell(format_age(run.get("started_at") if state == "stuck" else run.get("finished_at"), now)),
         Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
@@ -374,7 +312,7 @@ def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
         return
     yield from (f"running as {run['handle']}" for run in runs if run.get("handle") is not None)
     started, usual = parse_time(runs[0].get("started_at")), format_duration(entry.get("usual_duration"))
-    again = " again" if entry.get("health") in _TROUBLE[1:] else ""
+    again = " again" if entry.get("health") in TROUBLE.keys() - {"stuck"} else ""
     age = "" if started is None else f" for {format_span(now - started.timestamp())}"
     yield f"running{again}{age}{usual and f', usually {usual}'}{f', and {len(runs) - 1} more' if runs[1:] else ''}"
 
@@ -382,7 +320,7 @@ def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
 def _describe_undone(entry: JobJson) -> Iterator[str]:
     for undone in to_rows([entry.get("undone")]):
         yield f"{undone.get('count')} to repair"
-    if (count := _count_doubtful(entry)) and not _is_only_in_doubt(entry):
+    if (count := count_doubtful(entry)) and entry["state"] != "may have run":
         yield f"{count} may have run"
 
 
@@ -396,7 +334,7 @@ def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
     if isinstance(paused, dict):
         until, note = format_time(paused.get("until"), choose_shown_zone(entry)), paused.get("note")
         text = f"until {until}{f': {note}' if note else ''}" if until else str(note or "")
-        notes.append(f"paused {text}" if entry.get("health") in _TROUBLE else text)
+        notes.append(f"paused {text}" if entry.get("health") in TROUBLE or entry["state"] == "not done" else text)
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
     if retry := format_retry(entry, now):
@@ -430,15 +368,15 @@ def _count_jobs(summary: SummaryJson) -> str:
     jobs, health = to_object(summary.get("jobs")), summary.get("health")
     active = summary.get("runs") or jobs
     counts = {"running": active.get("running"), "waiting": jobs.get("waiting")}
-    counts |= {"failing": jobs.get("failing")} if health is None else {key: health.get(key) for key in _TROUBLE}
+    counts |= {"failing": jobs.get("failing")} if health is None else {key: health.get(key) for key in TROUBLE}
     if doubtful := summary.get("may_have_run"):
         counts["missed"] = (counts.get("missed") or 0) - doubtful.get("missed", 0)
-        counts["may have run"] = sum(doubtful.get(key, 0) for key in _NOT_RUN)
+        counts["may have run"] = sum(doubtful.get(key, 0) for key in NOT_RUN)
     counts |= {"paused": jobs.get("paused"), "disabled": jobs.get("disabled")}
     if summary.get("to_repair"):  # It includes the occurrences of the jobs that are undone.
         counts["undone"] = None
     notes = {"running": f" ({runs} runs)"} if (runs := active.get("active_runs")) else {}
-    return ", ".join(f"{count} {_WORDS.get(key, key)}{notes.get(key, '')}" for key, count in counts.items() if count)
+    return ", ".join(f"{count} {TROUBLE.get(key, key)}{notes.get(key, '')}" for key, count in counts.items() if count)
 
 
 def _format_summary(summary: SummaryJson) -> list[Cell]:

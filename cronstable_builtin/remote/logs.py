@@ -18,6 +18,7 @@ from cronstable.cli.registry import FAILED
 from cronstable.cli.terminal import convert_times, format_time, is_terminal, parse_time, sanitize_output
 from cronstable.model.clock import Seconds
 from cronstable_builtin.answers.events import LogStartJson
+from cronstable_builtin.answers.job_state import name_outcome
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.logs import LineTextJson, LogPageJson
 from cronstable_builtin.answers.runs import ActiveRunJson, RunRowJson
@@ -39,7 +40,7 @@ from cronstable_builtin.remote.polling import MAX_FAILURES, may_pass, poll, slee
 from cronstable_builtin.remote.run_ids import expand_run_id, require_run
 from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
-from cronstable_builtin.remote.waiting import AnyRun, name_outcome
+from cronstable_builtin.remote.waiting import AnyRun
 
 IDLE_TIMEOUT: Final[Seconds] = 1.0
 """Seconds without a new line after which ``logs`` without ``-f`` stops reading an active run."""

@@ -8,7 +8,7 @@ from typing import Final, NotRequired, TypeAlias
 from cronstable.cli.terminal import format_span, format_time, is_terminal, parse_time, sanitize
 from cronstable.model.decision import because
 from cronstable.model.job import Json
-from cronstable.model.runs import explain_failure, is_interruption
+from cronstable.model.runs import explain_failure
 from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
 from cronstable_builtin.answers.runs import ActiveRunJson, RunJson, RunRowJson
 from cronstable_builtin.answers.summary import PoolUseJson
@@ -49,12 +49,6 @@ def explain_end(run: AnyRun) -> str:
         return text
     peak = to_object(run.get("resources")).get("max_rss_bytes")
     return f"{text}, perhaps out of memory{f'; its peak was {peak / 2**20:,.0f} MiB' if isinstance(peak, int) else ''}"
-
-
-def name_outcome(run: AnyRun) -> str:
-    """Return a run's outcome in the word that ``status`` has for it too."""
-    is_interrupted = run.get("outcome") == "unknown" and is_interruption(str(run.get("fail_reason")))
-    return "interrupted" if is_interrupted else str(run.get("outcome"))
 
 
 def name_attempt(run: HistoryRow | WaitingAttemptJson) -> str:

@@ -18,6 +18,7 @@ from cronstable.model.printable import format_count
 from cronstable.model.runs import explain_failure
 from cronstable_builtin.answers.cluster import ClusterJson
 from cronstable_builtin.answers.common import Answer, JsonObject
+from cronstable_builtin.answers.job_state import name_outcome
 from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
 from cronstable_builtin.answers.runs import DecisionsJson, NodeAskedJson, RunsJson
 from cronstable_builtin.answers.schedules import ExcludedJson, WhyJson
@@ -32,7 +33,6 @@ from cronstable_builtin.remote.waiting import (
     explain_skip,
     format_retry,
     name_attempt,
-    name_outcome,
     name_run,
 )
 from cronstable_builtin.remote.why_history import HISTORY, AnyDecision, add_history, add_waiting, find_latest, is_detail

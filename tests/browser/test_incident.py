@@ -61,7 +61,7 @@ def test_urgent_jobs_come_first_with_their_reasons_in_words(troubled, open_page)
     words = ["could not start", "exit 3", "killed after 100 ms", "wrote to stderr", "usually", "no success within 1 s"]
     expect(page.locator(".rows .c-last")).to_contain_text([*words, "ok in"])
     expect(row(page, "c-slow").locator(".tag")).to_have_text("slow")
-    expect(row(page, "b-late").locator(".chip")).to_have_text("late")
+    expect(row(page, "b-late").locator(".chip, .tag")).to_have_text(["ok", "late"])
     assert 'cronstable_job_slow{job_name="c-slow"} 1.0' in page.request.get(f"{troubled.url}metrics").text()
     page.locator("#views a").nth(1).click()
     incident = page.locator('[data-name="x-exit"]')

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
+from cronstable_builtin.answers.job_state import add_states
 from tests.browser.checks import CLUSTER
 
 CHECKS = Path(__file__).with_name("checks.js").read_text("utf-8")
@@ -52,6 +53,8 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     jobs = [
         job | {"name": name, "last_run": row, "history": [row], "health": health[name]} for name, row in rows.items()
     ]
+    for entry in jobs:
+        add_states(entry)
     mock_response(page, "jobs", jobs)
     for entry in jobs:  # The page fetches a job again when its next time has passed.
         mock_response(page, f"jobs/{entry['name']}", entry)

@@ -14,8 +14,8 @@ from tests.compatibility.replay import list_releases
 
 ADDED = ("added_at", "joined_at", "may_have_run", "next_repair", "owed", "to_repair")
 """The fields that later releases have added."""
-NODE_RETRY = r" nodes \d+ retry "
-"""An added field whose name older fields have too."""
+ADDED_PLACES = r" nodes \d+ retry |^/jobs\S* 200( \d+)?( nodes \d+)? state$"
+"""The added fields whose names older fields have too."""
 CORRECTED = {
     # Both nodes have a waiting retry, but 2.6 saw only the first. Its /summary?node=b was right.
     "/summary 200 to_repair": "2",
@@ -57,7 +57,7 @@ def test_the_same_story_gets_the_same_answers(recorded, played):
     old["/cluster 200 claims won"] = str(int(old["/cluster 200 claims won"]) + STAMP_APPENDS)
     assert {place: new.get(place) for place in CORRECTED} == CORRECTED
     added = {place for place in new if place.startswith("/openapi") or {*place.split()} & {*ADDED}} - old.keys()
-    added |= {place for place in new if re.search(NODE_RETRY, place)} - old.keys()
+    added |= {place for place in new if re.search(ADDED_PLACES, place)} - old.keys()
     assert {place: value for place, value in new.items() if place not in added} == old
 
 

@@ -28,6 +28,7 @@ from cronstable.cli.terminal import (
 )
 from cronstable.model.decision import NEW_CLUSTER, is_missed
 from cronstable.model.printable import format_count
+from cronstable_builtin.answers.job_state import name_outcome
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import (
     ActiveRunJson,
@@ -49,7 +50,6 @@ from cronstable_builtin.remote.waiting import (
     explain_end,
     explain_skip,
     name_attempt,
-    name_outcome,
     name_run,
 )
 

@@ -11,6 +11,8 @@ import anyio.lowlevel
 from msgspec import Struct
 
 from cronstable.api import HealthJudge, HostSnapshot, Job, Seconds, make_judge
+from cronstable_builtin.answers.job_state import add_states
+from cronstable_builtin.answers.jobs import JobHeadJson, JobJson, JobTailJson
 from cronstable_builtin.web.documents.admission import add_retries, describe_admission, find_retries, find_waiting
 from cronstable_builtin.web.documents.cluster_runs import add_job_runs, get_coverage, get_job_runs, list_members
 from cronstable_builtin.web.documents.encoding import dumps
@@ -105,7 +107,7 @@ class JobsDocument:
                 add_job_runs(after, job, runs, coverage)
                 after |= describe_admission(*admission) | health
                 add_retries(after, retry)
-                entry = _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
+                entry = _encode_job(inputs, before, after)
             entries[name] = entry
         self._entries = entries
 
@@ -126,6 +128,13 @@ class StatusDocument:
             self._body = self._encode(snapshot, wall)
             self._inputs, self._rendered_at = inputs, wall
         return self._body
+
+
+def _encode_job(inputs: object, before: JobHeadJson, after: JobTailJson) -> _CachedJob:
+    whole: JobJson = {**before, "scheduled_in": None, **after}
+    add_states(whole)  # `whole` shares its `nodes` with `after`.
+    after["state"] = whole["state"]
+    return _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
 
 
 def _get_shared_inputs(snapshot: HostSnapshot) -> object:

@@ -10,10 +10,12 @@ from cronstable.api import (
     HealthJudge,
     HostSnapshot,
     Job,
+    JobHealth,
     PeerStatus,
     Trigger,
     make_judge,
 )
+from cronstable_builtin.answers.job_state import is_all_in_doubt
 from cronstable_builtin.answers.jobs import JobExtrasJson
 from cronstable_builtin.answers.summary import NodeCountsJson, SummaryExtrasJson, SummaryJson
 from cronstable_builtin.web.documents.account.undone import describe_undone
@@ -39,14 +41,19 @@ def describe_health(judge: HealthJudge, job: Job, own_node: str) -> JobExtrasJso
         items = [describe_undone(judge.advise(job, *each), own_node) for each in health.undone[:LISTED_SERIES]]
         fields["undone"] = {"count": sum(series.count for _, series in health.undone), "series": items}
     if health.to_repair:
-        fields["to_repair"] = health.to_repair
-        if counts := health.may_have_run:
-            fields["may_have_run"] = [{"node": node, "count": count} for node, count in counts.items()]
+        fields |= _count_repairs(health)
         if (entry := judge.advise_next(job)) is not None:
             fields["next_repair"] = describe_undone(entry, own_node)
     if (run := health.incident) is not None:
         run_id, at = run.key.run_id or None, format_time(run.key.nominal_time)
         fields["incident"] = {**describe_run(run), "run_id": run_id, "scheduled_at": at, "node": run.node}
+    return fields
+
+
+def _count_repairs(health: JobHealth) -> JobExtrasJson:
+    fields: JobExtrasJson = {"to_repair": health.to_repair}
+    if counts := health.may_have_run:
+        fields["may_have_run"] = [{"node": node, "count": count} for node, count in counts.items()]
     return fields
 
 
@@ -56,7 +63,7 @@ def summarize_health(snapshot: HostSnapshot, node: str | None) -> SummaryExtrasJ
     fields: SummaryExtrasJson = {"health": dict(Counter[str](each.name for each in found))}
     if listed := [each for each in found if each.to_repair]:
         fields["to_repair"] = sum(each.to_repair for each in listed)
-    if doubtful := [each.name for each in listed if sum(each.may_have_run.values()) == each.to_repair]:
+    if doubtful := [each.name for each in listed if is_all_in_doubt(_count_repairs(each))]:
         fields["may_have_run"] = dict(Counter[str](doubtful))
     return fields
 

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from cronstable.api import make_judge
 from cronstable_builtin.answers.cluster import ClusterJson, FleetJson, HandoverJson, MembersJson
+from cronstable_builtin.answers.job_state import add_states
 from cronstable_builtin.answers.jobs import JobJson, JobsJson, StatusJson
 from cronstable_builtin.answers.node import (
     DocumentsJson,
@@ -130,6 +131,7 @@ class QueryEndpoints:
             entry["hidden_descendants"] = hidden
         cluster_runs.add_job_runs(entry, job, runs, coverage)
         admission.add_retries(entry, admission.find_retries(snapshot, node).get(job.name, ()))
+        add_states(entry)
         return respond_json(entry)
 
     @get("/jobs/{name}/runs", "List a job's latest runs and skips", RunsJson, 400, 404, query=(_LIMIT, NODE))

@@ -7,9 +7,8 @@ import { renderResources } from "./charts.js";
 import { h, renderButton, renderDim, renderHint, renderLink, setChildren, setText, updateTree } from "./dom.js";
 import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize, formatCount, formatExit } from "./format.js";
-import { canCancel, describeProgress, describeWait, getRunState, getState } from "./health.js";
+import { canCancel, describeProgress, describeWait, getRunState, readState } from "./health.js";
 import { Log } from "./log/view.js";
-import { STATES } from "./model.js";
 import { renderChip } from "./table.js";
 import { renderDecisions, renderHistory, renderJobDetails, renderSchedule } from "./tabs.js";
 
@@ -162,7 +161,7 @@ export class Drawer {
     this.#card?.refresh();
     const job = this.#model.jobs.get(this.#name);
     if (!job) return;
-    const isFailing = job.incident && job.state !== "undone";
+    const isFailing = job.incident && job.health !== "undone";
     const failure = isFailing && `${job.running_on ? "last run: " : ""}${formatExit(job.incident)}`;
     const handle = job.running_on?.[0].handle;
     const parts = [
@@ -374,7 +373,7 @@ function describeRuleSkip(run) {
 
 /** Return where an idle job last ran, or its state on each node if every node runs it. */
 function describeNodes(job) {
-  const describeNode = (part) => `${part.node}: ${STATES[getState({ ...part, enabled: true })].text}`;
+  const describeNode = (part) => `${part.node}: ${readState(part)}`;
   if (job.nodes) return job.nodes.map(describeNode).join(", ");
   const node = job.runs_source && !job.running_on && !job.waiting && (job.incident ?? job.last_run)?.node;
   return node ? `on ${node}` : "";

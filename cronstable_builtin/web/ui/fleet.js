@@ -3,7 +3,7 @@
 import { h, renderCard, renderDim, renderHidden, renderIcon, renderLink, setChildren, setText } from "./dom.js";
 import { compareNames, formatAge, formatDuration, formatExit, formatSpan, formatTime } from "./format.js";
 import { getRunState } from "./health.js";
-import { STATES } from "./model.js";
+import { getLook } from "./model.js";
 import { VirtualList } from "./rows.js";
 
 const POLL_SECONDS = 5;
@@ -144,7 +144,7 @@ function renderNodeHeading(node, leads) {
 /** Render the status that `node` shares for one job. `status` is undefined if it shares none. */
 function renderCell(node, status, isOwner) {
   if (!status) return h("div", { role: "cell" }, renderDim(node.jobs === null ? "?" : "–"));
-  const { text, icon, tone } = STATES[getSharedState(status)];
+  const { text, icon, tone } = getLook(getSharedState(status));
   return h(
     "div",
     { role: "cell", class: isCurrent(node) ? null : "old", title: describeLastRun(status) },
@@ -156,8 +156,8 @@ function renderCell(node, status, isOwner) {
 
 function getSharedState({ running, enabled, last }) {
   if (running) return "running";
-  if (enabled === false) return "off";
-  return last ? getRunState(last) : "pending";
+  if (enabled === false) return "disabled";
+  return last ? getRunState(last) : "no run yet";
 }
 
 function describeLastRun({ last, scheduled_in: wait }) {

@@ -3,7 +3,7 @@
 import { h, renderButton, renderDim, renderHidden, renderHint, renderIcon, renderLink } from "./dom.js";
 import { compareNames, formatAge, formatCount, formatExit, formatSpan, renderTime } from "./format.js";
 import { describeWait, getElapsed, nameAttempt } from "./health.js";
-import { STATES } from "./model.js";
+import { getLook } from "./model.js";
 
 const MAX_RELATIVES = 6; // on each side, until the user asks for all
 const MAX_ATTEMPTS = 5;
@@ -47,15 +47,15 @@ export function renderFlow(job, model, { open, expand }) {
 /** Render the parents or the children. If they are too many, those that need attention come first. */
 function renderRelatives(label, names, model, { open, expand }) {
   if (!names.length) return null;
-  const getState = (name) => STATES[model.jobs.get(name)?.state ?? "unseen"];
-  const getUrgency = (name) => URGENCY.indexOf(getState(name).tone);
+  const getJobLook = (name) => getLook(model.jobs.get(name)?.state ?? "not known here");
+  const getUrgency = (name) => URGENCY.indexOf(getJobLook(name).tone);
   const isLong = names.length > MAX_RELATIVES + 1;
   const ordered = names.toSorted((a, b) => (isLong && getUrgency(a) - getUrgency(b)) || compareNames(a, b));
   const rest = isLong && expand ? ordered.splice(MAX_RELATIVES) : [];
   const items = ordered.map((name) => h("li", {}, renderNode(name, model, open)));
   if (rest.length) {
     const counts = new Map();
-    for (const { text } of rest.map(getState)) counts.set(text, (counts.get(text) ?? 0) + 1);
+    for (const { text } of rest.map(getJobLook)) counts.set(text, (counts.get(text) ?? 0) + 1);
     const summary = [...counts].map(([text, count]) => `${count} ${text}`).join(", ");
     const more = [h("b", {}, `Show ${rest.length} more`), renderHidden(": "), h("small", {}, summary)];
     items.push(h("li", {}, h("button", { type: "button", class: "job more", on: { click: expand } }, more)));
@@ -70,7 +70,7 @@ function renderNode(name, model, open) {
     return h("div", { class: "job foreign", title: name }, h("b", {}, name), renderHidden(": "), note);
   }
   const job = model.jobs.get(name);
-  const { text, icon, tone } = STATES[job?.state ?? "unseen"];
+  const { text, icon, tone } = getLook(job?.state ?? "not known here");
   const detail = job && open ? describeState(job, model) : "";
   const content = [
     h("b", {}, name),
@@ -86,7 +86,7 @@ function describeState(job, model) {
   if (job.running_on) return `for ${formatSpan(getElapsed(job))}`;
   if (job.state === "waiting" && job.waiting) return `· ${job.waiting[0].detail}`.replace(/^· waits /, "");
   const run = job.incident ?? job.last_run;
-  if (!run || ["off", "paused", "waiting"].includes(job.state)) return "";
+  if (!run || ["disabled", "paused", "waiting"].includes(job.state)) return "";
   const why = run.skip_reason ? model.explainReason(run.skip_reason, run.skip_detail) : null;
   const cause = why ?? (run.outcome === "failure" ? formatExit(run) : null);
   return `${formatAge(run.finished_at)}${cause ? ` · ${cause}` : ""}`;

@@ -1,4 +1,4 @@
-// Judges a job: its state, whether it is slow or late, and how urgent it is.
+// Says whether a job is slow or late, and how urgent it is. Its state comes from the node.
 
 import { formatDuration, formatSpan, formatTime, isInterrupted, now } from "./format.js";
 
@@ -23,25 +23,14 @@ export function getRunState(run) {
   return isInterrupted(run) ? "interrupted" : (OUTCOMES[run.outcome] ?? "unknown");
 }
 
-/** Return the key in STATES for a job entry. The node's `health` decides, and the rest only refines "ok". */
-export function getState(entry) {
-  if (["stuck", "retrying", "missed", "undone", "blocked"].includes(entry.health)) return entry.health;
-  if (entry.incident) return getRunState(entry.incident);
-  if (entry.running || entry.running_on) return "running";
-  if (!entry.enabled) return "off";
-  if (entry.paused) return "paused";
-  if (entry.waiting) return "waiting";
-  if (entry.queued || entry.rebootPending) return "waiting";
-  if (!entry.last_run) return entry.runs_note ? "unseen" : "pending";
-  return entry.last_run.missed ? "skipped" : getRunState(entry.last_run);
+/** Return the node's word for a job. Behind a load balancer, a node before 2.8 may answer with only `health`. */
+export function readState({ state, health }) {
+  return state ?? { failing: "failed", undone: "not done" }[health] ?? health ?? "unknown";
 }
 
-/** Return a job's `state`, whether it is `slow`, and why it is `late` (or null). They change as time passes. */
+/** Return whether a job is `slow`, and why it is `late` (or null). Both change as time passes. */
 export function assess(job) {
-  const state = getState(job);
-  const late = describeLateness(job);
-  const slow = getElapsed(job) >= (job.slow_after ?? Infinity);
-  return { state: late && ["ok", "pending", "unseen", "skipped"].includes(state) ? "late" : state, late, slow };
+  return { late: describeLateness(job), slow: getElapsed(job) >= (job.slow_after ?? Infinity) };
 }
 
 /** Return a job's place in the default order: incidents, running, late or blocked, waiting, and then the rest. */

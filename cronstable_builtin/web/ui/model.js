@@ -2,7 +2,7 @@
 
 import { ApiError, jobPath } from "./api.js";
 import { now, syncClock } from "./format.js";
-import { assess } from "./health.js";
+import { assess, readState } from "./health.js";
 import { Rights } from "./rights.js";
 
 const SLOW_POLL_MS = 30_000;
@@ -18,28 +18,33 @@ const MAX_HANDOVER_ROWS = 100;
 const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule", "fate-unknown", "stuck"]);
 const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded,remote";
 
-/** The label, icon and colour tone of each job state. */
-export const STATES = {
-  running: { text: "running", icon: "running", tone: "run" },
-  failed: { text: "failed", icon: "failed", tone: "bad" },
-  interrupted: { text: "interrupted", icon: "unknown", tone: "bad" },
-  retrying: { text: "retrying", icon: "waiting", tone: "bad" },
-  ok: { text: "ok", icon: "ok", tone: "good" },
-  late: { text: "late", icon: "warn", tone: "warn" },
-  cancelled: { text: "cancelled", icon: "cancelled", tone: "warn" },
-  unknown: { text: "unknown", icon: "unknown", tone: "warn" },
-  skipped: { text: "skipped", icon: "skipped", tone: "dim" },
-  missed: { text: "missed", icon: "skipped", tone: "bad" },
-  undone: { text: "not done", icon: "warn", tone: "bad" },
-  dismissed: { text: "dismissed", icon: "off", tone: "dim" },
-  stuck: { text: "stuck", icon: "warn", tone: "bad" },
-  blocked: { text: "blocked", icon: "skipped", tone: "warn" },
-  waiting: { text: "waiting", icon: "waiting", tone: "run" },
-  pending: { text: "no run yet", icon: "waiting", tone: "dim" },
-  unseen: { text: "not known here", icon: "unknown", tone: "dim" },
-  paused: { text: "paused", icon: "paused", tone: "warn" },
-  off: { text: "disabled", icon: "off", tone: "dim" },
+/** The icon and colour tone of each state of a job or a run. */
+const STATES = {
+  running: { icon: "running", tone: "run" },
+  failed: { icon: "failed", tone: "bad" },
+  interrupted: { icon: "unknown", tone: "bad" },
+  retrying: { icon: "waiting", tone: "bad" },
+  ok: { icon: "ok", tone: "good" },
+  cancelled: { icon: "cancelled", tone: "warn" },
+  unknown: { icon: "unknown", tone: "warn" },
+  skipped: { icon: "skipped", tone: "dim" },
+  missed: { icon: "skipped", tone: "bad" },
+  "not done": { icon: "warn", tone: "bad" },
+  "may have run": { icon: "unknown", tone: "bad" },
+  dismissed: { icon: "off", tone: "dim" },
+  stuck: { icon: "warn", tone: "bad" },
+  blocked: { icon: "skipped", tone: "warn" },
+  waiting: { icon: "waiting", tone: "run" },
+  "no run yet": { icon: "waiting", tone: "dim" },
+  "not known here": { icon: "unknown", tone: "dim" },
+  paused: { icon: "paused", tone: "warn" },
+  disabled: { icon: "off", tone: "dim" },
 };
+
+/** Return the `text`, `icon` and `tone` of a state. A newer node may send a word that this page does not know. */
+export function getLook(state) {
+  return { text: state, ...(STATES[state] ?? STATES.unknown) };
+}
 
 export class Model extends EventTarget {
   jobs = new Map(); // entries by name, with `due` (ms on the node's clock, or null) and the fields of `assess` added
@@ -222,7 +227,8 @@ export class Model extends EventTarget {
   }
 
   #addDerivedFields(entry) {
-    return { ...entry, due: entry.next_timestamp === undefined ? null : entry.next_timestamp * 1000, ...assess(entry) };
+    const due = entry.next_timestamp === undefined ? null : entry.next_timestamp * 1000;
+    return { ...entry, due, state: readState(entry), ...assess(entry) };
   }
 
   async #fetchJob(name) {

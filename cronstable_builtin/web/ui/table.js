@@ -37,15 +37,15 @@ import {
   listRunningNodes,
   rank,
 } from "./health.js";
-import { STATES } from "./model.js";
+import { getLook } from "./model.js";
 import { VirtualList } from "./rows.js";
 import { Selection } from "./selection.js";
 
 const FILTERS = [
   ["all", "all", () => true],
-  ["failing", "failed", (job) => Boolean(job.incident) && job.state !== "undone"],
+  ["failing", "failed", (job) => Boolean(job.incident) && job.health !== "undone"],
   ["running", "running", (job) => Boolean(job.running || job.running_on)],
-  ["ok", "ok", (job) => job.state === "ok"],
+  ["ok", "ok", (job) => job.state === "ok" && !job.late],
   ["paused", "paused", (job) => Boolean(job.paused)],
   ["off", "off", (job) => !job.enabled || job.never_fires],
   ["late", "late or slow", (job) => Boolean(job.late) || job.slow],
@@ -370,8 +370,8 @@ export class JobsView {
     element.rights = this.#model.rights;
     element.reasons = this.#model.reasons;
     const [state, name, schedule, , , recent, actions] = element.children;
-    element.className = `row is-${STATES[job.state].tone}`;
-    element.classList.toggle("dimmed", job.state === "off");
+    element.className = `row is-${getLook(job.state).tone}`;
+    element.classList.toggle("dimmed", job.state === "disabled");
     element.classList.toggle("held", job.state === "waiting");
     element.classList.toggle("open", job.name === this.#actions.getOpenJob());
     state.firstChild.hidden = !this.#model.rights.mayControl;
@@ -427,7 +427,7 @@ export class JobsView {
     }
     if (job.health_note && !job.incident) return [job.health_note, null];
     if (job.waiting) return [job.waiting[0].detail, describeWait(job.waiting[0])];
-    if (job.state === "undone" && job.undone?.series.length) {
+    if (job.health === "undone" && job.undone?.series.length) {
       const [{ text, first }] = job.undone.series;
       return [text, renderTime(first, formatOccurrence(first))];
     }
@@ -437,7 +437,7 @@ export class JobsView {
     if (run.skip_detail) return [`${getRunState(run)}: ${run.skip_detail}`, age];
     if (run.missed) return [`missed: ${this.#model.explainReason(run.skip_reason)}`, age];
     if (run.skip_reason) return [this.#model.explainReason(run.skip_reason), age];
-    if (job.state === "late") return [h("span", { class: "exit o-late" }, job.late), age];
+    if (job.late && job.state === "ok") return [h("span", { class: "exit o-late" }, job.late), age];
     const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;
     return [[h("span", { class: `exit o-${run.outcome}` }, formatShortExit(job, run)), renderDim(took)], age];
   }
@@ -477,7 +477,7 @@ export function describeNextRun(job) {
 
 /** Return a chip with the icon and label of a job state. */
 export function renderChip(state) {
-  const { text, icon, tone } = STATES[state] ?? STATES.unknown;
+  const { text, icon, tone } = getLook(state);
   return h("span", { class: `chip ${tone}` }, renderIcon(icon), text);
 }
 
@@ -500,7 +500,7 @@ function renderTags(job) {
   if (job.removed) all.push(h("span", { class: "tag warn", title: "not in this node's configuration" }, absence));
   if (job.undone?.count > 1) all.push(h("span", { class: "tag bad" }, `${job.undone.count} to repair`));
   if (job.slow) all.push(h("span", { class: "tag warn", title: "at least twice its usual duration" }, "slow"));
-  if (job.late && job.state !== "late") all.push(h("span", { class: "tag warn", title: job.late }, "late"));
+  if (job.late) all.push(h("span", { class: "tag warn", title: job.late }, "late"));
   if (job.running_on && !["running", "stuck"].includes(job.state)) all.push(h("span", { class: "tag run" }, "running"));
   if (job.paused && job.state !== "paused") all.push(h("span", { class: "tag warn" }, "paused"));
   if (job.paused?.note) all.push(h("span", { class: "tag", title: job.paused.note }, job.paused.note));

@@ -25,7 +25,7 @@ import {
   renderTime,
 } from "./format.js";
 import { describeRetry, describeWait, getRunState, listPeople, nameAttempt } from "./health.js";
-import { STATES } from "./model.js";
+import { getLook } from "./model.js";
 import { renderChip, renderHandle, describeNextRun } from "./table.js";
 
 const MAX_BARS = 100;
@@ -272,7 +272,7 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
   const isOpen = FOLLOWER_SKIPS.has(row.reason);
   const known = VERDICTS[row.missed ? "miss" : row.verdict] ?? [row.verdict, "dim"];
   const [verdict, usual] = isOpen ? ["no result known", "dim"] : known;
-  const tone = runs.at(-1)?.outcome ? STATES[getRunState(runs.at(-1))].tone : usual;
+  const tone = runs.at(-1)?.outcome ? getLook(getRunState(runs.at(-1))).tone : usual;
   const provisional = row.provisional && !isOpen && h("span", { class: "tag" }, "provisional");
   const facts = [...Object.entries(row.evidence ?? {}), ["run", runs.length ? null : row.run_id || null]]
     .filter(([name, value]) => !HIDDEN_EVIDENCE.has(name) && value !== null)

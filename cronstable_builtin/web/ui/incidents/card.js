@@ -8,10 +8,16 @@ import { describeNextRun, renderChip, renderHandle } from "../table.js";
 
 const MAX_ERROR_LENGTH = 500;
 
+/** Return the word for what a card is about. The job itself may be running or retrying by now. */
+function nameIncident(job, last, isUndone) {
+  if (job.state === "may have run") return job.state;
+  return isUndone ? "not done" : getRunState(last);
+}
+
 /** Return the job's name and what has happened. A group's heading has the cause, and a closed card shows a new run. */
 export function renderSubject({ name, job, last, isUndone }, actions, { isGrouped, isOpen }) {
-  const state = isUndone ? "undone" : getRunState(last);
-  const exit = isUndone || isGrouped ? state : formatExit(last);
+  const state = nameIncident(job, last, isUndone);
+  const exit = isUndone || isGrouped || last.missed ? state : formatExit(last);
   const progress = !isOpen && state !== "stuck" && (job.running_on ? "running" : job.retry && "retrying");
   const link = renderLink(name, () => actions.open(name, "history"));
   return h(

@@ -5,6 +5,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from cronstable_builtin.answers.job_state import add_states
 from cronstable_builtin.remote.history.runs import format_run
 from cronstable_builtin.remote.list_status import _build_status_table, _format_status, _join_store_errors
 
@@ -24,7 +25,7 @@ SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
     ],
 )
 def test_next_is_the_next_real_start(keys, text):
-    assert _format_status({"name": "a", "scheduled_in": 600, **keys}, 0)[5].text == text
+    assert _format_status({"name": "a", "state": "ok", "scheduled_in": 600, **keys}, 0)[5].text == text
 
 
 @pytest.mark.parametrize(
@@ -81,12 +82,12 @@ def test_an_interrupted_run_has_one_word_and_the_time_of_its_job():
     ],
 )
 def test_the_note_has_active_and_undone_work(keys, note):
-    assert _format_status({"name": "a", **keys}, 150)[-1].text == note
+    assert _format_status({"name": "a", "state": "ok", **keys}, 150)[-1].text == note
 
 
 @pytest.mark.parametrize(("health", "code"), [("undone", "0"), ("failing", "3")])
 def test_a_job_that_runs_again_shows_its_last_run(health, code):
-    entry = {"name": "a", "health": health, "incident": {"exit_code": 3}, "last_run": {"exit_code": 0}}
+    entry = {"name": "a", "state": "ok", "health": health, "incident": {"exit_code": 3}, "last_run": {"exit_code": 0}}
     assert _format_status(entry, 0)[3].text == code
 
 
@@ -108,5 +109,6 @@ def test_no_node_with_work_to_repair_is_shown_as_ok():
         "undone": {"count": 3, "series": [{"node": node} for node in "abc"]},
         "nodes": [{"node": node, "last_run": {"outcome": outcome}} for node, outcome in outcomes.items()],
     }
+    add_states(entry)
     _, rows = _build_status_table([entry], 0)
     assert [row[0].text for row in rows] == ["failed", "not done", "not done", "ok"]

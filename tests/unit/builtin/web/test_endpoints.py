@@ -181,6 +181,7 @@ async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, mak
         "scheduled_in": 90.0,
         "next_timestamp": NOON + 90,
         "health": "failing",
+        "state": "failed",
         "never_fires": False,
         "schedule_findings": [{"message": text} for text in job.schedule.findings()],
         "last_run": {
