@@ -9,7 +9,6 @@ import math
 import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from itertools import takewhile
 from typing import Final
 
 from cronstable.model.clock import EpochSeconds
@@ -73,10 +72,20 @@ def judge_job(rows: Sequence[RunRecord], *, needs_time: bool = False, holds: boo
     return JobState(failure, missed, _find_open(_iter_for_hold(rows), needs_time=False) if holds else None)
 
 
-def count_failed(rows: Sequence[RunRecord], *, with_missed: bool = False) -> int:
-    """Return how many occurrences and manual runs have failed in a row. ``rows`` are oldest first."""
-    streak = (row for row in takewhile(lambda row: row.kind not in CLOSING, reversed(rows)) if not row.key.attempt)
-    return sum(row.occurrences for row in streak if row.kind in FAILED or (with_missed and row.missed))
+def count_failed(rows: Sequence[RunRecord], *, with_missed: bool = False, needs_time: bool = False) -> int:
+    """Return how many occurrences and manual runs have failed since the job last recovered.
+
+    ``rows`` are oldest first. A success ends the count only if it ``covers`` them all, as it must to end an alert.
+    """
+    count, failed_time = 0, None
+    for row in rows:
+        if row.kind in CLOSING and covers(row, failed_time, needs_time=needs_time):
+            count, failed_time = 0, None
+        elif row.kind in FAILED or (with_missed and row.missed):
+            failed_time = add_failed_time(failed_time, row)
+            if not row.key.attempt or not count:  # A further attempt counts only if it begins the failures.
+                count += row.occurrences
+    return count
 
 
 def is_tolerated(options: JobOptions, occurrences: int, runs: int, limit: int | None = None) -> bool:
