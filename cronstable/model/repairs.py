@@ -84,8 +84,9 @@ class RepairAdvisor:
 
     def __init__(self, facts: ClusterFacts) -> None:
         self._facts = facts
-        urls = ((each.name, each.address or "") for each in facts.members if each.name != facts.node)
-        self._addresses = {name: url for name, url in urls if url.startswith(("http://", "https://"))}
+        urls = {each.name: each.address or "" for each in facts.members}
+        urls.pop(facts.node, None)
+        self._addresses = {name: url for name, url in urls.items() if url.startswith(("http://", "https://"))}
         self._present = [each.name for each in facts.members if each.status != "stopped"]
 
     def advise(self, history: JobHistory, series: Series) -> RepairEntry:
@@ -102,12 +103,17 @@ class RepairAdvisor:
         """Give an entry that has not started the repair of a listed ancestor, because that repair runs it too."""
         seen, root = {entry.job.name}, entry
         while (parent := self._find_parent(root, list_entries)) is not None and parent.job.name not in seen:
-            seen.add((root := parent).job.name)
-        return entry if entry.series.may_have_run and not root.repair.force else replace(entry, repair=root.repair)
+            root = parent
+            seen.add(root.job.name)
+        if entry.series.may_have_run and not root.repair.force:
+            return entry  # Without --force, the ancestor's repair would not start this job.
+        return replace(entry, repair=root.repair)
 
     def _find_parent(self, entry: RepairEntry, list_entries: _ListEntries) -> RepairEntry | None:
         series = entry.series
-        for name in () if series.blocked_by or _has_started(series) else self._facts.list_required(series.job):
+        if series.blocked_by or _has_started(series):
+            return None
+        for name in self._facts.list_required(series.job):
             entries = list_entries(name, entry.node)
             if index := bisect_right(entries, series.first, key=lambda each: each.series.first):
                 parent = entries[index - 1]
@@ -123,13 +129,18 @@ class RepairAdvisor:
     def _across_teams(self) -> set[str]:
         """The jobs of each chain that has a hidden job. ``backfill`` would have to start or check that job."""
         found, facts = set(self._facts.hidden), self._facts
-        groups = [{child, *facts.list_parents(child)} for child in facts.scopes] if found else []
-        while joined := [group for group in groups if not group.isdisjoint(found) and not group <= found]:
-            found.update(*joined)
-        return found
+        if not found:
+            return found
+        families = [{child, *facts.list_parents(child)} for child in facts.scopes]
+        while True:
+            touched = [family for family in families if not family.isdisjoint(found)]
+            if all(family <= found for family in touched):
+                return found
+            found.update(*touched)
 
     def _choose(self, history: JobHistory, series: Series) -> Repair:
-        if (root := series.blocked_by) is not None and (ancestor := self._find_ancestor(history, root.job)):
+        root = series.blocked_by
+        if root is not None and (ancestor := self._find_ancestor(history, root.job)):
             history, series = ancestor, root
         job, node = history.job, self._choose_node(history)
         if job.name in self._facts.hidden:
@@ -146,7 +157,10 @@ class RepairAdvisor:
         # The daemon passes a rerun or a dismissal on to the node that it names, but not a manual run.
         url = [] if address is None else ["--url", address]
         where = {"rerun": _name_node(node), "dismiss": _name_node(history.node)}.get(repair.action, url)
-        confirm = [*_name_span(job, series.first, series.first), "--succeeded", *_name_node(history.node)]
+        confirm = None
+        if series.may_have_run and not obstacle:
+            options = [*_name_span(job, series.first, series.first), "--succeeded", *_name_node(history.node)]
+            confirm = _format_command("dismiss", job, options)
         return Repair(
             repair.action,
             job.name,
@@ -157,17 +171,20 @@ class RepairAdvisor:
             series.first,
             repair.last,
             force="--force" in repair.options,
-            confirm=_format_command("dismiss", job, confirm) if series.may_have_run and not obstacle else None,
+            confirm=confirm,
         )
 
     def _find_ancestor(self, history: JobHistory, name: str) -> JobHistory | None:
         """Return an ancestor's history. It has no rows if the child's skip has left the history."""
         found = {history.job.name: history}
-        for each in (queue := [history]):
-            queue += (
-                found.setdefault(parent.job.name, parent) for parent in each.parents if parent.job.name not in found
-            )
-            queue += filter(None, [each.former])
+        queue = [history]
+        for each in queue:
+            for parent in each.parents:
+                if parent.job.name not in found:
+                    found[parent.job.name] = parent
+                    queue.append(parent)
+            if each.former is not None:
+                queue.append(each.former)
         job = self._facts.jobs.get(name)
         return found.get(name, None if job is None else JobHistory(job, (), history.node))
 
@@ -199,7 +216,9 @@ class RepairAdvisor:
         if not is_child or _has_started(series) or history.added_at < series.first <= history.joined_at:
             return True
         found = [_judge_parent(parent, series.first) for parent in history.get_version(series.first).parents]
-        return bool(found) and all(each is not None and each.standing is Standing.DONE for each in found)
+        if not found:
+            return False
+        return all(each is not None and each.standing is Standing.DONE for each in found)
 
     def _choose_start(self, history: JobHistory, series: Series) -> _Command:
         """Return the command for the first occurrence of a series.
@@ -222,13 +241,9 @@ class RepairAdvisor:
         Another node's row counts only if all peers answer, or if this node lists its occurrence as not done.
         """
         rows, view = history.rows, self._facts.cluster
-        if (
-            self._facts.has_history
-            or not history.problems
-            or history.node is not None
-            or view is None
-            or series.row is None
-        ):
+        if self._facts.has_history or not history.problems:
+            return False  # Each node can read all rows.
+        if history.node is not None or view is None or series.row is None:
             return False
         listed = self._facts.undone.get(history.job.name, {}).get(None, ())
         if any(each.first <= series.first <= each.last for each in listed):
@@ -256,21 +271,27 @@ class RepairAdvisor:
         self, history: JobHistory, series: Series, repair: _Command, obstacle: _Obstacle | None, node: str | None
     ) -> str | None:
         """Return what the operator must know or do before the command. ``node`` must get it, and has no address."""
-        way_back = "" if obstacle is None else f"{obstacle.reason}: {obstacle.remedy} to repair it, or give it up"
-        first = "the command repairs only the first" + (f" {repair.count:,}" if repair.count > 1 else "")
-        notes = {
-            way_back: obstacle is not None,
-            "it is being tried again": series.count == 1 and series.first in history.active,
-            "it may have run, so check that first": series.may_have_run and not obstacle,
-            "--force can do the work twice, so paste it only once": "--force" in repair.options,
-            f"the success of a later time takes {series.job} off this list": series.standing is Standing.UNKNOWN,
-            f"{history.job.name} is paused, so resume it first": not obstacle
-            and history.job.name in self._facts.paused,
-            "enable the job first": not (history.job.options.enabled or obstacle),
-            f"send it to {node}": node is not None,
-            first: repair.count < series.count,
-        }
-        return "; ".join(text for text, applies in notes.items() if applies) or None
+        job, notes = history.job, []
+        if obstacle:
+            notes.append(f"{obstacle.reason}: {obstacle.remedy} to repair it, or give it up")
+        if series.count == 1 and series.first in history.active:
+            notes.append("it is being tried again")
+        if series.may_have_run and not obstacle:
+            notes.append("it may have run, so check that first")
+        if "--force" in repair.options:
+            notes.append("--force can do the work twice, so paste it only once")
+        if series.standing is Standing.UNKNOWN:
+            notes.append(f"the success of a later time takes {series.job} off this list")
+        if job.name in self._facts.paused and not obstacle:
+            notes.append(f"{job.name} is paused, so resume it first")
+        if not job.options.enabled and not obstacle:
+            notes.append("enable the job first")
+        if node is not None:
+            notes.append(f"send it to {node}")
+        if repair.count < series.count:
+            number = f" {repair.count:,}" if repair.count > 1 else ""
+            notes.append(f"the command repairs only the first{number}")
+        return "; ".join(notes) or None
 
 
 def advise_alone(job: Job, node: str | None, series: Series) -> Repair:

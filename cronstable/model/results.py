@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -49,9 +50,16 @@ def select_rows(
         had = dict((*defaults, *row.param_values, *row.key.params))
         return all(had.get(name) == wanted.get(name) for name, _ in (*given, *row.key.params))
 
-    timed = (row for row in rows if (first := row.key.nominal_time) is not None and first <= at <= _get_last(row))
+    timed = (row for row in rows if _is_result_for(row, at))
+    return [*filter(matches, timed)]
+
+
+def _is_result_for(row: RunRecord, at: EpochSeconds) -> bool:
+    first = row.key.nominal_time
+    if first is None or not first <= at <= _get_last(row):
+        return False
     # An abandoned retry has a row, but is neither a run nor a skip.
-    return [row for row in timed if (row.key.run_id or row.outcome is Outcome.SKIPPED) and matches(row)]
+    return bool(row.key.run_id) or row.outcome is Outcome.SKIPPED
 
 
 def find_result(
@@ -64,11 +72,15 @@ def find_result(
     """
     own = select_rows(rows, at, given, defaults)
     attempts = [row for row in own if row.key.scheduled_at is not None]
-    reruns = [row.finished_at for row in attempts if row.key.attempt and row.key.trigger is not Trigger.RETRY]
+    last_rerun = max((row.finished_at for row in attempts if _is_rerun(row.key)), default=-math.inf)
     for row in own:
-        if row.key.scheduled_at is None and is_done(row) and all(ended < row.finished_at for ended in reruns):
+        if row.key.scheduled_at is None and is_done(row) and last_rerun < row.finished_at:
             return row
     return max(attempts, key=lambda row: (row.key.attempt, OUTCOME_ORDER.index(row.outcome), row.missed), default=None)
+
+
+def _is_rerun(key: RunKey) -> bool:
+    return key.attempt > 0 and key.trigger is not Trigger.RETRY
 
 
 def find_interrupted(
@@ -97,28 +109,45 @@ def drop_outranked(
     """
     if all(row.outcome is not Outcome.SKIPPED for row in rows):
         return rows
-    runs = {(row.key.scheduled_at, row.key.attempt): row.node for row in rows if row.key.run_id}
-    first_runs = sorted(at for at, attempt in runs if at is not None and not attempt)
-    decided = [row for row in rows if row.key.scheduled_at is not None and row.skip_reason not in ELECTION_SKIPS]
-    gaps = [(row.key.scheduled_at or 0, row.skipped_until) for row in decided if row.skipped_until]
-    keys = [*(run.key for _, run in running), *(row.key for row in decided)]
-    times = sorted(key.scheduled_at for key in keys if key.scheduled_at is not None)
-    has_run = bool(runs) or any(key.run_id for key in keys)
+    ranking = _SkipRanking(rows, [run.key for _, run in running], per_node=per_node)
+    return [row for row in rows if not ranking.is_outranked(row)]
 
-    def is_outranked(skip: RunRecord) -> bool:
-        if (first := skip.key.scheduled_at) is None:
-            return has_run and skip.skip_reason == Reason.REBOOT_ALREADY_RAN
-        if per_node or skip.kind is RowKind.DISMISSAL:
+
+class _SkipRanking:
+    """Compares a skip with a job's other rows and its active runs."""
+
+    def __init__(self, rows: Sequence[RunRecord], running: Sequence[RunKey], *, per_node: bool) -> None:
+        self._per_node = per_node
+        self._node_of_run = {(row.key.scheduled_at, row.key.attempt): row.node for row in rows if row.key.run_id}
+        self._first_runs = _sort_times(at for at, attempt in self._node_of_run if not attempt)
+        self._has_run = bool(self._node_of_run) or any(key.run_id for key in running)
+        decided = [row for row in rows if row.skip_reason not in ELECTION_SKIPS]
+        self._gaps = [row for row in decided if row.skipped_until]
+        keys = [*running, *(row.key for row in decided)]
+        self._times = _sort_times(key.scheduled_at for key in keys)
+
+    def is_outranked(self, row: RunRecord) -> bool:
+        if row.outcome is not Outcome.SKIPPED:
             return False
-        last = skip.skipped_until or first
-        if skip.skip_reason in ELECTION_SKIPS:
-            # It left its times to another node, so any other row outranks it too.
-            return _count_between(times, first, last) > 0 or any(low <= last and first <= high for low, high in gaps)
-        if skip.occurrences > 1:
-            return _count_between(first_runs, first, last) >= skip.occurrences
-        return runs.get((first, skip.key.attempt), skip.node) != skip.node
+        if (first := row.key.scheduled_at) is None:
+            return self._has_run and row.skip_reason == Reason.REBOOT_ALREADY_RAN
+        if self._per_node or row.kind is RowKind.DISMISSAL:
+            return False
+        last = row.skipped_until or first
+        if row.skip_reason in ELECTION_SKIPS:
+            # The skip left its times to another node, so any other row outranks it too.
+            return _count_between(self._times, first, last) > 0 or self._has_gap(first, last)
+        if row.occurrences > 1:
+            return _count_between(self._first_runs, first, last) >= row.occurrences
+        return self._node_of_run.get((first, row.key.attempt), row.node) != row.node
 
-    return [row for row in rows if row.outcome is not Outcome.SKIPPED or not is_outranked(row)]
+    def _has_gap(self, first: EpochSeconds, last: EpochSeconds) -> bool:
+        starts = (gap.key.scheduled_at for gap in self._gaps if first <= _get_last(gap))
+        return any(start is not None and start <= last for start in starts)
+
+
+def _sort_times(times: Iterable[EpochSeconds | None]) -> list[EpochSeconds]:
+    return sorted(at for at in times if at is not None)
 
 
 def _count_between(times: Sequence[EpochSeconds], first: EpochSeconds, last: EpochSeconds) -> int:
@@ -163,9 +192,11 @@ def select_results(rows: Sequence[RunRecord]) -> list[RunRecord]:
     ``rows`` and the result are oldest first.
     """
     kinds = ({Outcome.SUCCESS}, {Outcome.SUCCESS, Outcome.FAILURE}, set(Outcome) - {Outcome.SKIPPED})
-    latest = {max((i for i, row in enumerate(rows) if row.outcome in kind), default=-1) for kind in kinds}
-    deciding = set(map(id, select_deciding(rows)))
-    return [row for index, row in enumerate(rows) if index in latest or id(row) in deciding]
+    kept = set(map(id, select_deciding(rows)))
+    for outcomes in kinds:
+        latest = next((row for row in reversed(rows) if row.outcome in outcomes), None)
+        kept.add(id(latest))
+    return [row for row in rows if id(row) in kept]
 
 
 def _pick_later(old: RunRecord | None, new: RunRecord) -> RunRecord:

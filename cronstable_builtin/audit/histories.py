@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace as replace_fields
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import anyio
 import anyio.lowlevel
@@ -69,6 +69,13 @@ class _Link(Struct, frozen=True):
     parents: list[JobHistory]
 
 
+class _Need(NamedTuple):
+    """A child that needs the rows of its parents from the time ``first`` on."""
+
+    link: _Link
+    first: EpochSeconds
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ClusterHistories:
     """Implements ``cronstable.api.Histories``, which documents the methods."""
@@ -126,7 +133,7 @@ class ClusterHistories:
         """Fill the lists of parents that a skip or an edit calls for, one generation at a time."""
         read: dict[str, list[JobHistory]] = {}
         reach: dict[str, EpochSeconds] = {}
-        while children := [(link, first) for link in links if (first := _find_first_need(link, since)) is not None]:
+        while children := _list_needs(links, since):
             links, missing = [], dict[str, EpochSeconds]()
             for link, first in children:
                 for parent in filter(None, map(self._versions.find_job, link.names)):
@@ -134,15 +141,19 @@ class ClusterHistories:
                         reach[parent.name] = missing[parent.name] = start
             request = AskHistory((), min(missing.values(), default=0), MAX_HISTORY_ROWS)
             found = await self._read_jobs(list(missing), request, peer_timeout, links)
-            read |= {name: [each for each in found if each.job.name == name] for name in missing}
+            for name in missing:
+                read[name] = [each for each in found if each.job.name == name]
             for link, _ in children:
                 candidates = (each for name in link.names for each in read.get(name, ()))
                 link.parents.extend(each for each in candidates if each.node in (None, link.child.node))
 
     def _find_reach(self, parent: Job, child_time: EpochSeconds) -> EpochSeconds:
         """Return how far back to read a parent. Under an unknown schedule, its time may be a little earlier."""
-        former = (each for each in self._versions.index.list_former(parent.name) if child_time <= (each.until or 0))
-        schedule = next((self._versions.make_job(each) for each in former), parent).schedule
+        schedule = parent.schedule
+        for version in self._versions.index.list_former(parent.name):
+            if child_time <= (version.until or 0):
+                schedule = self._versions.make_job(version).schedule
+                break
         newest = schedule.prev_before(child_time + 1) or child_time
         return schedule.prev_before(newest) or newest
 
@@ -162,8 +173,8 @@ class ClusterHistories:
             await self._ask_peers(jobs, replace(request, jobs=tuple(reading.found)), peer_timeout, reading)
         elif coverage.source == "none":
             reading.problems.append(coverage.note or "")
-        elif per_node := [job for job in jobs if self._is_per_node(job, members.values())]:
-            await self._read_starts(per_node, reading)
+        else:
+            await self._read_starts([job for job in jobs if self._is_per_node(job, members.values())], reading)
         histories = []
         for job in jobs:
             await anyio.lowlevel.checkpoint()
@@ -191,6 +202,8 @@ class ClusterHistories:
 
     async def _read_starts(self, jobs: Sequence[Job], reading: _Reading) -> None:
         """Add since when each other node has had the jobs. Its rows are among this node's, in the shared store."""
+        if not jobs:
+            return
         for node in sorted(reading.members.keys() - {self._replica.node}):
             snapshot = await self._snapshots.read_node(node)
             for job in jobs:
@@ -256,7 +269,7 @@ class ClusterHistories:
         if not self._is_per_node(job, reading.members.values()):
             return [(None, NodeShare(rows, -math.inf, math.inf))]
         nodes = sorted({row.node for row in rows if row.node} | set(filter(job.options.runs_on, reading.members)))
-        starts = {node: (found[node].due_after if node in found else None) or math.inf for node in nodes}
+        starts = {node: found.get(node, ReachedRows()).due_after or math.inf for node in nodes}
         if not starts and job.options.on_nodes:
             starts = {job.options.on_nodes[0]: self._versions.index.get_start(job.name) or math.inf}
         members = (each for each in reading.members.values() if each.status != "stopped")
@@ -277,6 +290,7 @@ class ClusterHistories:
             due_after = max(share.after, self._versions.index.get_start(job.name) or math.inf)
         active = dict(self._list_active(job, node, reading, {row.key.run_id for row in own}))
         added_at, joined_at = self._versions.index.find_beginnings(job.name)
+        complete_after = max((each.complete_after for each in sources), default=math.inf)
         now = self._clock.now().wall
         return JobHistory(
             job,
@@ -285,7 +299,7 @@ class ClusterHistories:
             active,
             due_after=due_after,
             due_until=share.until,
-            complete_after=math.inf if problems else max((each.complete_after for each in sources), default=math.inf),
+            complete_after=math.inf if problems else complete_after,
             settled_until=self._find_settled_time(job, active),
             origin=_name_origin(job, first),
             problems=tuple(dict.fromkeys(problems)),
@@ -315,9 +329,8 @@ class ClusterHistories:
     def _make_former(self, history: JobHistory, version: JobVersion, share: NodeShare) -> JobHistory:
         job, until = self._versions.make_job(version), version.until or 0
         # A job that ran on one node at a time was due on none of them in particular.
-        is_due = job.options.enabled and (
-            history.node is None or (is_every_node(job) and job.options.runs_on(history.node))
-        )
+        is_its_node = history.node is None or (is_every_node(job) and job.options.runs_on(history.node))
+        is_due = job.options.enabled and is_its_node
         return replace_fields(
             history,
             job=job,
@@ -326,7 +339,7 @@ class ClusterHistories:
             in_force_until=until,
             needs_each=version.needs_each,
             repairs_paused_after=version.repairs_paused_after,
-            origin="restart" if history.origin == "restart" else "new" if job.options.enabled else "disabled",
+            origin="restart" if history.origin == "restart" else _name_origin(job, first=None),
         )
 
     def _list_active(
@@ -341,7 +354,7 @@ class ClusterHistories:
             waits += [*self._own.list_times(name), *self._catch_up.list_backlog(job)]
             retries.append(self._own.retries.get(name))
         yield from ((at, "waiting") for at in waits if at is not None)
-        yield from ((each.scheduled_at, "retrying") for each in retries if each and each.scheduled_at is not None)
+        yield from ((each.scheduled_at, "retrying") for each in filter(None, retries) if each.scheduled_at is not None)
         self._replica.copy_own_running()
         for place, run in self._replica.table.list_running(name):
             at = run.key.nominal_time
@@ -373,9 +386,14 @@ async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> list
 def _find_first_source(sources: Sequence[ReachedRows]) -> ReachedRows | None:
     """Return the node that has had the job's schedule for longest, unless it has only missed the job's removal."""
     scheduling = [each for each in sources if each.due_after is not None]
-    removals = (at for each in scheduling if (at := each.edited_at) and at + 1 < _get_due_after(each))
+    removals = (each.edited_at or 0 for each in filter(_has_seen_removal, scheduling))
     removed_at = min(removals, default=-math.inf)
     return min((each for each in scheduling if _get_due_after(each) >= removed_at), key=_get_due_after, default=None)
+
+
+def _has_seen_removal(source: ReachedRows) -> bool:
+    """Return True if time has passed between the end of the job's former version and the start of its schedule."""
+    return source.edited_at is not None and 0 < source.edited_at < _get_due_after(source) - 1
 
 
 def _get_due_after(history: ReachedRows) -> EpochSeconds:
@@ -397,10 +415,21 @@ def _link(history: JobHistory, former: JobHistory | None, names: Sequence[str], 
     return linked
 
 
+def _list_needs(links: Iterable[_Link], since: EpochSeconds) -> list[_Need]:
+    firsts = ((link, _find_first_need(link, since)) for link in links)
+    return [_Need(link, first) for link, first in firsts if first is not None]
+
+
 def _find_first_need(link: _Link, since: EpochSeconds) -> EpochSeconds | None:
     """Return the first time for which a job needs its parents: for a skip, a miss, or a repair after an edit."""
-    child, edited = link.child, -math.inf if link.child.former is None else link.child.former.in_force_until
-    undone = (row for row in child.rows if not is_done(row))
+    child = link.child
+    is_edited = child.former is not None and since <= child.former.in_force_until
     reasons = (*RULED_OUT, Reason.PAUSED) if child.repairs_paused_after < math.inf else RULED_OUT
-    rows = (row for row in undone if row.skip_reason in reasons or row.missed or since <= edited)
-    return min((at for row in rows if (at := row.key.scheduled_at) and at <= child.in_force_until), default=None)
+    times = []
+    for row in child.rows:
+        at = row.key.scheduled_at
+        if not at or at > child.in_force_until or is_done(row):
+            continue
+        if is_edited or row.missed or row.skip_reason in reasons:
+            times.append(at)
+    return min(times, default=None)
