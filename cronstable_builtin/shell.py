@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 _TERMINATION_TIME: Final[Seconds] = 10.0
 """Seconds that it can take to terminate a command after its timeout."""
+_MAX_VALUE_BYTES: Final = 127 << 10
+"""Linux starts no process if the name and the value of one variable have more than 128 KiB."""
 _YACRON_VARIABLES: Final = re.compile(
     r"FAILED|FAIL_REASON|JOB_(NAME|COMMAND|SCHEDULE)|RETCODE|STD(OUT|ERR)(_TRUNCATED)?"
 )
@@ -137,8 +139,7 @@ def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
         kept = str(variables[stream] or "")
         values[stream.upper()] = kept
         values[f"{stream.upper()}_TRUNCATED"] = "1" if variables[f"{stream}_truncated"] else "0"
-    # No environment can hold a NUL.
-    return {f"CRONSTABLE_{key}": _format_value(value).replace("\0", "\ufffd") for key, value in values.items()}
+    return {f"CRONSTABLE_{key}": _format_value(value) for key, value in values.items()}
 
 
 def add_yacron_names(env: Mapping[str, str]) -> dict[str, str]:
@@ -148,4 +149,9 @@ def add_yacron_names(env: Mapping[str, str]) -> dict[str, str]:
 
 
 def _format_value(value: Json) -> str:
-    return "" if value is None else str(value)
+    """Return the text of a value, changed so that an environment can hold it."""
+    text = "" if value is None else str(value).replace("\0", "\ufffd")
+    data = text.encode("utf-8", "replace")
+    if len(data) <= _MAX_VALUE_BYTES:
+        return text
+    return data[:_MAX_VALUE_BYTES].decode("utf-8", "ignore") + " [...]"
