@@ -24,6 +24,7 @@ ARGUMENT_BY_HOOK: Final = {CHECK_CONFIG: "config", CHECK_JOBS: "jobs"}
 
 _Results: TypeAlias = list[list[Problem]]
 """The result of a hook call: one list for each validator."""
+_OnFailure: TypeAlias = Callable[[PluginInfo, BaseException], None]
 
 
 class Validators:
@@ -40,9 +41,11 @@ class Validators:
             manager.register(SimpleNamespace(check=mark(guard)))
         self._hook = manager.hook.check if validators else None
 
-    def run(self, subject: object) -> Iterator[tuple[PluginInfo, Problem]]:
-        """Yield the problems of a file or of all jobs, each with its plugin."""
-        owners = _Owners()
+    def run(
+        self, subject: object, on_failure: _OnFailure = lambda plugin, error: None
+    ) -> Iterator[tuple[PluginInfo, Problem]]:
+        """Yield the problems of a file or of all jobs, each with its plugin. ``on_failure`` gets each exception."""
+        owners = _Owners(on_failure)
         results: _Results = self._hook(subject=subject, owners=owners) if self._hook else []
         problems = [problem for result in results for problem in result]
         # A wrapper cannot remove a failure, because the configuration would go unchecked.
@@ -62,7 +65,8 @@ def iterate_result(result: object) -> Iterable[object]:
 class _Owners:
     """The plugin of each problem of one hook call."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_failure: _OnFailure) -> None:
+        self._on_failure = on_failure
         self.failures: list[Problem] = []
         # Holding the problem keeps its id from being used again.
         self._by_id: dict[int, tuple[PluginInfo, Problem]] = {}
@@ -85,6 +89,7 @@ class _Owners:
         try:
             yield
         except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
+            self._on_failure(plugin, error)
             failed = f"the check of plugin {plugin} failed: {format_error(error)}"
             hint = f"report it to the authors of {plugin.distribution}, or set {DISABLED_VARIABLE}={plugin.name}"
             self.failures.append(self.assign(plugin, Problem(path=(), message=failed, hint=hint)))

@@ -11,8 +11,9 @@ Install ``cronstable[testing]``, subclass a suite, and return a harness for your
             return MyHarness(tmp_path)    # five methods: store, record, delete, garble, outage
 
 Suites: ``lease_contract``, ``election_contract``, ``marks_contract``, ``claims_contract``, ``fault_contract``,
-``state_contract``, ``batch_contract``, ``runner_contract``, ``admission_contract`` and ``log_contract``. ``levels``
-checks that a backend runs the suites for its capabilities. To change a suite, start at its base class in ``kit.py``.
+``state_contract``, ``batch_contract``, ``runner_contract``, ``admission_contract``, ``log_contract``,
+``notifier_contract`` and ``validator_contract``. ``levels`` checks that a backend runs the suites for its capabilities.
+To change a suite, start at its base class in ``kit.py``.
 
 Tools that do not import pytest: ``clock`` (virtual time), ``host`` (a fake host), ``memory`` (the reference store),
 ``cas`` (ready-made harnesses), ``faults``, ``http_faults`` and ``proxy`` (fault injection), ``races`` (real threads),

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
 from cronstable.api import (
@@ -20,10 +18,11 @@ from cronstable.api import (
     RuleScope,
     Trigger,
 )
-from cronstable.config import format_findings, load
+from cronstable.config import format_findings
 from cronstable.plugin.manager import load_plugins
+from cronstable.testing._loading import LOADED_AT, load_texts
 
-NOW: Final = 1_798_761_600
+NOW: Final = LOADED_AT
 """The Unix time of each load and of a ``FakeView``: the start of 2027 in UTC."""
 
 
@@ -101,10 +100,7 @@ def load_rule(name: str, config: str) -> LoadedRule:
     plugins = load_plugins({})
     if name not in plugins.rules:
         raise ValueError("; ".join([f"no installed plugin provides the rule {name!r}", *plugins.list_warnings()]))
-    with TemporaryDirectory() as directory:
-        path = Path(directory, "cronstable.yaml")
-        path.write_text(config, encoding="utf-8")
-        result = load(str(path), plugins=plugins, environ={}, hostname="node", now=NOW)
+    result = load_texts(config, plugins, {})
     if result.config is None:
         raise ValueError(format_findings(result.findings))
     applied = {job: each for job, rules in result.config.rules.by_job.items() for each in rules if each.name == name}

@@ -1,0 +1,87 @@
+"""Loads configurations for the validator contract, and records the calls of one plugin's checks."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from copy import deepcopy
+from dataclasses import dataclass
+from typing import Any
+
+from msgspec import structs
+
+from cronstable.config.schema import compose
+from cronstable.config.validation.validate import Validator
+from cronstable.model.finding import Finding, Problem
+from cronstable.plugin.manager import PluginInfo, load_plugins
+from cronstable.plugin.validators import ARGUMENT_BY_HOOK, Validators
+from cronstable.testing._loading import explain_missing, load_texts
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """One call of a hook. ``before`` and ``after`` are copies of its argument, in the shape of a YAML document."""
+
+    before: dict[str, Any]
+    after: dict[str, Any]
+    problems: list[Problem]
+
+
+class WatchedPlugin:
+    """The installed plugin ``name``. ``calls`` are those of the last load, and ``rule`` is the whole schema."""
+
+    def __init__(self, name: str) -> None:
+        plugins = load_plugins({})
+        usable = (each for each in plugins.health if each.ok)
+        names = [each.plugin.name for each in usable if ARGUMENT_BY_HOOK.keys() & set(each.hooks)]
+        assert name in names, explain_missing("validator with the entry point", name, names, plugins)
+        self.calls: list[Call] = []
+        self.rule = Validator(compose(plugins)).rule
+        self._plugins = structs.replace(
+            plugins,
+            validators=_Recorder(plugins.validators, name, self.calls),
+            job_validators=_Recorder(plugins.job_validators, name, self.calls),
+        )
+
+    @property
+    def problems(self) -> list[Problem]:
+        """The plugin's problems in the last load."""
+        return [problem for call in self.calls for problem in call.problems]
+
+    def load(self, files: Mapping[str, str]) -> tuple[Finding, ...]:
+        """Validate the files offline. Return the findings of the plugin and of the host."""
+        self.calls.clear()
+        return load_texts(files, self._plugins, os.environ, offline=True).findings
+
+
+@dataclass(frozen=True, slots=True)
+class _Recorder:
+    """Takes the place of ``Validators``. It passes on only the problems of the plugin ``name``."""
+
+    real: Validators
+    name: str
+    calls: list[Call]
+
+    def run(self, subject: object) -> Iterator[tuple[PluginInfo, Problem]]:
+        before = _copy_as_document(subject)
+        found = [each for each in self.real.run(subject, self._fail) if each[0].name == self.name]
+        problems = [problem for _, problem in found]
+        for problem in problems:
+            # The loader would fail on these.
+            assert isinstance(problem.path, tuple), (
+                f"{problem}: write the path as a tuple, such as ('jobs', 0, 'name')."
+            )
+            assert isinstance(problem.message, str), f"{problem}: pass the message as text."
+        self.calls.append(Call(before, _copy_as_document(subject), problems))
+        return iter(found)
+
+    def _fail(self, plugin: PluginInfo, error: BaseException) -> None:
+        if plugin.name == self.name:
+            remedy = "Yield a Problem or nothing for this input, and change nothing in it"
+            raise AssertionError(f"The check raised {error!r}, which refuses the configuration. {remedy}.") from error
+
+
+def _copy_as_document(subject: Any) -> dict[str, Any]:
+    if isinstance(subject, Mapping):
+        return deepcopy({**subject, "jobs": list(subject.get("jobs", ()))})
+    return deepcopy({"jobs": [{**job.options.raw, "command": job.command} for job in subject]})

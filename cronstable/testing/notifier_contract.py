@@ -1,0 +1,237 @@
+"""The contract suite for a ``Notifier``. Return a ``NotifierHarness`` from the fixture ``harness``."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
+from dataclasses import KW_ONLY, dataclass, field
+
+import anyio
+
+from cronstable.api import ClosesIncidents, HasReceivers, Message, NotDelivered, Report, template_variables
+from cronstable.engine.reporting.descriptions import describe_error
+from cronstable.model.redaction import find_secret_sources
+from cronstable.testing._messages import EVALUATED, list_events, list_hostile, make_failure
+from cronstable.testing._receiver import SECRET, Mode, Receiver, serve_http
+from cronstable.testing._sender import JOB_SECRET, Attempt, Sender, open_sender
+from cronstable.testing.kit import AsyncContractKit
+
+
+@dataclass(frozen=True, slots=True)
+class NotifierHarness:
+    """The ``name`` of an installed notifier, and the YAML text of its ``section``. Write ``${SECRET}`` for each secret.
+
+    The kit's HTTP server gets each request of ``host.http``, whatever the URL. A notifier with its own HTTP client
+    needs the address ``http://${RECEIVER}`` in its section. For another protocol, see ``receive``.
+    ``answer``: the status and the body with which that server accepts a request.
+    ``ignores``: the events that the notifier leaves out on purpose, such as ``onSuccess`` or ``leader_change``.
+    ``has_statuses``: False if the receiver, such as a file or a command, cannot say whether a failure is temporary.
+    """
+
+    name: str
+    section: str
+    _: KW_ONLY
+    answer: tuple[int, bytes] = (200, b"{}")
+    ignores: Collection[str] = ()
+    has_statuses: bool = True
+    _receiver: Receiver = field(default_factory=Receiver, init=False, repr=False)
+
+    def receive(self, text: str) -> int:
+        """Call this with each message that reaches your own test server, or your stand-in for a client library.
+
+        Then act as the result says: accept the message at 200, defer it at 503, and refuse it at 403. Drop the
+        connection if the call raises ``ConnectionError``. It blocks to simulate a slow receiver, so an async stand-in
+        must call it through ``asyncio.to_thread``.
+        """
+        return self._receiver.receive(text)
+
+
+@asynccontextmanager
+async def _open(harness: NotifierHarness) -> AsyncIterator[Sender]:
+    harness._receiver.reset()  # A module may give one harness to all its tests.
+    with serve_http(harness._receiver, harness.answer) as address:
+        async with open_sender(harness.name, harness.section, harness._receiver, address) as sender:
+            yield sender
+
+
+async def _deliver(harness: NotifierHarness, sender: Sender, what: str, message: Message, remedy: str) -> str:
+    """Send a message that the receiver accepts, and return what has arrived. ``remedy`` is for an exception."""
+    attempt = await sender.send(message)
+    if attempt.error is not None:
+        raise AssertionError(f"send raised {attempt.error!r:.200} for {what}. {remedy}") from attempt.error
+    assert not sender.receiver.flaws, f"For {what}, {sender.receiver.flaws[0]}."
+    for answer in attempt.answers:
+        assert isinstance(answer, str | None), f"send returned {answer!r:.200}. Return a short text, or None."
+    event = template_variables(message)["event"]
+    assert sender.receiver.texts or event in harness.ignores, (
+        f"send returned, but {what} has not reached the kit's receiver. Return only after the delivery. "
+        f"If the notifier leaves this event out on purpose, add {event!r} to the harness's `ignores`."
+    )
+    return "\n".join(sender.receiver.texts)
+
+
+async def _deliver_first(harness: NotifierHarness, sender: Sender) -> None:
+    """Send an ordinary report, so that a wrong harness is not taken for a fault of the notifier."""
+    remedy = (
+        "If the notifier expects another response, set the harness's `answer`. "
+        "If it has its own HTTP client, give it the address http://${RECEIVER}."
+    )
+    await _deliver(harness, sender, "an ordinary report", make_failure(sender.job), remedy)
+
+
+async def _deliver_again(harness: NotifierHarness, sender: Sender) -> None:
+    remedy = "The host goes on using the notifier, so discard a connection whose call has failed or was cancelled."
+    await _deliver(harness, sender, "the second try of a report", make_failure(sender.job), remedy)
+
+
+def _check_failure(harness: NotifierHarness, attempt: Attempt, mode: Mode) -> None:
+    """Check that the notifier raised, and that the host will retry only if that can help."""
+    error, is_temporary = attempt.error, mode is not Mode.REFUSING
+    when = f"When the receiver {mode.value},"
+    remedy = f"Raise NotDelivered(reason, retry={is_temporary})."
+    if mode in (Mode.BUSY, Mode.REFUSING):
+        remedy += " For an HTTP response, check_delivery does that."
+    assert error is not None, f"{when} send returns, so the lost message counts as delivered. {remedy}"
+    if not isinstance(error, NotDelivered | OSError):
+        raise AssertionError(f"{when} send raises {error!r:.200}. The host logs only its type. {remedy}") from error
+    is_retried = isinstance(error, OSError) or error.retry
+    if harness.has_statuses:
+        effect = "retries in vain" if is_retried else "does not retry"
+        assert is_retried == is_temporary, f"{when} send raises {error!r:.200}, so the host {effect}. {remedy}"
+
+
+def _check_secrets(sender: Sender, attempt: Attempt) -> None:
+    error = "" if attempt.error is None else describe_error(attempt.error)
+    if SECRET in str(list(find_secret_sources(sender.job.options.raw))):
+        error = error.partition("\n")[0]  # The later lines may quote the receiver. The host masks this secret in them.
+    places = {"the error": error, "a result": str(attempt.answers), "the log": sender.log.getvalue()}
+    for place, text in places.items():
+        for line in text.splitlines():
+            assert SECRET not in line, (
+                f"The secret is in {place}: {line.replace(SECRET, '${SECRET}'):.300}\n"
+                "Name only the server and the status, and not the URL, the settings or the body of a response."
+            )
+
+
+class NotifierContract(AsyncContractKit, suite=True):
+    """The tests that every notifier must pass. They use real threads, processes and loopback connections."""
+
+    async def test_every_event_is_delivered(self, harness: NotifierHarness) -> None:
+        """A section can stand under each hook of a job, under ``alert`` and under ``notify``."""
+        remedy = "Only a Report has a job, and many fields can be None. template_variables(message) handles each kind."
+        async with _open(harness) as sender:
+            await _deliver_first(harness, sender)
+            for what, message in list_events(sender.job).items():
+                arrived = await _deliver(harness, sender, what, message, remedy)
+                if arrived and isinstance(message, Report):
+                    assert sender.job.name in arrived, f"The message for {what} lacks the job's name. Add the name."
+
+    async def test_hostile_text_is_delivered_as_text(self, harness: NotifierHarness) -> None:
+        """A job's output and the cause of a failure can hold any text."""
+        remedy = (
+            'Encode with errors="replace", send the bounded `short_message` of template_variables, '
+            "and keep such text out of headers, URLs, commands and format strings."
+        )
+        async with _open(harness) as sender:
+            await _deliver_first(harness, sender)
+            for what, message in list_hostile(sender.job).items():
+                arrived = await _deliver(harness, sender, what, message, remedy)
+                assert EVALUATED not in arrived, (
+                    f"The text of {what} was evaluated. Pass it as a variable, and not inside a template or a command."
+                )
+
+    async def test_the_environment_of_a_job_is_not_sent(self, harness: NotifierHarness) -> None:
+        """The host masks a job's output, but not its definition."""
+        async with _open(harness) as sender:
+            await _deliver_first(harness, sender)
+            assert JOB_SECRET not in "".join(sender.receiver.texts), (
+                "A password of the job has reached the receiver. Send chosen fields, without `environment` or options."
+            )
+
+    async def test_no_secret_is_in_an_error_a_result_or_the_log(self, harness: NotifierHarness) -> None:
+        """More people can read the log and ``cronstable status`` than the configuration."""
+        async with _open(harness) as sender:
+            section = sender.job.options.raw["onFailure"]
+            if list(find_secret_sources(section)):
+                assert SECRET in str(section), 'Write the secret in the harness\'s section as {value: "${SECRET}"}.'
+            for mode in (Mode.ACCEPTING, Mode.DROPPING, Mode.REFUSING, Mode.BUSY):
+                _check_secrets(sender, await sender.send(make_failure(sender.job), mode))
+
+    async def test_a_temporary_failure_can_be_retried(self, harness: NotifierHarness) -> None:
+        """The host sends a message again only after ``OSError`` or ``NotDelivered(retry=True)``."""
+        for mode in (Mode.BUSY, Mode.DROPPING):
+            async with _open(harness) as sender:
+                _check_failure(harness, await sender.send(make_failure(sender.job), mode), mode)
+                await _deliver_again(harness, sender)
+
+    async def test_a_refusal_is_told_and_not_retried(self, harness: NotifierHarness) -> None:
+        """The operator must learn of a wrong token, and a retry would only delay the next messages."""
+        async with _open(harness) as sender:
+            _check_failure(harness, await sender.send(make_failure(sender.job), Mode.REFUSING), Mode.REFUSING)
+
+    async def test_a_slow_receiver_does_not_block_the_daemon(self, harness: NotifierHarness) -> None:
+        """The event loop that runs ``send`` also starts the jobs and renews the lease."""
+        async with _open(harness) as sender:
+            await _deliver_first(harness, sender)
+            async with sender.send_into_silence() as attempt:
+                is_waiting = not (attempt.has_ended or sender.receiver.has_waited_in_vain)
+                sender.receiver.released.set()
+            assert is_waiting, (
+                "send has blocked the event loop, or has not waited for the answer. "
+                "Await host.http.request, or await host.threads.run for a blocking call."
+            )
+
+    async def test_a_timeout_can_be_retried(self, harness: NotifierHarness) -> None:
+        """The calls of ``host.http`` and ``host.threads`` raise ``TimeoutError`` if the receiver is silent."""
+        async with _open(harness) as sender:
+            await _deliver_first(harness, sender)
+            async with sender.send_into_silence() as attempt:
+                timeout = max(sender.calls.pending.values(), default=0)
+                for scope in sender.calls.pending:
+                    scope.cancel()
+                # The kit cannot shorten the timeout of the notifier's own client, which loses its connection instead.
+                sender.receiver.released.set()
+            assert timeout <= sender.time_limit, (
+                f"send waits for {timeout:g} s, but the host cancels it after {sender.time_limit:g} s. "
+                "Lower the timeout, or set `longest_send` on the notifier."
+            )
+            _check_failure(harness, attempt, Mode.SILENT)
+            _check_secrets(sender, attempt)
+
+    async def test_a_send_can_be_cancelled(self, harness: NotifierHarness) -> None:
+        """The host cancels ``send`` at its time limit and when the daemon stops."""
+        async with _open(harness) as sender:
+            await _deliver_first(harness, sender)
+            async with sender.send_into_silence() as attempt:
+                attempt.scope.cancel()
+            remedy = "Neither shield the call nor catch BaseException, and use host.threads.run for a blocking call."
+            assert not sender.receiver.has_waited_in_vain, f"send has gone on after it was cancelled. {remedy}"
+            assert attempt.scope.cancelled_caught, f"send has not passed its cancellation on. {remedy}"
+            await _deliver_again(harness, sender)
+
+    async def test_receivers_have_stable_ids(self, harness: NotifierHarness) -> None:
+        """This applies with ``HasReceivers``. The host keeps a queue for each ID, and may create the notifier anew."""
+        async with _open(harness) as sender:
+            first, second = sender.notifier, await sender.make()
+            if isinstance(first, HasReceivers) and isinstance(second, HasReceivers):
+                with anyio.fail_after(sender.time_limit):
+                    ids, later = await first.list_receivers(), await second.list_receivers()
+                assert sorted(ids) == sorted(set(later)), (
+                    f"list_receivers returned {ids} and then {later}. Return one digest for each distinct address."
+                )
+
+    async def test_an_incident_that_is_not_open_can_be_closed(self, harness: NotifierHarness) -> None:
+        """This applies with ``ClosesIncidents``. After a restart, the host does not know which incidents are open."""
+        async with _open(harness) as sender:
+            notifier = sender.notifier
+            assert sender.backend.closes_incidents == isinstance(notifier, ClosesIncidents), (
+                "Set `closes_incidents` if, and only if, the notifier has list_receivers, send_to and close_incident."
+            )
+            if isinstance(notifier, ClosesIncidents):
+                try:
+                    with anyio.fail_after(sender.time_limit):
+                        for receiver in await notifier.list_receivers():
+                            await notifier.close_incident(receiver, list_events(sender.job)["onSuccess"])
+                except Exception as error:
+                    remedy = "Derive the incident's key from the job's name, and do not remember it"
+                    raise AssertionError(f"close_incident raised {error!r}. {remedy}.") from error

@@ -1,0 +1,119 @@
+"""Each check of the notifier contract catches faults that are planted in the example, and names their remedy."""
+
+from pathlib import Path
+
+import pytest
+
+from cronstable.testing import _receiver
+from cronstable.testing.notifier_contract import NotifierContract, NotifierHarness
+from tests.unit.testing.planted_plugins import find_check, install, list_cases, read_failure
+
+EXAMPLE = Path(__file__).parents[3] / "example/plugin-notifier/src/cronstable_chat"
+SOURCE = "import anyio, asyncio, contextlib, httpx, jinja2, logging\n" + "".join(
+    (EXAMPLE / name).read_text().replace("cronstable_chat.notifier", "planted")
+    for name in ("__init__.py", "notifier.py")
+)
+SECTION = '{room: "http://${RECEIVER}/", token: {value: "${SECRET}"}}'
+
+BODY = 'json.dumps({"text": text}).encode()'
+POST = 'answer = await http.request("POST", self._room, headers=headers, content=body, timeout=10)'
+JUDGE = "api.check_delivery("
+BLOCKING = "httpx.post(self._room, content=body, verify=False, timeout=None).status_code"
+
+
+def before(place, *lines):
+    return {place: "\n        ".join([*lines, place])}
+
+
+def catch(kind, action):
+    return {POST: f"try: {POST}\n        except {kind}: {action}"}
+
+
+def add_receivers(ids, close=None):
+    methods = f"async def list_receivers(self): return {ids}\n    async def send_to(self, _, m): await self.send(m)\n"
+    if close:
+        methods += f"    async def close_incident(self, _, message): {close}\n"
+    return {"async def send(": f"{methods}    async def send("}
+
+
+CLOSES = {"schema=SCHEMA": "schema=SCHEMA, closes_incidents=True"}
+FAULTS = [
+    ("every_event", before(POST, "message.job"), "for a LeaderChange. Only a Report has a job"),
+    ("every_event", before(POST, "variables['stderr'].strip()"), "without captured output"),
+    ("every_event", before(POST, "if variables['success']: return"), "add 'onSuccess' to the harness's `ignores`"),
+    ("every_event", {BODY: "b'{}'"}, "lacks the job's name"),
+    ("every_event", before(JUDGE, "return answer"), "Return a short text"),
+    ("every_event", before(JUDGE, "json.loads(answer.content)['ok']"), "set the harness's `answer`"),
+    ("every_event", before("self._host = host", "asyncio.get_running_loop()"), "connect in `send`"),
+    ("every_event", {"schema=SCHEMA": "schema=SCHEMA, parse=lambda _: None"}, "Give the section a recipient"),
+    ("every_event", {'name="chat"': 'name="talk"'}, "Correct the name in the harness"),
+    ("every_event", {"https?": "https"}, "Correct the harness's section"),
+    ("hostile", {BODY: """('{"a": "%s"}' % " ".join(text.split())).encode()"""}, "not valid JSON"),
+    ("hostile", {BODY: "json.dumps(text, ensure_ascii=False).encode()"}, "a file name that is not UTF-8"),
+    ("hostile", {"application/json": "application/x-www-form-urlencoded"}, "urlencode"),
+    ("hostile", before(POST, "text.format()"), "format fields"),
+    ("hostile", before(POST, "headers['Title'] = variables['subject']"), "in the job's name"),
+    ("hostile", before("body =", "if '{{' in text: text = jinja2.Template(text).render()"), "was evaluated"),
+    ("environment", {BODY: "json.dumps(variables).encode()"}, "Send chosen fields"),
+    ("no_secret", {"{answer.status}": "{answer.content}"}, "The secret is in the error"),
+    ("no_secret", before(POST, "self._host.log.debug('%s', headers)"), "The secret is in the log"),
+    ("no_secret", before(POST, "logging.getLogger('sdk').debug(token)"), "The secret is in the log: sdk"),
+    ("no_secret", before(JUDGE, "return token"), "The secret is in a result"),
+    ("no_secret", add_receivers("[self._token.value]"), "The secret is in a result"),
+    ("temporary", before(JUDGE, "return"), "counts as delivered"),
+    ("temporary", catch("OSError", "return"), "drops the connection, send returns"),
+    ("temporary", before(JUDGE, "raise api.NotDelivered('no')"), "does not retry"),
+    ("temporary", before(POST, "if hasattr(self, 'sent'): return", "self.sent = True"), "second try"),
+    ("refusal", before(JUDGE, "raise OSError"), "retries in vain"),
+    ("refusal", before(JUDGE, "raise ValueError"), "logs only its type"),
+    ("timeout", catch("TimeoutError", "return"), "counts as delivered"),
+    ("timeout", catch("TimeoutError", "raise OSError(token)"), "The secret is in the error"),
+    ("timeout", {"timeout=10": "timeout=600"}, "set `longest_send`"),
+    ("slow", {POST: f"answer = api.HttpResponse({BLOCKING}, {{}}, b'')"}, "blocked the event loop"),
+    ("cancelled", catch("BaseException", "raise OSError"), "has not passed its cancellation on"),
+    ("cancelled", {POST: f"with anyio.CancelScope(shield=True): {POST}"}, "Neither shield"),
+    ("cancelled", catch("BaseException", "del self._room; raise"), "discard a connection"),
+    ("stable_ids", add_receivers("[str(id(self))]"), "one digest for each"),
+    ("stable_ids", add_receivers("['a', 'a']"), "one digest for each"),
+    ("incident", add_receivers("['a']", close="pass"), "Set `closes_incidents`"),
+    ("incident", CLOSES, "Set `closes_incidents`"),
+    ("incident", add_receivers("['a']", close="{}[message.job.name]") | CLOSES, "do not remember it"),
+]
+
+
+def plant(monkeypatch, changes):
+    source = SOURCE
+    for old, new in changes.items():
+        assert source.count(old) == 1, old
+        source = source.replace(old, new)
+    install(monkeypatch, source)
+
+
+@pytest.mark.release
+class TestPager(NotifierContract):
+    """The example passes too if it leaves out an event, and demands a certain answer."""
+
+    @pytest.fixture
+    def harness(self, monkeypatch):
+        changes = before(POST, "if variables['event'] == 'onSuccess': return")
+        changes |= before(JUDGE, "assert answer.status > 400 or (answer.status, answer.content) == (202, b'ok')")
+        plant(monkeypatch, changes | add_receivers("['a', 'b']", close="pass") | CLOSES)
+        return NotifierHarness("chat", SECTION, answer=(202, b"ok"), ignores={"onSuccess"})
+
+
+@pytest.mark.parametrize(("check", "changes", "remedy"), list_cases(FAULTS))
+def test_a_planted_fault_is_caught(monkeypatch, check, changes, remedy):
+    plant(monkeypatch, changes)
+    if remedy in ("blocked the event loop", "Neither shield"):  # These hang until the receiver gives up.
+        monkeypatch.setattr(_receiver, "LONGEST_SILENCE", 0.2)
+    assert remedy in read_failure(NotifierContract, check, NotifierHarness("chat", SECTION))
+
+
+def test_each_check_has_a_planted_fault():
+    assert {find_check(NotifierContract, fault[0]) for fault in FAULTS} == set(NotifierContract.kit_tests())
+
+
+def test_a_harness_must_use_the_secret_of_the_kit(monkeypatch):
+    plant(monkeypatch, {})
+    harness = NotifierHarness("chat", SECTION.replace("${SECRET}", "sesame"))
+    assert "Write the secret" in read_failure(NotifierContract, "no_secret", harness)
