@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
-from dataclasses import KW_ONLY, dataclass, field
 
 import anyio
 
@@ -17,7 +16,6 @@ from cronstable.testing._sender import JOB_SECRET, Attempt, Sender, open_sender
 from cronstable.testing.kit import AsyncContractKit
 
 
-@dataclass(frozen=True, slots=True)
 class NotifierHarness:
     """The ``name`` of an installed notifier, and the YAML text of its ``section``. Write ``${SECRET}`` for each secret.
 
@@ -28,13 +26,21 @@ class NotifierHarness:
     ``has_statuses``: False if the receiver, such as a file or a command, cannot say whether a failure is temporary.
     """
 
-    name: str
-    section: str
-    _: KW_ONLY
-    answer: tuple[int, bytes] = (200, b"{}")
-    ignores: Collection[str] = ()
-    has_statuses: bool = True
-    _receiver: Receiver = field(default_factory=Receiver, init=False, repr=False)
+    def __init__(
+        self,
+        name: str,
+        section: str,
+        *,
+        answer: tuple[int, bytes] = (200, b"{}"),
+        ignores: Collection[str] = (),
+        has_statuses: bool = True,
+    ) -> None:
+        self._name = name
+        self._section = section
+        self._answer = answer
+        self._ignores = ignores
+        self._has_statuses = has_statuses
+        self._receiver = Receiver()
 
     def receive(self, text: str) -> int:
         """Call this with each message that reaches your own test server, or your stand-in for a client library.
@@ -49,8 +55,8 @@ class NotifierHarness:
 @asynccontextmanager
 async def _open(harness: NotifierHarness) -> AsyncIterator[Sender]:
     harness._receiver.reset()  # A module may give one harness to all its tests.
-    with serve_http(harness._receiver, harness.answer) as address:
-        async with open_sender(harness.name, harness.section, harness._receiver, address) as sender:
+    with serve_http(harness._receiver, harness._answer) as address:
+        async with open_sender(harness._name, harness._section, harness._receiver, address) as sender:
             yield sender
 
 
@@ -63,7 +69,7 @@ async def _deliver(harness: NotifierHarness, sender: Sender, what: str, message:
     for answer in attempt.answers:
         assert isinstance(answer, str | None), f"send returned {answer!r:.200}. Return a short text, or None."
     event = template_variables(message)["event"]
-    assert sender.receiver.texts or event in harness.ignores, (
+    assert sender.receiver.texts or event in harness._ignores, (
         f"send returned, but {what} has not reached the kit's receiver. Return only after the delivery. "
         f"If the notifier leaves this event out on purpose, add {event!r} to the harness's `ignores`."
     )
@@ -95,7 +101,7 @@ def _check_failure(harness: NotifierHarness, attempt: Attempt, mode: Mode) -> No
     if not isinstance(error, NotDelivered | OSError):
         raise AssertionError(f"{when} send raises {error!r:.200}. The host logs only its type. {remedy}") from error
     is_retried = isinstance(error, OSError) or error.retry
-    if harness.has_statuses:
+    if harness._has_statuses:
         effect = "retries in vain" if is_retried else "does not retry"
         assert is_retried == is_temporary, f"{when} send raises {error!r:.200}, so the host {effect}. {remedy}"
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -18,10 +19,19 @@ REPO = Path(__file__).parents[2]
 
 
 @pytest.fixture(scope="module")
-def installed(tmp_path_factory):
+def copies(tmp_path_factory):
+    """A directory outside the repository with a copy of each example."""
+    directory = tmp_path_factory.mktemp("copies")
+    for name in ("plugin-lease", "plugin-state", "plugin-notifier", "plugin-extras"):
+        shutil.copytree(REPO / "example" / name, directory / name)
+    return directory
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory, copies):
     """A directory into which the examples were installed from their wheels."""
     target = tmp_path_factory.mktemp("site")
-    examples = [REPO / "example" / name for name in ("plugin-lease", "plugin-state", "plugin-extras")]
+    examples = sorted(copies.iterdir())
     options = ["--quiet", "--disable-pip-version-check", "--no-index", "--no-deps", "--no-build-isolation"]
     command = [sys.executable, "-m", "pip", "install", *options, "--target", target, *examples]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE, check=False)
@@ -45,8 +55,8 @@ def cronstable(environ, *arguments):
     )
 
 
-def test_the_example_stores_pass_the_contract_kit(environ):
-    done = run_pytest(REPO, "example/plugin-lease/tests", "example/plugin-state/tests", environ=environ)
+def test_copies_of_the_examples_pass_the_contract_kit(environ, copies):
+    done = run_pytest(copies, environ=environ)
     assert done.returncode == 0, done.stdout
     assert " passed" in done.stdout
     assert "skipped" not in done.stdout
@@ -55,7 +65,7 @@ def test_the_example_stores_pass_the_contract_kit(environ):
 def test_the_examples_are_listed_with_their_distribution(environ):
     done = cronstable(environ, "plugins", "--json")
     found: dict[str, dict[str, Any]] = {entry["name"]: entry for entry in json.loads(done.stdout)}
-    for name in ("sqlite", "sqlite-state", "extras"):
+    for name in ("sqlite", "sqlite-state", "chat", "extras"):
         assert found[name]["ok"], found[name]["error"]
         assert found[name]["distribution"] == f"cronstable-{name}"
 

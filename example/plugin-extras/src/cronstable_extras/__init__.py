@@ -1,4 +1,4 @@
-"""Hooks for a job key, a check, a service, a notifier and a command. The other modules load on demand."""
+"""Hooks for a job key, two checks, a service, a notifier and a command. The other modules load on demand."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from cronstable.api import (
     CliCommand,
     ConfigFragment,
+    Job,
     Json,
     NotifierBackend,
     Problem,
@@ -42,6 +43,16 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
                     severity=Severity.ADVISORY,
                     hint="add `team`, or set it once under defaults",
                 )
+
+
+@hookimpl(optionalhook=True)  # Hosts before 2.8 lack this hook.
+def cronstable_check_jobs(jobs: Sequence[Job]) -> Iterable[Problem]:
+    """Warn about a crontab line that was left behind when its job moved to YAML."""
+    moved = {job.command: job.name for job in jobs if not job.options.from_crontab}
+    for i, job in enumerate(jobs):
+        if job.options.from_crontab and job.command in moved:
+            message = f"job `{moved[job.command]}` has the same command"
+            yield Problem(("jobs", i, "command"), message, Severity.ADVISORY, hint="remove one of the two")
 
 
 @hookimpl

@@ -1,0 +1,18 @@
+"""Runs the contract kit against both checks."""
+
+import pytest
+
+from cronstable.testing.validator_contract import ValidatorContract, ValidatorHarness
+
+JOBS = """
+jobs:
+  - {name: bill, command: ./bill, schedule: "@daily", team: billing}
+  - {name: clean, command: ./clean, schedule: "@daily"}  # problem: no team
+"""
+CRONTAB = "@daily ./bill  # problem: same command\n"
+
+
+class TestChecks(ValidatorContract):
+    @pytest.fixture
+    def harness(self):
+        return ValidatorHarness("extras", {"jobs.yaml": JOBS, "old.crontab": CRONTAB})
