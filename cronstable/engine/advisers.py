@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct, field
 from msgspec.structs import fields
 
+from cronstable.engine.occurrences.dates import RunDate, compute_date
 from cronstable.model.account import Series
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision
@@ -106,6 +107,14 @@ class RetryAdviser(Adviser):
         return False
 
 
+class DateAdviser(Adviser):
+    """Knows the date that an occurrence had before an edit of its job."""
+
+    async def choose(self, job: Job, key: RunKey, at: EpochSeconds) -> RunDate:
+        """Return the date of the run ``key``, which is about to start for the time ``at``."""
+        return compute_date(job.schedule, at)
+
+
 class StreamAdviser(Adviser):
     """Knows the runs that cannot write to the daemon's stdout or stderr."""
 
@@ -130,6 +139,7 @@ class Advisers(Struct):
     undone: UndoneAdviser = field(default_factory=UndoneAdviser)
     results: ResultAdviser = field(default_factory=ResultAdviser)
     retries: RetryAdviser = field(default_factory=RetryAdviser)
+    dates: DateAdviser = field(default_factory=DateAdviser)
     streams: StreamAdviser = field(default_factory=StreamAdviser)
     commands: CommandAdviser = field(default_factory=CommandAdviser)
 

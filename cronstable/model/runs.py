@@ -128,6 +128,8 @@ class RunKey:
     ``run_id`` is unique. ``scheduled_at`` is None for manual and @reboot runs. ``attempt`` counts from 0.
     ``requested_for`` is the scheduled time that the caller of a manual start gave. It never affects the job's schedule.
     ``params`` and ``started_by`` are that caller's parameters and label. Retries keep all three.
+    ``scheduled_date`` and ``timezone`` are the date and the zone that the run has got for its time. They are None
+    before its start, without a time, and in a row that lacks them, such as a skip or a row from before 2.8.
     """
 
     run_id: str
@@ -138,6 +140,8 @@ class RunKey:
     requested_for: EpochSeconds | None = None
     params: Params = ()
     started_by: str | None = field(default=None, compare=False)
+    scheduled_date: str | None = field(default=None, compare=False, repr=False)
+    timezone: str | None = field(default=None, compare=False, repr=False)
 
     @property
     def nominal_time(self) -> EpochSeconds | None:

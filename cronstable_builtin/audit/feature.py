@@ -141,6 +141,11 @@ class AuditFeature:
             clock=core.clock,
         )
 
+    @property
+    def versions(self) -> JobVersions:
+        """The definitions that the jobs have had."""
+        return self._versions
+
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
         return [self.undone_list, self._drops, self._rollbacks, self._stored_order]

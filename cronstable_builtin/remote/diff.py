@@ -27,7 +27,7 @@ from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, Job
 from cronstable_builtin.audit.rules.undone import list_counted
 from cronstable_builtin.audit.rules.versions import WORK_KEYS
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
-from cronstable_builtin.remote.diff_moves import explain_move
+from cronstable_builtin.remote.diff_moves import explain_move, explain_new_date
 from cronstable_builtin.remote.diff_renames import (
     Successors,
     find_successors,
@@ -109,7 +109,8 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
 
     A warning names each pending retry that the edit would end, each history that it would hide, the work that it would
     leave not done, and each new job that lacks the alerts of the others. It also names the date to which a moved
-    schedule gives two runs or none, if the job has `onMissed: run-all`.
+    schedule gives two runs or none, if the job has `onMissed: run-all`, and each job whose next run gets another date
+    from a new time zone.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
@@ -195,17 +196,21 @@ def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]
 
 
 def _list_moves(node: NodeClient, running: DefinitionsJson, config: Config, difference: Difference) -> Iterator[str]:
-    """Yield a warning for each job that needs each occurrence, if its new schedule adds or drops one."""
+    """Yield a warning for each new date of a next run, and for each needed occurrence that is added or dropped."""
     jobs = {job.name: job for job in config.jobs}
     counted, read_now = set(list_counted(jobs, config.rules)), cache(partial(read_node_time, node))
     new_names = {name: name for name in _list_moved(difference)} | difference.successors.renamed
     for row in to_rows(running.get("jobs")):
         keys, name = to_mapping(row.get("keys")), new_names.get(str(row.get("name")), "")
-        if name in counted and keys.get("enabled") is not False:
-            used = decode_as(list[str], keys.get("except")) or ()
-            old = read_old_schedule(row).with_calendars([each for each in config.calendars if each.name in used])
-            if text := explain_move(old, jobs[name].schedule, int(read_now())):
-                yield f"{name}: {text}"
+        if name not in jobs or keys.get("enabled") is False:
+            continue
+        used = decode_as(list[str], keys.get("except")) or ()
+        old = read_old_schedule(row).with_calendars([each for each in config.calendars if each.name in used])
+        job, now = jobs[name], int(read_now())
+        if name in counted and (text := explain_move(old, job.schedule, now)):
+            yield f"{name}: {text}"
+        if job.options.enabled and (text := explain_new_date(old, job.schedule, now)):
+            yield f"{name}: {text}"
 
 
 def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Finds the day, week or month to which a moved schedule gives a run too many or too few."""
+"""Finds the day, week or month to which a moved schedule gives a run too many or too few, or another date."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from datetime import date, datetime, time, timedelta
 
 from cronstable.cron.counting import count_occurrences
 from cronstable.cron.expression import Schedule
+from cronstable.engine.occurrences.dates import compute_date
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.printable import format_count
 
@@ -28,6 +29,17 @@ def explain_move(old: Schedule, new: Schedule, now: EpochSeconds) -> str | None:
                 remedy = f"deploy it just after {later.isoformat()}, or settle that by hand"
                 return f"if deployed now, the new schedule gives {name} {count} instead of {past + dropped}; {remedy}"
     return None
+
+
+def explain_new_date(old: Schedule, new: Schedule, now: EpochSeconds) -> str | None:
+    """Return a warning if a new time zone gives the next run another date."""
+    before, after = (compute_date(each, each.next_after(now)) for each in (old, new))
+    if not (before.day and after.day):
+        return None
+    if before.zone == after.zone or before.day == after.day:
+        return None
+    change = f"from {before.day} ({before.zone}) to {after.day} ({after.zone})"
+    return f"if deployed now, the new time zone changes the date of the next run {change}; past runs keep their dates"
 
 
 def _list_periods(today: date) -> Iterator[tuple[str, date, date]]:

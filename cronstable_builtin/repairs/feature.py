@@ -10,6 +10,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.repairs.confirming import Confirming
+from cronstable_builtin.repairs.date_finder import DateFinder
 from cronstable_builtin.repairs.dismiss_commands import DismissCommands
 from cronstable_builtin.repairs.endings import Endings
 from cronstable_builtin.repairs.late_successes import LateSuccesses
@@ -25,6 +26,15 @@ class RepairsFeature:
     def __init__(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
         standings = Standings(
             current=core.current, histories=audit.cluster_histories, undone=audit.undone_list, clock=core.clock
+        )
+        self._dates = DateFinder(
+            current=core.current,
+            scopes=core.job_scopes,
+            recent=core.recent_runs,
+            replica=view.replica,
+            versions=audit.versions,
+            standings=standings,
+            log=core.log,
         )
         endings = Endings(
             current=core.current,
@@ -50,6 +60,7 @@ class RepairsFeature:
             runs=view.shared_runs,
             host=core.daemon_host,
             standings=standings,
+            dates=self._dates,
             status_exchange=view.status_exchange,
             calls=view.leader_calls,
             clock=core.clock,
@@ -63,6 +74,7 @@ class RepairsFeature:
             retries=core.retries,
             repairs=self.repairs,
             standings=standings,
+            dates=self._dates,
             history=core.run_history,
             undone=audit.undone_list,
             dispatcher=core.dispatcher,
@@ -128,4 +140,4 @@ class RepairsFeature:
 
     @feature_hook
     def list_advisers(self) -> list[Adviser]:
-        return [self.repairs]
+        return [self.repairs, self._dates]

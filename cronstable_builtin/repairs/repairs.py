@@ -34,6 +34,7 @@ from cronstable.plugin.contract.host import Host
 from cronstable.plugin.judging import make_judge
 from cronstable_builtin.cluster_view.statuses.leader_calls import ANSWER_TIMEOUT, LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.repairs.date_finder import DateFinder
 from cronstable_builtin.repairs.endings import Endings, explain_skip
 from cronstable_builtin.repairs.rules.repairs import (
     STORE_AWAY,
@@ -42,8 +43,7 @@ from cronstable_builtin.repairs.rules.repairs import (
     UnfinishedWork,
     WorkFacts,
     add_series,
-    explain_dismissed,
-    explain_interrupted,
+    explain_need_for_force,
     explain_no_repair,
     explain_repeat,
     explain_retrying,
@@ -87,6 +87,7 @@ class Repairs(RunObserver, RetryAdviser):
     _runs: ClusterRuns
     _host: Host
     _standings: Standings
+    _dates: DateFinder
     _status_exchange: StatusExchange
     _calls: LeaderCalls
     _clock: Clock
@@ -125,7 +126,7 @@ class Repairs(RunObserver, RetryAdviser):
             return Refused(refusal, admission="wait")
         if command.once and (refusal := explain_repeat(found)):
             return Refused(refusal, repeats=True)
-        if not command.force and (refusal := explain_dismissed(found) or explain_interrupted(found)):
+        if not command.force and (refusal := explain_need_for_force(found)):
             return Refused(refusal, admission="skip")
         if found.has_retry:
             self._with_retry.add(run_id)
@@ -145,7 +146,10 @@ class Repairs(RunObserver, RetryAdviser):
             series = None if found.unchecked == STORE_AWAY else await self._standings.judge(job.name, at)
         except TimeoutError:
             return replace(found, unchecked="whether that time was dismissed, because the daemon is too busy")
-        return found if series is None else add_series(job, found, series, is_named=is_named)
+        if series is None:
+            return found
+        found = replace(found, date_doubt=await self._dates.explain_doubt(job, at))
+        return add_series(job, found, series, is_named=is_named)
 
     def _hold(self, job: Job, request: AskHold) -> None:
         self._holds[request.run_id] = request

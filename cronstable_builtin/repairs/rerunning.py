@@ -35,6 +35,7 @@ from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
+from cronstable_builtin.repairs.date_finder import DateFinder
 from cronstable_builtin.repairs.endings import Endings, OccurrenceEnd
 from cronstable_builtin.repairs.planned_reruns import (
     PlannedRerun,
@@ -92,7 +93,7 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
     reruns: tuple[Rerun, ...] = ()
     refusal: str | None = None
     is_temporary: bool = False
-    needs_force: bool = False  # the request would be accepted with ``force``
+    needs_force: bool = False  # it has or may have succeeded, and the request would be accepted with ``force``
     spared: tuple[Rerun, ...] = ()
 
 
@@ -108,6 +109,7 @@ class Rerunning:
     _retries: Retries
     _repairs: Repairs
     _standings: Standings
+    _dates: DateFinder
     _history: RunHistory
     _undone: UndoneList
     _dispatcher: Dispatcher
@@ -169,7 +171,17 @@ class Rerunning:
             raise OSError("the leader has changed")
         planned = [mark_if_newer(each, histories[each.job.name], histories[job.name]) for each in planned]
         repeated, spared = split_spared(planned, found, self._current.config.rules, force=request.force)
-        return self._check(repeated, spared, force=request.force)
+        plan = self._check(repeated, spared, force=request.force)
+        return plan if request.force or plan.refusal else await self._check_dates(plan, repeated)
+
+    async def _check_dates(self, plan: RerunPlan, repeated: Sequence[PlannedRerun]) -> RerunPlan:
+        """Return the plan, with a refusal if an occurrence may get another date than it had."""
+        for each in repeated:
+            if doubt := await self._dates.explain_doubt(each.job, each.rerun.scheduled_at):
+                refusal = f"{doubt}; force the rerun (--force) if that date is right, or restore the old zone first"
+                # With ``needs_force``, clients would replace the text by "may have succeeded".
+                return RerunPlan(plan.reruns, refusal, spared=plan.spared)
+        return plan
 
     async def _read(self, jobs: Mapping[str, Job], names: Sequence[str], since: EpochSeconds) -> dict[str, JobHistory]:
         found = await self._standings.read(names, since)

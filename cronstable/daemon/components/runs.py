@@ -174,6 +174,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         tasks=parts.run_tasks,
         current=parts.current,
         gate=parts.gate,
+        advisers=parts.advisers,
         active=parts.active_runs,
         slots=parts.slots,
         execute=runners.execute,

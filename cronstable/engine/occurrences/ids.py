@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import hashlib
-from datetime import UTC, datetime, time, timedelta
+from datetime import UTC, datetime
 from functools import lru_cache
 
-from cronstable.cron.expression import ClockMark, Schedule
-from cronstable.cron.lint import get_zone_name
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import RunKey
 
@@ -31,19 +29,6 @@ def format_scheduled_at(scheduled_at: EpochSeconds | None) -> str:
     if scheduled_at is None:
         return ""
     return datetime.fromtimestamp(scheduled_at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-
-def build_date_env(schedule: Schedule, scheduled_at: EpochSeconds | None) -> dict[str, str]:
-    """Return the variables for a run's date and time zone. The date is empty if the run has no scheduled time."""
-    day = ""
-    if scheduled_at is not None:
-        local = datetime.fromtimestamp(scheduled_at, schedule.zone)
-        is_due_at_midnight = local.time() == time.min and schedule.next_after(scheduled_at - 1) == scheduled_at
-        if is_due_at_midnight and schedule.mark_at(scheduled_at) is ClockMark.MOVED:
-            # The clocks have skipped the last hour of a day, as in Greenland. The occurrence belongs to that day.
-            local -= timedelta(days=1)
-        day = local.date().isoformat()
-    return {"CRONSTABLE_SCHEDULED_DATE": day, "CRONSTABLE_TIMEZONE": get_zone_name(schedule)}
 
 
 def build_occurrence_env(

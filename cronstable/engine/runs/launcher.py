@@ -15,6 +15,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRun, ActiveRuns
 from cronstable.engine.journal.journal import Journal
@@ -103,6 +104,7 @@ class Launcher:
     _tasks: TaskGroup
     _current: Current
     _gate: Gate
+    _advisers: Advisers
     _active: ActiveRuns
     _slots: Slots
     _execute: Execute
@@ -174,6 +176,7 @@ class Launcher:
         try:
             if active.ahead:
                 await (self._replace(active) if replaces else self._wait_in_queue(active))
+            await self._add_date(active)
             if self._slots.is_needed(job):
                 await self._enter_slot(active)
             request = self._make_request(active, claim)
@@ -258,6 +261,13 @@ class Launcher:
                 await other.wait_finished()
             return
         raise Denied(_skip_as_forbidden("the run to be replaced did not end in time"))
+
+    async def _add_date(self, active: ActiveRun) -> None:
+        """Put the run's date into its key, so that its variables, its run list and its row all have it."""
+        if (at := active.key.nominal_time) is None:
+            return
+        date = await self._advisers.dates.choose(active.job, active.key, at)
+        active.key = replace(active.key, scheduled_date=date.day, timezone=date.zone)
 
     async def _enter_slot(self, active: ActiveRun) -> None:
         refusal: Decision | None = None

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from cronstable.config.envfile import read_env_file
 from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.occurrences.ids import build_date_env
+from cronstable.engine.occurrences.dates import compute_date, get_date
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, JobOptions
 from cronstable.plugin.contract.system import Threads
@@ -32,7 +32,8 @@ def needs_lookups(options: JobOptions) -> bool:
 
 def add_date(environ: Mapping[str, str], request: RunRequest) -> dict[str, str]:
     """Add the run's date and time zone to ``environ``. Values that the user has set there are kept."""
-    dated = build_date_env(request.job.schedule, request.key.nominal_time)
+    date = get_date(request.key) or compute_date(request.job.schedule, request.key.nominal_time)
+    dated = {"CRONSTABLE_SCHEDULED_DATE": date.day, "CRONSTABLE_TIMEZONE": date.zone}
     # A job may have started this daemon. All runs would then keep that job's date.
     return {**environ, **dated} if "CRONSTABLE_RUN_ID" in environ else {**dated, **environ}
 

@@ -63,6 +63,11 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
         return self.former_name or self.job
 
     @property
+    def zone(self) -> str:
+        """The name of the schedule's time zone, which ``identify_schedule`` puts last. It is empty if unknown."""
+        return self.schedule.rpartition("|")[2]
+
+    @property
     def repairs_paused_after(self) -> float:
         """The time after which the skips of a pause are to repair. So a new key revives no old pause."""
         return self.since if self.repairs_paused else math.inf
@@ -246,6 +251,18 @@ class VersionIndex:
     def list_former(self, job: str) -> Sequence[JobVersion]:
         """Return a job's former versions, oldest first."""
         return self._former.get(job, ())
+
+    def list_all(self, job: str) -> Sequence[JobVersion]:
+        """Return a job's former versions and its present one, oldest first."""
+        former = self.list_former(job)
+        return [*former, self._present[job]] if job in self._present else former
+
+    def find_at(self, job: str, at: EpochSeconds) -> JobVersion | None:
+        """Return the version that a job had at a time, if that is known."""
+        for each in self.list_all(job):
+            if each.since < at <= (each.until or math.inf):
+                return each
+        return None
 
     def list_removed(self, names: Container[str]) -> list[JobVersion]:
         """Return the last version of each job that is not among the configured ``names``."""

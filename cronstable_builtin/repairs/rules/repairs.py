@@ -52,7 +52,7 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
     ``has_retry``: a retry waits. ``is_retrying``: one is active. ``is_open``: another run waits or is active.
     ``success``: the id of the run that has done the work. ``skip``: why an admission rule has skipped it.
     ``unchecked``: what could not be found out, and why. ``interrupted``: the id of a run that may have done the work.
-    ``dismissal``: how an operator has given the work up.
+    ``dismissal``: how an operator has given the work up. ``date_doubt``: why the run may get a wrong date.
     """
 
     at: EpochSeconds | None
@@ -64,6 +64,7 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
     unchecked: str | None = None
     interrupted: str | None = None
     dismissal: str | None = None
+    date_doubt: str | None = None
 
     def merge(self, own: WorkFacts) -> WorkFacts:
         """Add to the leader's facts what only the asking node may know, which are its own runs."""
@@ -130,6 +131,15 @@ def add_series(job: Job, found: WorkFacts, series: Series, *, is_named: bool) ->
     return replace(found, interrupted=found.interrupted or series.row.key.run_id) if is_doubtful else found
 
 
+def explain_need_for_force(found: WorkFacts) -> str | None:
+    """Return the refusal of a manual run that the operator has to check first, or None."""
+    if refusal := explain_dismissed(found) or explain_interrupted(found):
+        return refusal
+    if found.date_doubt is None:
+        return None
+    return f"not started: {found.date_doubt}; if that date is right, use `cronstable run --force` for that time"
+
+
 def explain_dismissed(found: WorkFacts) -> str | None:
     """Return the refusal of a manual run for a time that was given up, or None."""
     if found.dismissal is None:
@@ -171,6 +181,8 @@ def list_warnings(request: AskHold, found: WorkFacts, *, is_parent: bool) -> Ite
         yield f"{_name(found)} was skipped ({found.skip}), and a manual run does not check its parents"
     if is_parent and request.at is not None and not (found.has_retry or found.is_retrying or found.is_open):
         yield "the job's children do not follow a manual run; `cronstable rerun` repeats a job with its children"
+    if found.date_doubt is not None:
+        yield found.date_doubt
     if found.unchecked is not None:
         yield f"it was not checked {found.unchecked}"
 

@@ -107,6 +107,8 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "runId": record.key.run_id,
         "scheduledAt": record.key.scheduled_at,
         "requestedFor": record.key.requested_for,
+        "date": record.key.scheduled_date,
+        "zone": record.key.timezone,
         "attempt": record.key.attempt,
         "trigger": record.key.trigger.value,
         "node": record.node or node,
@@ -155,6 +157,8 @@ class _StoredRun(Struct, rename="camel"):
     run_id: str = ""
     scheduled_at: _Whole | None = None
     requested_for: int | None = None
+    date: str | None = None
+    zone: str | None = None
     attempt: _Whole = 0
     trigger: Trigger = Trigger.SCHEDULE
     exit_code: _Whole | None = None
@@ -178,7 +182,7 @@ class _StoredRun(Struct, rename="camel"):
 
 _LENIENT: Final = (
     "runId", "failReason", "skipReason", "skipDetail", "resources", "node", "handle", "startedBy", "cancelledBy",
-    "paramValues", "lineKey", "silent",
+    "paramValues", "lineKey", "silent", "date", "zone",
 )  # fmt: skip
 
 
@@ -199,6 +203,8 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
             run.requested_for,
             tuple(sorted(run.params.items())) if run.params else (),
             run.started_by,
+            scheduled_date=run.date,
+            timezone=run.zone,
         ),
         run.outcome,
         None if run.exit_code is None else int(run.exit_code),

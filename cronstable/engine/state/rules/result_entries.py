@@ -58,7 +58,8 @@ def make_report_key(name: str, recipients: Collection[Recipient]) -> str:
 
 def pack(record: RunRecord, node: str, recipients: Collection[Recipient] = ()) -> dict[str, Json]:
     """Return the value of an entry. It has no output. ``node`` is used if the record names none."""
-    row = {name: value for name, value in encode_run(record, node).items() if name != "runId"}
+    # The outbox has little room. The entry's key has the run's id, and the job's versions give its date.
+    row = {name: value for name, value in encode_run(record, node).items() if name not in ("runId", "date", "zone")}
     if record.started_at is not None and record.duration is not None:
         row |= {"startedAt": round(record.started_at, 6), "duration": round(record.duration, 6)}
     if record.fail_reason is not None:

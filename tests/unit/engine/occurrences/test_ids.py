@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
+from cronstable.engine.occurrences.dates import RunDate, compute_date
 from cronstable.engine.occurrences.ids import (
-    build_date_env,
     build_occurrence_env,
     format_scheduled_at,
     make_occurrence_id,
@@ -78,12 +78,12 @@ def test_the_time_is_written_with_whole_seconds_in_utc() -> None:
 def test_the_nights_of_a_year_get_each_date_once(zone, line):
     schedule = Schedule.parse(line, job_name="", zone=ZoneInfo(zone))
     start = int(datetime(2025, 1, 1, tzinfo=schedule.zone).timestamp())
-    dates = [build_date_env(schedule, at)["CRONSTABLE_SCHEDULED_DATE"] for at in schedule.fires(start - 1, 2**31, 365)]
+    dates = [compute_date(schedule, at).day for at in schedule.fires(start - 1, 2**31, 365)]
     assert (dates[0], dates[-1], len(set(dates))) == ("2025-01-01", "2025-12-31", 365)
 
 
 @pytest.mark.parametrize("line", ["30 23 * * *", "@manual"])
 @pytest.mark.parametrize(("at", "date"), [(None, ""), (1767222000, "2026-01-01")])
 def test_a_manual_run_has_the_date_of_its_time_or_none(line, at, date):
-    env = build_date_env(Schedule.parse(line, job_name="", zone=ZoneInfo("Europe/Berlin")), at)
-    assert env == {"CRONSTABLE_SCHEDULED_DATE": date, "CRONSTABLE_TIMEZONE": "Europe/Berlin"}
+    found = compute_date(Schedule.parse(line, job_name="", zone=ZoneInfo("Europe/Berlin")), at)
+    assert found == RunDate(date, "Europe/Berlin")
