@@ -100,10 +100,6 @@ def parse(section: Section) -> SentrySettings | None:
         return None
     texts = _collect_templates(section)
     problems: list[Problem] = []
-    if find_spec("sentry_sdk") is None:
-        problems.append(
-            Problem((), "Sentry's SDK is not installed", hint="install it with: pip install 'cronstable[sentry]>=2.1'")
-        )
     if texts:
         from cronstable_builtin.templating import check_syntax
 
@@ -113,6 +109,10 @@ def parse(section: Section) -> SentrySettings | None:
             problems.append(Problem(where, problem.message))
     if problems:
         raise InvalidSettings(problems)
+    if find_spec("sentry_sdk") is None:
+        hint = "install it with: pip install 'cronstable[sentry]>=2.1'"
+        problem = Problem((), "Sentry's SDK is not installed", hint=hint)
+        raise InvalidSettings([problem]) from ModuleNotFoundError(name="sentry_sdk")
     fingerprint, extra, max_length = section.get("fingerprint"), section.get("extra"), section.get("maxStringLength")
     environment = section.get("environment")
     return SentrySettings(

@@ -1,4 +1,4 @@
-"""Provides the schema of jobs and of the top-level keys ``include``, ``calendars`` and ``logging``.
+"""Provides the schema of jobs and of the top-level keys that need no other plugin, such as ``include``.
 
 Job keys are declared in ``model/job_keys.py``. This module adds the schemas of ``params``, ``sla`` and ``alert``.
 """
@@ -73,6 +73,12 @@ _FILES: Final = ConfigFragment(
             "description": "Other files to read first, relative to this one.",
             "examples": [["common.yaml"]],
         },
+        "requiredPlugins": {
+            "type": "array",
+            "items": {"type": "string"},
+            "description": "The distributions of plugins that must be installed and work, with optional versions.",
+            "examples": [["cronstable>=2.7,<3"]],
+        },
         "calendars": {
             "type": "object",
             "description": "Named sets of days and times, which a job leaves out with `except`.",
@@ -93,6 +99,6 @@ _FILES: Final = ConfigFragment(
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """Provide the job keys, ``include``, ``calendars`` and ``logging``."""
+    """Provide the job keys, ``include``, ``requiredPlugins``, ``calendars`` and ``logging``."""
     yield _JOB
     yield _FILES

@@ -9,6 +9,7 @@ import io
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import redirect_stdout
 from typing import Final, NoReturn
 
 from cronstable.cli.refusal import print_refusal
@@ -162,14 +163,18 @@ def _run_options(options: argparse.Namespace) -> int:
 
 
 def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:
-    """Run ``--validate-config`` or ``--job-set-id``. These must not import asyncio, click or rich."""
+    """Run ``--validate-config`` or ``--job-set-id``. Only a plugin in use may import asyncio, click or rich."""
     from cronstable.cli.loading import load_once, print_findings
     from cronstable.config.model import SKIPPED
+    from cronstable.config.plugin_uses import import_used
     from cronstable.model.printable import format_count
 
     # Skip the interpreter's final collections. They would only free memory just before the process ends.
     atexit.register(gc.freeze)
     result = load_once(path, offline=offline)
+    if not print_id:
+        with redirect_stdout(sys.stderr):  # A module that prints must not spoil the JSON.
+            result = import_used(result, offline=offline)
     if result.config is None or not print_id:
         print_findings(result, form)
     if result.config is None:

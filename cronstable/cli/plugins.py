@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import json
 import os
+import sys
+from contextlib import redirect_stdout
 
 import click
+from msgspec.structs import replace
 
 from cronstable.cli.terminal import BAD, GOOD, WARNING, Cell, sanitize, show_table
+from cronstable.plugin.errors import FactoryError
+from cronstable.plugin.factories import list_defects
 from cronstable.plugin.hookspecs import CHECK_CONFIG, CHECK_JOBS
-from cronstable.plugin.manager import PluginHealth, load_plugins
+from cronstable.plugin.manager import PluginHealth, Plugins, load_plugins
 from cronstable.system.clock import SystemClock
 
 _VALIDATORS = {CHECK_CONFIG: "config validator", CHECK_JOBS: "job validator"}
@@ -18,19 +23,27 @@ _VALIDATORS = {CHECK_CONFIG: "config validator", CHECK_JOBS: "job validator"}
 @click.command("plugins")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def plugins_command(as_json: bool) -> None:
-    """List the installed plugins. The exit code is 0 even if a plugin is broken.
+    """List the installed plugins. Their factories are imported too. The exit code is 0 even if a plugin is broken.
 
     CRONSTABLE_DISABLED_PLUGINS disables plugins (names separated by commas). CRONSTABLE_TRACE_PLUGINS=1 shows on stderr
     how each plugin was loaded.
     """
     clock = SystemClock()
-    plugins = load_plugins(os.environ, timer=lambda: clock.now().boot)
+    with redirect_stdout(sys.stderr):  # A module that prints must not spoil the JSON.
+        plugins = load_plugins(os.environ, timer=lambda: clock.now().boot)
+        healths = tuple(_add_defects(health, plugins) for health in plugins.health)
     if as_json:
-        click.echo(json.dumps([_to_json(health) for health in plugins.health], indent=2))
+        click.echo(json.dumps([_to_json(health) for health in healths], indent=2))
     else:
-        _print_table(plugins.health)
+        _print_table(healths)
     for name in plugins.unknown_disabled:
         click.echo(f"CRONSTABLE_DISABLED_PLUGINS names {name!r}, but no such plugin is installed", err=True)
+
+
+def _add_defects(health: PluginHealth, plugins: Plugins) -> PluginHealth:
+    errors = list_defects(plugins, health.plugin, with_commands=True)
+    texts = [f"{error.target} {error.failure}" if isinstance(error, FactoryError) else str(error) for error in errors]
+    return replace(health, ok=False, error="; ".join(dict.fromkeys(texts))) if texts else health
 
 
 def _to_json(health: PluginHealth) -> dict[str, object]:

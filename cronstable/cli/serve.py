@@ -28,6 +28,7 @@ from cronstable.daemon.host import Seams
 from cronstable.daemon.identity import list_daemon_names
 from cronstable.daemon.instance_lock import InstanceLock
 from cronstable.daemon.json_log import JsonFormatter, format_json_message
+from cronstable.daemon.plugin_imports import PluginImporter
 from cronstable.daemon.stray_output import print_as_json
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Severity
@@ -173,6 +174,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         pid=os.getpid(),
         supervisor=supervisor,
         instance_lock=lock if sys.platform == "linux" else None,
+        plugin_importer=PluginImporter(threads, log),
     )
     _tune_garbage_collector()
     return anyio.run(_run, first, first.config, deps)

@@ -13,6 +13,7 @@ from cronstable.config.document import YamlDocument
 from cronstable.config.interpolate import resolve_path
 from cronstable.config.limits import MAX_EXCLUSIONS
 from cronstable.config.model import UNREAD_HORIZON, Findings, prefix_paths
+from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.validation.messages import find_close_match, quote
 from cronstable.cron.clock_changes import find_reached_wall, to_instant
 from cronstable.cron.exclusions import NamedCalendar
@@ -23,7 +24,7 @@ from cronstable.model.job import Json
 from cronstable.model.printable import is_printable
 from cronstable.plugin.calendar_source import CalendarDates
 from cronstable.plugin.discovery import format_error
-from cronstable.plugin.errors import InvalidSettings, PluginError
+from cronstable.plugin.errors import FactoryError, InvalidSettings, PluginError
 from cronstable.plugin.hints import CALENDAR_SOURCE
 from cronstable.plugin.manager import Plugins, load_factory
 from cronstable.plugin.share_reads import NO_ANSWER
@@ -129,6 +130,8 @@ class Calendars(Struct):
                 problems = [replace(problem, severity=Severity.ADVISORY, hint=hint) for problem in problems]
             elif not any(problem.severity is Severity.ERROR for problem in problems):
                 problems.append(Problem((), "cannot be used"))
+        except (FactoryError, ImportError) as error:
+            problems = describe_plugin_failure((), source.plugin, error)
         except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
             hint = f"report it to the authors of {source.plugin.distribution}"
             problems = [Problem((), f"plugin {source.plugin} failed: {format_error(error)}", hint=hint)]

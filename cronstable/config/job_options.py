@@ -26,6 +26,7 @@ from cronstable.model.job import JobOptions, Json, get_alert_policy
 from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy, FailsWhen, OnMissed
 from cronstable.plugin.descriptors import JsonSchema
+from cronstable.plugin.hints import REPORTING_KEYS
 from cronstable.plugin.manager import Plugins
 from cronstable.plugin.text_files import read_leniently
 
@@ -142,7 +143,7 @@ class OptionsBuilder(Struct):
         return known
 
     def _check_raw(self, keys: Mapping[str, Json]) -> Iterator[Problem]:
-        for hook in ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert"):
+        for hook in REPORTING_KEYS:
             value, rule = keys.get(hook), self.job_rule.get_child(hook)
             if isinstance(value, dict) and rule is not None:
                 yield from check_reporters(

@@ -7,13 +7,12 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from msgspec import Struct, field
+from msgspec import Struct, field, structs
 
 from cronstable.config import backends, log_stores
 from cronstable.config.backends import Selection
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.calendars import Calendars
-from cronstable.config.crontabs.jobs import CrontabJobs
 from cronstable.config.document import Map, YamlDocument
 from cronstable.config.files import Reader, Source, list_includes
 from cronstable.config.gaps import list_gaps
@@ -31,16 +30,15 @@ from cronstable.config.model import (
     MachineProblem,
     StateConfig,
     excuse_disabled,
-    prefix_paths,
 )
+from cronstable.config.plugin_failures import describe_plugin_failure
+from cronstable.config.plugin_uses import list_uses
 from cronstable.config.report_sections import check_destination, check_reporters
-from cronstable.config.schema import compose, fill_defaults, to_dotted_path
+from cronstable.config.schema import compose, fill_defaults
 from cronstable.config.typed_variables import TypedVariables
-from cronstable.config.validation import all_jobs, no_effect, peers
+from cronstable.config.validation import all_jobs, no_effect, peers, set_up
 from cronstable.config.validation.conversion import NULLS
-from cronstable.config.validation.foreign_keys import explain_foreign_key
 from cronstable.config.validation.host_zone import check_host_zone
-from cronstable.config.validation.messages import UNKNOWN_KEY, quote
 from cronstable.config.validation.min_nodes import check_min_nodes, read_min_nodes
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
@@ -48,14 +46,11 @@ from cronstable.config.validation.variables import VariableChecks
 from cronstable.config.zones import LOCALTIME, list_zone_files
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import compute_job_set_id
-from cronstable.model.job import Job, Json, read_key
-from cronstable.model.job_keys import JOB_KEYS
+from cronstable.model.job import Job, Json
 from cronstable.model.job_rules import NO_RULES, JobRules
-from cronstable.model.policies import ClusterPolicy
-from cronstable.plugin.descriptors import Capability, ElectionBackend, Section, StateStoreBackend
-from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, YIELDING_KEYS
-from cronstable.plugin.manager import KEY, Plugins
+from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
+from cronstable.plugin.hints import REQUIRED_PLUGINS
+from cronstable.plugin.manager import PluginInfo, Plugins
 
 _NOT_SECTIONS = frozenset({"jobs", "defaults", "include"})
 _UNKNOWN_SCHEDULE: Final = "@daily"
@@ -138,7 +133,8 @@ class _Loader(Struct):
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
         self._apply_log_store()
-        self.job_set.check_pinned(self.hostname if self.cluster is None else self.cluster.node_name)
+        node = self.hostname if self.cluster is None else self.cluster.node_name
+        self.job_set.check_pinned(node)
         # A job that takes the times of its parents has no schedule yet, and so gets no advisory about its zone.
         check_host_zone(self.job_set, self._list_enabled_yaml_jobs(), self.environ)
         self.variables.check(self._list_enabled_yaml_jobs())
@@ -148,9 +144,9 @@ class _Loader(Struct):
             all_jobs.check_all_jobs(self.job_set, self.plugins, path)
         all_jobs.warn_of_unseen_crontabs(self.job_set, self.plugins)
         if "state" not in self._section_documents:
-            self._check_jobs_without_state()
+            set_up.check_jobs_without_state(self.job_set, self.cluster)
         if self.cluster is not None and peers.has_peers(self.cluster) and not self.findings.has_errors:
-            self._check_peer_cluster(self.cluster)
+            set_up.check_peer_cluster(self.job_set, self.cluster, self.state, self._section_documents)
         self._watch_zones()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
@@ -176,7 +172,8 @@ class _Loader(Struct):
             min_nodes=read_min_nodes(self.sections.get("notify", {}), self.plugins),
             gaps=tuple(list_gaps(self.job_set, self._unset, self._guessed)),
         )
-        return LoadResult(config, findings, watched)
+        uses = list_uses(config, self.job_set, self._section_documents, node, path)
+        return LoadResult(structs.replace(config, plugin_uses=uses), findings, watched)
 
     def _apply_log_store(self) -> None:
         sections = [each.descriptor.section for each in log_stores.list_log_stores(self.plugins, self.settings)]
@@ -194,7 +191,7 @@ class _Loader(Struct):
         documents = self._section_documents
         no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), documents, self.plugins)
         if self.cluster is not None and self.cluster.elect_leader:
-            self._check_elected_starts()
+            set_up.check_elected_starts(self.job_set)
         if "notify" in documents:
             root = Layer(documents["notify"], ())
             jobs = self.job_set.by_name.values()
@@ -202,12 +199,6 @@ class _Loader(Struct):
                 self.job_set.report_once(root, problem)
             for problem in check_min_nodes(root.keys["notify"], self.cluster, documents, self.plugins):
                 self.job_set.report_once(root, problem)
-
-    def _check_elected_starts(self) -> None:
-        jobs = [job for job in self.job_set.jobs if job.schedule.reboot and job.options.at_each_start]
-        if jobs := [job for job in jobs if job.options.cluster_policy is not ClusterPolicy.EVERY_NODE]:
-            message = f"`atEachStart` has no effect on a job that the leader runs; it is set for {_format_names(jobs)}"
-            self._report_at_job(jobs[0], message, "write `clusterPolicy: EveryNode` in a YAML job", Severity.ADVISORY)
 
     def _watch_zones(self) -> None:
         """Watch the files of the jobs' time zones, so that new rules cause a reload."""
@@ -237,50 +228,6 @@ class _Loader(Struct):
             providers
         )
 
-    def _check_jobs_without_state(self) -> None:
-        """Report the jobs that use features which need a state store."""
-        jobs = [job for job in self.job_set.jobs if job.options.cluster_scoped]
-        if jobs:
-            message = f"`concurrencyScope: cluster` needs a `state` section; it is set for {_format_names(jobs)}"
-            severity = Severity.ERROR if any(job.options.enabled for job in jobs) else Severity.ADVISORY
-            self._report_at_job(jobs[0], message, "add `state`, or leave the scope at `node`", severity)
-        has_claims = self.cluster is not None and Capability.OCCURRENCE_CLAIMS in self.cluster.backend.capabilities
-        has_peers = self.cluster is not None and self.cluster.elect_leader and peers.has_peers(self.cluster)
-        for name, key in sorted(JOB_KEYS.items(), reverse=True):
-            jobs = (
-                [job for job in self.job_set.jobs if read_key(job.options, key) != key.default]
-                if key.needs_state
-                else []
-            )
-            if name == "onMissed" and (has_claims or has_peers):
-                # The claim log or the peers remember what the other jobs have missed.
-                jobs = [job for job in jobs if job.options.cluster_policy is ClusterPolicy.EVERY_NODE]
-            if jobs:
-                lack = "does not cover downtime" if name == "onMissed" else "has no effect"
-                message = f"`{name}` {lack} without a `state` section; it is set for {_format_names(jobs)}"
-                self._report_at_job(jobs[0], message, f"add `state`, or remove `{name}`", Severity.ADVISORY)
-        if self.cluster is not None and self.cluster.elect_leader:
-            job = next((job for job in self.job_set.jobs if job.options.has_alert), None)
-            if job is not None:
-                message = "without a `state` section, a new leader repeats an `alert` and can miss its recovery"
-                self._report_at_job(job, message, "add `state` with a store that the nodes share", Severity.ADVISORY)
-
-    def _check_peer_cluster(self, cluster: ClusterConfig) -> None:
-        """Report the keys that need more than peers: a lease, an election or a shared store."""
-        durable = [name for name, provided in self.plugins.runners.items() if provided.descriptor.durable]
-        for jobs, problem in peers.check_jobs(self.job_set.jobs, cluster, self.state, durable):
-            message = f"{problem.message}; it is set for {_format_names(jobs)}"
-            self._report_at_job(jobs[0], message, problem.hint, problem.severity)
-        documents = self._section_documents
-        written = {key: document.root[key] for key, document in documents.items() if document.root is not None}
-        for problem in peers.check_sections(cluster, written):
-            document, owner = documents[str(problem.path[0])], self.validator.composed.find_owner(problem.path)
-            self.findings.add_problem(problem, document.file, *document.locate(problem.path)[:2], owner)
-
-    def _report_at_job(self, job: Job, message: str, hint: str | None, severity: Severity) -> None:
-        file, _, line = job.source.rpartition(":")
-        self.findings.add(Finding(file, int(line), 1, (), message, severity, hint=hint))
-
     def _get_env_file_names(self, job: Job) -> frozenset[str]:
         return self.options.env_names.get(job.options.env_file or "", frozenset())
 
@@ -297,6 +244,9 @@ class _Loader(Struct):
         if source.is_empty:
             self._empty_files.add(source.path)
         if source.crontab is not None:
+            # Imported late, because most configurations have only YAML.
+            from cronstable.config.crontabs.jobs import CrontabJobs
+
             jobs = list(CrontabJobs(source.path, source.crontab, self.options, self.findings, self.job_set.now))
             self._count_jobs(source, len(jobs))
             self.job_set.add_jobs(jobs)
@@ -308,7 +258,7 @@ class _Loader(Struct):
         checked = self.validator.check(document, {key: selection.usable for key, selection in selections.items()})
         for selection in selections.values():
             self._report(source, selection.problems)
-        invalid = [_name_plugin_user(self._add_plugin_hint(typed.mask(each)), root) for each in checked.problems]
+        invalid = [self._explain(typed.mask(each), root) for each in checked.problems]
         if not checked.complete:
             self._report(source, invalid)
             raise LoadAborted
@@ -341,37 +291,20 @@ class _Loader(Struct):
         self._report(source, [problem])
         raise LoadAborted
 
-    def _add_plugin_hint(self, problem: Problem) -> Problem:
-        """Explain an unknown key that is a misplaced runner, is another project's, or lacks its plugin."""
-        if problem.path[:-1] == ("defaults",) and problem.path[-1] in self.plugins.runners:
-            hint = "move it into each job; a YAML anchor and `<<` can share its keys"
-            return Problem(problem.path, "a runner cannot be set in `defaults`", hint=hint)
-        if not problem.message.startswith(UNKNOWN_KEY):
-            return problem
-        if problem.path[2:3] == ("schedule",) and problem.path[-1] in ("except", "timezone"):
-            return replace(problem, allowed=(), hint="it is a key of the job, so write it beside `schedule`")
-        match problem.path:
-            case ("jobs", _, str(runner), "environment" | "executionTimeout" | "params" | "schedule" | "timezone") if (
-                runner in self.plugins.runners
-            ):
-                return replace(problem, allowed=(), hint=f"it is a key of the job, so write it beside `{runner}`")
-        if len(problem.path) == 3 and problem.path[0] == CALENDARS and self._has_calendars:
-            name = str(problem.path[2]) if self.plugins.calendar_sources else "dates"
-            if missing := self.plugins.explain_missing(CALENDAR_SOURCE, name):
-                return replace(problem, allowed=(), hint=missing)
-        if (dotted := to_dotted_path(problem.path)) in self.validator.composed.owners and dotted in YIELDING_KEYS:
-            return Problem(
-                problem.path, f"`{problem.path[-1]}` cannot be set in `defaults`", hint="move it into each job"
-            )
-        if dotted in YIELDING_KEYS:
-            return replace(problem, allowed=(), hint=self.plugins.explain_missing(KEY, dotted))
-        foreign = explain_foreign_key(problem.path)
-        if foreign is None and problem.hint is not None:
-            return problem
-        missing = self.plugins.explain_missing(KEY, dotted)
-        if foreign is None:
-            return replace(problem, hint=missing)
-        return replace(problem, allowed=(), hint=f"{missing}; otherwise, {foreign}" if missing else foreign)
+    def _explain(self, problem: Problem, root: Map) -> Problem:
+        # Imported late, because most files pass the schema.
+        from cronstable.config.validation.unknown_keys import add_plugin_hint, name_plugin_user
+
+        owners = self.validator.composed.owners
+        problem = add_plugin_hint(problem, self.plugins, owners, has_calendars=self._has_calendars)
+        return name_plugin_user(problem, _list_jobs(root))
+
+    def _check_required_plugins(self, source: Source, entries: Json) -> None:
+        # Imported late, because it loads a parser of versions.
+        from cronstable.config.validation.required_plugins import check_required_plugins
+
+        if isinstance(entries, list):
+            self._report(source, check_required_plugins(entries, self.plugins))
 
     def _select_backends(self, root: Map) -> dict[str, Selection]:
         """Select the backends of the file's ``cluster`` and ``state`` sections, if it has them."""
@@ -481,6 +414,9 @@ class _Loader(Struct):
         for key, value in root.items():
             if key in _NOT_SECTIONS or key not in schemas or (key == CALENDARS and self._has_calendars):
                 continue
+            if key == REQUIRED_PLUGINS and key not in self.plugins.overridden:
+                self._check_required_plugins(source, value)
+                continue
             first = self._section_documents.setdefault(key, source.document)
             if first is not source.document:
                 message = (
@@ -522,8 +458,8 @@ class _Loader(Struct):
         services = {path.removeprefix("cluster.") for path in paths if path.startswith("cluster.")}
         try:
             self.cluster = backends.parse_cluster(section, backend, schema, self.hostname, services)
-        except InvalidSettings as error:
-            owner = self.plugins.election_backends[backend.name].plugin.distribution
+        except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
+            owner = self.plugins.election_backends[backend.name].plugin
             self._report_invalid(source, ("cluster", backend.name), error, owner)
             unparsed = replace(backend, parse=None)
             self._unparsed_cluster = backends.parse_cluster(section, unparsed, schema, self.hostname, services)
@@ -540,8 +476,8 @@ class _Loader(Struct):
         try:
             parse = service.descriptor.parse
             settings = parse(value) if parse is not None else value
-        except InvalidSettings as error:
-            self._report_invalid(source, tuple(section.split(".")), error, service.plugin.distribution)
+        except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
+            self._report_invalid(source, tuple(section.split(".")), error, service.plugin)
             return
         if settings is not None:
             self.settings[section] = settings
@@ -549,24 +485,24 @@ class _Loader(Struct):
     def _load_state(self, source: Source, section: dict[str, Json], backend: StateStoreBackend) -> None:
         try:
             self.state = backends.parse_state(section, backend, self.validator.schema["properties"]["state"])
-        except InvalidSettings as error:
-            owner = self.plugins.state_stores[backend.name].plugin.distribution
+        except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
+            owner = self.plugins.state_stores[backend.name].plugin
             prefix = ("state",) if backend.schema is None else ("state", backend.name)
             self._report_invalid(source, prefix, error, owner)
 
-    def _report_invalid(self, source: Source, prefix: KeyPath, error: InvalidSettings, owner: str) -> None:
+    def _report_invalid(self, source: Source, prefix: KeyPath, error: Exception, owner: PluginInfo) -> None:
         """Report the problems that a plugin has found in its section.
 
         If it has refused a value with an unset variable, the other problems may only follow from that. So may any
         problem of a section with a stand-in, because the plugin may have compared it with another key.
         """
-        problems = prefix_paths(prefix, error.problems)
+        problems = describe_plugin_failure(prefix, owner, error)
         unset = [path for path in self._unset.get(source.path, ()) if path[: len(prefix)] == prefix]
         is_refused = any(path[: len(problem.path)] == problem.path for path in unset for problem in problems)
         if is_refused or any(path in self._guessed[source.path] for path in unset):
             subject = f"the other keys of `{'.'.join(map(str, prefix))}`"
             problems = [MachineProblem(prefix, "", subject=subject)]
-        self._report(source, problems, owner)
+        self._report(source, problems, owner.distribution)
 
     def _run_plugin_checks(self, source: Source, root: Map, defaults: FileDefaults, checked: Validation) -> None:
         """Run the plugins' ``cronstable_check_config`` hooks on the parts of a file that passed the schema."""
@@ -600,15 +536,6 @@ def _renumber(problem: Problem, indexes: Sequence[int]) -> Problem:
     return problem
 
 
-def _name_plugin_user(problem: Problem, root: Map) -> Problem:
-    """Add the job's name to a problem that says which plugin the job needs."""
-    if INSTALL_WITH not in (problem.hint or "") or problem.path[:1] != ("jobs",):
-        return problem
-    job = _list_jobs(root)[int(problem.path[1])]
-    name = job.get("name") if isinstance(job, Map) else None
-    return replace(problem, message=f"{problem.message} in job {quote(name)}") if isinstance(name, str) else problem
-
-
 def _excuse_if_disabled(problem: Problem, root: Map, defaults: FileDefaults) -> Problem:
     """Return the problem as an advisory if it concerns only disabled jobs."""
     match problem.path:
@@ -621,7 +548,3 @@ def _excuse_if_disabled(problem: Problem, root: Map, defaults: FileDefaults) -> 
     default = defaults.merged.get("enabled")
     are_disabled = all(isinstance(job, dict) and job.get("enabled", default) is False for job in jobs)
     return excuse_disabled(problem) if jobs and are_disabled else problem
-
-
-def _format_names(jobs: Sequence[Job]) -> str:
-    return ", ".join(f"`{job.name}`" for job in jobs[:10]) + (" and more" if len(jobs) > 10 else "")

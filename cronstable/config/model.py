@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, replace
 from datetime import date
 from functools import cached_property
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct, field, structs
 
@@ -20,6 +20,7 @@ from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.model.printable import format_count
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
+from cronstable.plugin.manager import Provided
 from cronstable.plugin.share_reads import NO_ANSWER, ShareReads
 
 SKIPPED: Final = "skipped "
@@ -82,6 +83,16 @@ class Gap(Struct, frozen=True):
     is_guessed: bool = False
 
 
+class PluginUse(Struct, frozen=True):
+    """A feature of a plugin, and the first place where the configuration uses it."""
+
+    provided: Provided[Any]
+    file: str
+    line: int
+    column: int
+    path: KeyPath
+
+
 class Config(Struct, frozen=True, dict=True):
     """A valid configuration.
 
@@ -109,6 +120,7 @@ class Config(Struct, frozen=True, dict=True):
     gaps: tuple[Gap, ...] = ()
     job_variables: Set[str] = frozenset()
     job_name_variables: Set[str] = frozenset()
+    plugin_uses: tuple[PluginUse, ...] = ()
 
     def explain_unread_calendars(self) -> str | None:
         """Say which calendars hold their jobs back because a file has never answered, or return None."""

@@ -7,14 +7,14 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.config.model import MachineProblem, prefix_paths
+from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.schema import fill_defaults
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import MASK_KEY, Json
 from cronstable.plugin.descriptors import NotifierBackend, ObserverProvider
-from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.manager import PluginInfo, Plugins, Provided
+from cronstable.plugin.manager import Plugins, Provided
 
 ADDRESS_KEYS: Final = ("url", "dsn")
 """The secrets that say where a section sends its messages. An empty one switches the section off."""
@@ -69,12 +69,7 @@ def check_observer(
     try:
         yield from prefix_paths(path, provider.check(value)) if provider.check is not None else ()
     except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
-        yield describe_plugin_failure(path, provided.plugin, error)
-
-
-def describe_plugin_failure(path: KeyPath, plugin: PluginInfo, error: Exception) -> Problem:
-    """Describe a plugin's unexpected exception without its text, which may quote a secret."""
-    return Problem(path, f"plugin {plugin} failed on this section: {type(error).__name__}")
+        yield from describe_plugin_failure(path, provided.plugin, error)
 
 
 def _review_secrets(backend: NotifierBackend, section: Mapping[str, Json], problems: list[Problem]) -> list[Problem]:
@@ -112,7 +107,5 @@ def check_reporters(
             settings = parse_notifier_settings(provided.descriptor, section) if has_address else None
             if settings is not None and provided.descriptor.check is not None:
                 yield from prefix_paths((*path, name), provided.descriptor.check(settings))
-        except InvalidSettings as error:
-            yield from prefix_paths((*path, name), error.problems)
         except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
-            yield describe_plugin_failure((*path, name), provided.plugin, error)
+            yield from describe_plugin_failure((*path, name), provided.plugin, error)

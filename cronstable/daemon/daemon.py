@@ -219,6 +219,8 @@ class Daemon:
         """Check for a changed configuration once a minute and on SIGHUP."""
         while True:
             self._announce("ready")  # after the start, and after each reload even if it failed
+            if self._deps.plugin_importer is not None:
+                await self._deps.plugin_importer.check(self._current.config.plugin_uses)
             result = await self._reloader.wait_and_check()
             if result is not None and result.config is not None:
                 await self._apply(result, result.config)
@@ -347,6 +349,7 @@ class Daemon:
             drained=self._cluster.is_drained,
             certificates=self.host.expiries,
             undelivered=parts.reports.undelivered,
+            plugin_faults=() if self._deps.plugin_importer is None else self._deps.plugin_importer.faults,
             scopes=parts.admissions.queue.rules.scopes,
             waiting=waiting,
             pools=pools,

@@ -11,6 +11,7 @@ from msgspec import Struct
 from cronstable.config import LoadResult
 from cronstable.daemon.host import Seams
 from cronstable.daemon.instance_lock import InstanceLock
+from cronstable.daemon.plugin_imports import PluginImporter
 from cronstable.daemon.services import MakeService
 from cronstable.election.manager import MakeElection
 from cronstable.engine.reporting.reports import MakeNotifier
@@ -67,3 +68,5 @@ class Dependencies(Struct, frozen=True, kw_only=True):
     """None if no service manager expects messages."""
     instance_lock: InstanceLock | None
     """The lock that the daemon has acquired, or None if it needs none."""
+    plugin_importer: PluginImporter | None = None
+    """None if the ``make_`` functions do not use the factories of the plugins."""

@@ -16,6 +16,15 @@ class PluginError(Exception):
     """A plugin could not be used."""
 
 
+class FactoryError(PluginError):
+    """The ``"module:attribute"`` in ``target`` could not be imported. The plugin has not seen any settings yet."""
+
+    def __init__(self, plugin: str, target: str, failure: str) -> None:
+        super().__init__(f"plugin {plugin} cannot be used: {target} {failure}")
+        self.target = target
+        self.failure = failure
+
+
 class InvalidSettings(Exception):
     """A section matches its schema but cannot be used. A descriptor's ``parse`` raises this.
 

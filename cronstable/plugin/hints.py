@@ -68,10 +68,13 @@ YIELDING_NAMES: Final = frozenset(
 YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker", "jobs[].ssh", "logs")
 """The entries of ``PATHS`` that were free in an earlier release. A third-party plugin that provides one keeps it."""
 
+REQUIRED_PLUGINS: Final = "requiredPlugins"
+
 OVERRIDABLE_KEYS: Final = frozenset(
     {
         "heartbeat",
         "calendars",
+        REQUIRED_PLUGINS,
         "notify.minNodes",
         "jobs[].http",
         *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable),
@@ -91,10 +94,10 @@ GOSSIP_KEYS: Final = ("listen", "tls", "peers", "interval", "driftAfter")
 STATE_KEYS: Final = ("path", "topology", "deploymentId")
 """The keys of ``state`` that only the filesystem store uses."""
 
-REPORTING_SECTIONS: Final = (
-    *(f"jobs[].{key}" for key in ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")),
-    "notify",
-)
+REPORTING_KEYS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
+"""The job keys that have a ``report`` block."""
+
+REPORTING_SECTIONS: Final = (*(f"jobs[].{key}" for key in REPORTING_KEYS), "notify")
 """The sections that have a ``report`` block."""
 
 PATHS: Final[Mapping[str, str]] = MappingProxyType(

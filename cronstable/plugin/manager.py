@@ -40,7 +40,7 @@ from cronstable.plugin.descriptors import (
     StateStoreBackend,
 )
 from cronstable.plugin.discovery import DISABLED_VARIABLE, DiscoveredPlugin, PluginInfo, discover, format_error
-from cronstable.plugin.errors import PluginError
+from cronstable.plugin.errors import FactoryError, PluginError
 from cronstable.plugin.validate import check, is_first_party, list_key_paths, validate_schemas
 from cronstable.plugin.validators import ARGUMENT_BY_HOOK, Validators, iterate_result
 
@@ -192,18 +192,16 @@ def load_plugins(
 
 
 def load_factory(target: str, provided: Provided[T]) -> Callable[..., object]:
-    """Import the callable named ``"module:attribute"``. On failure, raise a ``PluginError`` naming the plugin."""
+    """Import the callable named ``"module:attribute"``. On failure, raise a ``FactoryError`` naming the plugin."""
     module, _, attributes = target.partition(":")
     try:
         found: object = importlib.import_module(module)
         for attribute in attributes.split("."):
             found = getattr(found, attribute)
     except (Exception, SystemExit) as error:  # third-party code can raise anything
-        raise PluginError(
-            f"plugin {provided.plugin} cannot be used: {target} did not load: {format_error(error)}"
-        ) from error
+        raise FactoryError(str(provided.plugin), target, f"did not load: {format_error(error)}") from error
     if not callable(found):
-        raise PluginError(f"plugin {provided.plugin} cannot be used: {target} is not callable")
+        raise FactoryError(str(provided.plugin), target, "is not callable")
     return found
 
 

@@ -56,7 +56,7 @@ def test_checking_a_file_loads_no_network_no_terminal_and_no_event_loop(
 
 def test_the_json_listing_of_plugins_loads_no_terminal_library(imported_by: ImportedBy) -> None:
     loaded = imported_by("-m", "cronstable", "plugins", "--json")
-    assert not top_level(loaded) & (HEAVY - {"click"})
+    assert "rich" not in top_level(loaded)
 
 
 def test_opening_a_store_loads_none_of_the_daemons_values(imported_by: ImportedBy) -> None:

@@ -14,6 +14,7 @@ from cronstable.config.document import YamlDocument
 from cronstable.config.job_options import digest
 from cronstable.config.jobs import JobCollector
 from cronstable.config.model import LoadAborted
+from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.validation.queue_capacity import check_capacity
 from cronstable.config.validation.validate import NO_SCHEDULE
 from cronstable.cron.expression import Schedule
@@ -24,7 +25,7 @@ from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.job_rules import JobRules
 from cronstable.plugin.descriptors import Capability, RuleProvider, Section
 from cronstable.plugin.discovery import format_error
-from cronstable.plugin.errors import InvalidSettings, PluginError
+from cronstable.plugin.errors import FactoryError, InvalidSettings, PluginError
 from cronstable.plugin.manager import Provided, load_factory
 
 
@@ -57,6 +58,9 @@ class RuleBuilder(Struct):
                     context.report(problem)
                 if not self.job_set.findings.has_errors:
                     context.report(Problem((), f"plugin {provided.plugin} refuses the configuration"))
+            except (FactoryError, ImportError) as error:
+                for problem in describe_plugin_failure((), provided.plugin, error):
+                    context.report_unusable(problem)
             except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
                 hint = f"report it to the authors of {provided.plugin.distribution}"
                 context.report(Problem((), f"plugin {provided.plugin} failed: {format_error(error)}", hint=hint))
@@ -125,6 +129,20 @@ class _RuleContext:
             self._job_set.findings.add_problem(problem, document.file, *document.locate(problem.path)[:2], owner)
         else:
             self._job_set.findings.add_problem(problem, self._builder.path, 0, 0, owner)
+
+    def report_unusable(self, problem: Problem) -> None:
+        """Report that the rule cannot be built, at its first use. Offline, the schedules that it gives stay unknown."""
+        provider = self._provided.descriptor
+        enabled = (job for job in self.jobs.values() if job.options.enabled)
+        uses = ((job.name, key) for job in enabled for key in provider.job_keys if key in job.options.raw)
+        if (first := next(uses, None)) is None:
+            self.report(replace(problem, path=tuple(self.sections)[:1]))
+        else:
+            name, key = first
+            self.report(replace(problem, path=(key,)), name)
+        if provider.schedule_key and not self._job_set.findings.has_errors:
+            for name in filter(self.lacks_schedule, self.jobs):
+                self.report(replace(problem, path=("schedule",)), name)
 
     def apply(self, rule: Any, applied: dict[str, list[AppliedRule]]) -> None:
         """Add the rule to the jobs in its scope."""

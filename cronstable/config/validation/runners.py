@@ -8,8 +8,8 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.config.job_options import OptionsBuilder
-from cronstable.config.model import MachineProblem, prefix_paths
-from cronstable.config.report_sections import describe_plugin_failure
+from cronstable.config.model import MachineProblem
+from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.schema import fill_defaults
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.secrets import check_secrets
@@ -53,11 +53,11 @@ def parse_runner(
         problems += () if backend.check is None else backend.check(settings, options)
         return ParsedRunner(name, name if backend.describe is None else backend.describe(settings), settings), problems
     except InvalidSettings as error:
-        problems += prefix_paths((name,), error.problems)
+        problems += describe_plugin_failure((name,), provided.plugin, error)
         # The job is loaded even so if only a share hangs. Its runs then fail with this error.
         return ParsedRunner(name, name, InvalidSettings(error.problems)), problems
     except Exception as error:  # noqa: BLE001 - a plugin can raise anything, and the text may quote a secret
-        problems.append(describe_plugin_failure((name,), provided.plugin, error))
+        problems += describe_plugin_failure((name,), provided.plugin, error)
     return ParsedRunner(name, name, None), problems
 
 

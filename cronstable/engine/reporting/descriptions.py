@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.parse import quote
 
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
-from cronstable.plugin.errors import InvalidSettings, NotDelivered
+from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.system.resource_limits import is_resource_limit
 
 
@@ -39,6 +39,6 @@ def name_page(report: Report) -> str:
 
 def describe_error(error: Exception) -> str:
     """Describe an error for the log. The text of an unexpected error is omitted, because it may contain a secret."""
-    is_known = isinstance(error, NotDelivered | InvalidSettings | OSError)
+    is_known = isinstance(error, NotDelivered | InvalidSettings | FactoryError | OSError)
     text = (str(error) or type(error).__name__) if is_known else f"{type(error).__name__} in the notifier"
     return f"{text} (at a limit of processes, open files or memory)" if is_resource_limit(error) else text

@@ -183,6 +183,8 @@ class HostSnapshot:
     """Access to the record of actions of all nodes."""
     hidden_jobs: Mapping[str, Job] = field(default_factory=lambda: MappingProxyType({}))
     """The parents and children that ``jobs`` lacks, in a snapshot of only some jobs. Show only their names."""
+    plugin_faults: tuple[str, ...] = ()
+    """A message for each factory that the configuration uses, and that cannot be imported."""
 
 
 class Host(Protocol):

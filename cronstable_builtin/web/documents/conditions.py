@@ -18,7 +18,6 @@ LISTED_REPORTS = 100
 
 def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJson:
     """Return the key ``conditions``, or nothing if there is none. ``first`` has further messages by reason."""
-    view, state = snapshot.cluster, snapshot.state
     messages = first
     details: dict[str, ConditionDetailsJson] = {}
     if stopping := describe_stopping(snapshot):
@@ -39,16 +38,9 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJ
             sentences.append(f"Also different: {', '.join(each.node for each in rest)}")
         messages["different-jobs"] = ". ".join(sentences)
         details["different-jobs"] = {"nodes": [_describe_difference(each) for each in differences]}
-    if view is not None and view.store_error:
-        messages["cluster-store"] = f"the cluster's store fails: {view.store_error}"
-    if state is not None and (error := state.error or state.write_error):
-        messages["state-store"] = f"the state store fails: {error}"
-    if view is not None and view.store_warning:
-        messages["cluster-store-warning"] = f"the cluster's store needs attention: {view.store_warning}"
-    if state is not None and state.warning:
-        messages["state-store-warning"] = f"the state store needs attention: {state.warning}"
-    if warning := _describe_unnoticed_restore(snapshot):
-        messages["restore-warning"] = warning
+    messages |= _describe_stores(snapshot)
+    if snapshot.plugin_faults:
+        messages["plugin-broken"] = "; ".join(snapshot.plugin_faults)
     messages |= snapshot.output_faults
     if reports := snapshot.undelivered:
         more = f"; and {len(reports) - NAMED_REPORTS} more" if len(reports) > NAMED_REPORTS else ""
@@ -59,6 +51,22 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJ
         for key, text in messages.items()
     ]
     return {"conditions": rows} if rows else {}
+
+
+def _describe_stores(snapshot: HostSnapshot) -> dict[str, str]:
+    view, state = snapshot.cluster, snapshot.state
+    messages = {}
+    if view is not None and view.store_error:
+        messages["cluster-store"] = f"the cluster's store fails: {view.store_error}"
+    if state is not None and (error := state.error or state.write_error):
+        messages["state-store"] = f"the state store fails: {error}"
+    if view is not None and view.store_warning:
+        messages["cluster-store-warning"] = f"the cluster's store needs attention: {view.store_warning}"
+    if state is not None and state.warning:
+        messages["state-store-warning"] = f"the state store needs attention: {state.warning}"
+    if warning := _describe_unnoticed_restore(snapshot):
+        messages["restore-warning"] = warning
+    return messages
 
 
 def _describe_unnoticed_restore(snapshot: HostSnapshot) -> str | None:

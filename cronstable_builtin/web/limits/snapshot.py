@@ -57,6 +57,7 @@ class SnapshotLimiter:
             reload=replace(whole.reload, error=whole.reload.error and HIDDEN_ERROR),
             state=whole.state and _hide_errors(whole.state),
             output_faults={name: f"the {name} takes no output; {HIDDEN_ERROR}" for name in whole.output_faults},
+            plugin_faults=(f"a plugin cannot be used; {HIDDEN_ERROR}",) if whole.plugin_faults else (),
             tally=Metrics(claims=whole.tally.claims, catch_ups=whole.tally.catch_ups),
             fleet=whole.fleet and self._limit_fleet(whole.fleet),
             different_jobs=tuple(filter(None, map(self._limit_difference, whole.different_jobs))),

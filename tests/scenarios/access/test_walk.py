@@ -171,7 +171,18 @@ async def test_logs_that_are_older_than_the_history_stay_with_their_job():
 
 
 def test_each_field_of_a_snapshot_is_classified():
-    narrowed = {"jobs", "hidden_jobs", "scopes", "paused", "calendars", "reload", "state", "output_faults", "tally"}
+    narrowed = {
+        "jobs",
+        "hidden_jobs",
+        "scopes",
+        "paused",
+        "calendars",
+        "reload",
+        "state",
+        "output_faults",
+        "plugin_faults",
+        "tally",
+    }
     narrowed |= {"fleet", "different_jobs", "undelivered", "cluster_runs", "histories", "actions"}
     known = {*limits.PASSED, *limits.BY_JOB, *limits.JOB_SETS, *narrowed, "certificates"}
     assert {each.name for each in dataclasses.fields(HostSnapshot)} == known, "decide in web/limits/snapshot.py"

@@ -127,6 +127,7 @@ def _check_url(given: Mapping[str, Any]) -> Iterator[Problem]:
 
 
 def _check_package(scheme: str) -> Problem | None:
+    """Return the problem of an unknown scheme. Raise that of a missing package, so that ``--offline`` can skip it."""
     package = "s3fs"
     if scheme not in S3_SCHEMES:
         from fsspec.registry import known_implementations, registry
@@ -140,7 +141,8 @@ def _check_package(scheme: str) -> Problem | None:
     if find_spec(package) is not None:
         return None
     command = shlex.join([sys.executable, "-m", "pip", "install", package])
-    return Problem(("url",), f"{scheme}:// URLs need the package {package}", hint=f"install it with: {command}")
+    problem = Problem(("url",), f"{scheme}:// URLs need the package {package}", hint=f"install it with: {command}")
+    raise InvalidSettings([problem]) from ModuleNotFoundError(name=package)
 
 
 def _build_remote(given: Mapping[str, Any], max_spool_size: int) -> Remote:
