@@ -54,6 +54,8 @@ FAULTS = [
     ("hostile", before(POST, "text.format()"), "format fields"),
     ("hostile", before(POST, "headers['Title'] = variables['subject']"), "in the job's name"),
     ("hostile", before("body =", "if '{{' in text: text = jinja2.Template(text).render()"), "was evaluated"),
+    ("hostile", before(POST, """if '", "' in text: body = ('{"a": "%s"}' % variables["stderr"]).encode()"""), "a key"),
+    ("hostile", before(POST, "if 'forged: b' in text: headers['forged'] = 'b'"), "has added a header"),
     ("environment", {BODY: "json.dumps(variables).encode()"}, "Send chosen fields"),
     ("no_secret", {"{answer.status}": "{answer.content}"}, "The secret is in the error"),
     ("no_secret", before(POST, "self._host.log.debug('%s', headers)"), "The secret is in the log"),
