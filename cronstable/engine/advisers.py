@@ -7,12 +7,12 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct, field
 from msgspec.structs import fields
 
-from cronstable.engine.occurrences.dates import RunDate, compute_date
 from cronstable.model.account import Series
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
+from cronstable.model.run_date import RunDate, compute_date
 from cronstable.model.runs import RunKey, RunRecord
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Refused
 

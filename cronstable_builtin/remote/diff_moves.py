@@ -7,9 +7,9 @@ from datetime import date, datetime, time, timedelta
 
 from cronstable.cron.counting import count_occurrences
 from cronstable.cron.expression import Schedule
-from cronstable.engine.occurrences.dates import compute_date
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.printable import format_count
+from cronstable.model.run_date import compute_date
 
 
 def explain_move(old: Schedule, new: Schedule, now: EpochSeconds) -> str | None:

@@ -15,8 +15,9 @@ import pytest
 
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.cron.expression import Schedule
-from cronstable.engine.occurrences.ids import build_date_env, build_occurrence_env
+from cronstable.engine.occurrences.ids import build_occurrence_env
 from cronstable.model.decision import REASON_KINDS, Reason
+from cronstable.model.run_date import compute_date
 from cronstable.model.runs import RunKey
 from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import Plugins, load_plugins
@@ -154,7 +155,7 @@ def test_every_endpoint_is_documented_and_no_other() -> None:
 def test_every_run_variable_is_documented() -> None:
     text = read_page("reference/jobs.md")
     variables = build_occurrence_env(RunKey("id", "job", 0), "node", "default", False, fence=1)
-    variables |= build_date_env(Schedule.parse("@daily", job_name="job", zone=UTC), 0)
+    variables |= compute_date(Schedule.parse("@daily", job_name="job", zone=UTC), 0).variables
     documented = {row[0].strip("`") for row in parse_table_rows(text) if row[0].startswith("`CRONSTABLE_")}
     assert documented == set(variables)
 

@@ -8,9 +8,9 @@ from typing import TypeVar
 
 from cronstable.config.envfile import read_env_file
 from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.occurrences.dates import compute_date, get_date
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, JobOptions
+from cronstable.model.run_date import compute_date, get_date
 from cronstable.plugin.contract.system import Threads
 from cronstable.plugin.mounts import FILE_LANE
 from cronstable.plugin.text_files import read_secret_file
@@ -33,9 +33,8 @@ def needs_lookups(options: JobOptions) -> bool:
 def add_date(environ: Mapping[str, str], request: RunRequest) -> dict[str, str]:
     """Add the run's date and time zone to ``environ``. Values that the user has set there are kept."""
     date = get_date(request.key) or compute_date(request.job.schedule, request.key.nominal_time)
-    dated = {"CRONSTABLE_SCHEDULED_DATE": date.day, "CRONSTABLE_TIMEZONE": date.zone}
     # A job may have started this daemon. All runs would then keep that job's date.
-    return {**environ, **dated} if "CRONSTABLE_RUN_ID" in environ else {**dated, **environ}
+    return {**environ, **date.variables} if "CRONSTABLE_RUN_ID" in environ else {**date.variables, **environ}
 
 
 async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[str, str], threads: Threads) -> SpawnSpec:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.occurrences.dates import RunDate, compute_date, get_date
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.run_date import RunDate, compute_date, get_date
 from cronstable.model.runs import RunRecord
 
 

@@ -18,6 +18,11 @@ class RunDate(Struct, frozen=True):
     day: str
     zone: str
 
+    @property
+    def variables(self) -> dict[str, str]:
+        """The variables in which a run gets both."""
+        return {"CRONSTABLE_SCHEDULED_DATE": self.day, "CRONSTABLE_TIMEZONE": self.zone}
+
 
 def compute_date(schedule: Schedule, at: EpochSeconds | None) -> RunDate:
     """Return the date that ``schedule`` gives to a time."""
