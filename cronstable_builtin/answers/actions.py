@@ -7,6 +7,7 @@ from msgspec import Meta
 from cronstable_builtin.answers.audit import StandingName
 from cronstable_builtin.answers.common import OnlyTrue, Time, one_of
 from cronstable_builtin.answers.jobs import PauseStateJson
+from cronstable_builtin.answers.requests import RerunStepJson
 
 
 class StartWarningJson(TypedDict, total=False):
@@ -57,6 +58,22 @@ class RerunBatchJson(TypedDict):
     dry_run: bool
     reruns: list[RerunsJson]
     left_out: list[RefusedRerunJson]
+
+
+class RerunRowJson(RerunStatusJson, total=False):
+    """An occurrence with the `node` of its rerun."""
+
+    attempt: int
+    node: str
+
+
+class RerunProgressJson(TypedDict):
+    """Send each body in `next`, and its own `next`, before the following one. The step has then ended."""
+
+    ended: list[RerunRowJson]
+    left_out: list[RefusedRerunJson]
+    waiting: NotRequired[RerunRowJson]
+    next: list[RerunStepJson]
 
 
 class DismissedSeriesJson(TypedDict):

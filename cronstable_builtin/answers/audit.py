@@ -89,6 +89,15 @@ class AuditCellJson(CauseJson):
     repaired: NotRequired[int]
 
 
+class ParentCheckJson(TypedDict):
+    """Whether a parent's newest occurrence at the child's time has the result that the child waits for."""
+
+    job: str
+    when: Annotated[str, one_of("success", "failure")]
+    scheduled_at: Time | None
+    verdict: Annotated[str, one_of("met", "unmet", "needless", "hidden")]
+
+
 class AuditOccurrenceJson(TypedDict):
     scheduled_at: Time
     standing: StandingName | None
@@ -96,6 +105,7 @@ class AuditOccurrenceJson(TypedDict):
     text: str
     may_have_run: bool
     dismissed: bool
+    parents: NotRequired[list[ParentCheckJson]]
 
 
 class JobBeginningJson(ZonedJson):

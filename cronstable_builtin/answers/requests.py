@@ -4,7 +4,7 @@ from typing import Annotated, Final, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from cronstable_builtin.answers.common import Time
+from cronstable_builtin.answers.common import JsonObject, Time
 
 MAX_PAUSE_SECONDS: Final = 2_592_000
 MAX_NOTE_LENGTH: Final = 500
@@ -41,6 +41,14 @@ class RerunOccurrenceJson(TypedDict):
 class RerunJobsJson(ReasonJson):
     occurrences: Annotated[list[RerunOccurrenceJson], Meta(min_length=1, max_length=200)]
     dryRun: NotRequired[bool]
+
+
+class RerunStepJson(ReasonJson):
+    """Begin with `occurrences` and `paused` from GET /audit/repair-plan. Only a node writes a `cursor`."""
+
+    occurrences: Annotated[list[RerunOccurrenceJson], Meta(min_length=1, max_length=200)]
+    paused: NotRequired[dict[str, list[str]]]
+    cursor: NotRequired[JsonObject]
 
 
 class DismissJson(_Range, total=False):
@@ -82,5 +90,5 @@ class DrainJson(ReasonJson, total=False):
 
 LENIENT_BODIES: Final = (ReasonJson, StartJson)
 """The bodies whose unknown fields are ignored, because webhooks send their own payloads."""
-REQUIRED_BODIES: Final = (RerunJobsJson, DismissJson, ResumeJobsJson, PauseJobsJson)
+REQUIRED_BODIES: Final = (RerunJobsJson, RerunStepJson, DismissJson, ResumeJobsJson, PauseJobsJson)
 """The bodies that cannot be left out."""

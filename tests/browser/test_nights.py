@@ -176,7 +176,7 @@ def test_rerun_all_waits_for_a_repair_that_is_under_way(tmp_path_factory, free_p
         expect(page.get_by_role("dialog")).to_contain_text("Rerun 2 occurrences")
         (tmp_path / "mended").touch()
         node.request("POST", "jobs/charge/rerun")
-        with page.expect_response("**/jobs/charge/rerun"):
+        with page.expect_response(lambda got: got.url.endswith("/rerun/step") and "charge" in got.request.post_data):
             confirm(page, "Rerun")
         (tmp_path / "end").touch()
         expect(page.locator("#toasts")).to_contain_text("Repaired 2 occurrences")

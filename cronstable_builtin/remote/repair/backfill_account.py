@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
+from http import HTTPStatus
 from typing import Final
 
 from msgspec import Struct
@@ -11,10 +12,11 @@ from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.model.account import DISMISSED, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
-from cronstable_builtin.answers.audit import AuditJson
+from cronstable_builtin.answers.audit import AuditJson, ParentCheckJson
+from cronstable_builtin.answers.parent_checks import HIDDEN, UNMET, judge_parent
 from cronstable_builtin.answers.schedules import WhyJson
-from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
-from cronstable_builtin.remote.history.period import fetch_period
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.history.period import Query, fetch_period
 from cronstable_builtin.remote.node_options import build_query
 from cronstable_builtin.remote.start_options import read_time
 
@@ -31,6 +33,7 @@ class Judged(Struct, frozen=True, array_like=True):
     text: str
     may_have_run: bool
     dismissed: bool
+    parents: list[ParentCheckJson] | None = None  # None if the node is older than 2.8
 
     @property
     def has_own_dismissal(self) -> bool:
@@ -52,9 +55,8 @@ class Account:
         """Return the oldest ``limit`` times of a range. If several nodes run the job, the best standing counts."""
         if first > (last := min(last, self._now)):
             return {}
-        document = fetch_period(
-            self._node, AuditJson, "/audit", [("job", self._job), ("from", first), ("to", last), ("each", limit)]
-        )
+        query: Query = [("job", self._job), ("from", first), ("to", last), ("each", limit), ("parents", "true")]
+        document = fetch_period(self._node, AuditJson, "/audit", query)
         found: dict[EpochSeconds, Judged] = {}
         for entry in to_rows(document.get("jobs")):
             if entry.get("occurrences") is None:
@@ -63,13 +65,28 @@ class Account:
                 )
             self.added_at, self.joined_at = (int(read_time(entry.get(key)) or 0) for key in ("added_at", "joined_at"))
             for row in to_rows(entry["occurrences"]):
-                fields = [row.get(key) for key in ("standing", "cause", "text", "may_have_run", "dismissed")]
+                fields = [row.get(key) for key in ("standing", "cause", "text", "may_have_run", "dismissed", "parents")]
                 at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, fields)
                 if judged is not None and _RANKS[judged.standing] <= _RANKS[found.get(at, judged).standing]:
                     found[at] = judged
         return dict(sorted(found.items())[:limit])
 
-    def find_newest(self, until: EpochSeconds) -> tuple[EpochSeconds, Judged] | None:
+    def check_as_parent(self, when: str, child_time: EpochSeconds) -> ParentCheckJson:
+        """Return the item of a child's ``parents`` that a node before 2.8 does not send."""
+        check: ParentCheckJson = {"job": self._job, "when": when, "scheduled_at": None, "verdict": UNMET}
+        try:
+            newest = self._find_newest(child_time)
+        except ErrorResponse as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return check | {"verdict": HIDDEN}
+        if newest is not None:
+            at, judged = newest
+            check["scheduled_at"] = format_rfc3339(at)
+            check["verdict"] = judge_parent(when, judged.standing, judged.cause)
+        return check
+
+    def _find_newest(self, until: EpochSeconds) -> tuple[EpochSeconds, Judged] | None:
         """Return the newest occurrence at or before a time. Ask for ascending times, which share requests."""
         if not self._page_span[0] <= until <= self._page_span[1]:
             # Under an earlier schedule, it may be older than the newest time of the present one.

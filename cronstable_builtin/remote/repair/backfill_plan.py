@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
 from typing import Final, TypeAlias
@@ -15,19 +15,21 @@ from cronstable.model.account import NO_HISTORY, Standing, has_joined_later
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 from cronstable.model.policies import read_retry_policy
-from cronstable.model.runs import INTERRUPTED, Outcome, Params
+from cronstable.model.runs import INTERRUPTED, Params
+from cronstable_builtin.answers.audit import ParentCheckJson
 from cronstable_builtin.answers.jobs import DefinitionsJson, JobJson
 from cronstable_builtin.answers.node import StateJson
+from cronstable_builtin.answers.parent_checks import HIDDEN, MET, NEEDLESS, judge_parent, list_conditions
 from cronstable_builtin.answers.runs import RunRowJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.param_options import read_param_options
 from cronstable_builtin.remote.repair.backfill_account import OTHER_SCHEDULE, Account, Judged
 from cronstable_builtin.remote.repair.backfill_driver import MAX_ROWS, fetch_rows
 from cronstable_builtin.remote.repair.backfill_rules import SeenRuns
+from cronstable_builtin.remote.start_options import read_time
 
 MAX_OCCURRENCES: Final = 5000
 """The most occurrences in a range. Each run takes an idempotency key, and a store holds about 9,000."""
-NEEDLESS: Final = "needless"
 
 Times: TypeAlias = Mapping[EpochSeconds, Judged]
 """The times of a job in a range, oldest first."""
@@ -117,7 +119,9 @@ class Planner:
                 "--force goes by the history that this node can reach"
             )
         kept = state.get("max_runs_per_job")
-        return rows, min(kept, MAX_ROWS) if isinstance(kept, int) else MAX_ROWS if has_more else None
+        if isinstance(kept, int):
+            return rows, min(kept, MAX_ROWS)
+        return rows, MAX_ROWS if has_more else None
 
     def open_account(self, job: str) -> Account:
         """Return the job's account as it is now."""
@@ -125,53 +129,66 @@ class Planner:
 
     def find_left(self, job: PastRuns, times: Times, *, is_named: bool) -> Left:
         """Sort the ``times`` of a job by the audit's judgement. Force skips the parents only if it ``is_named``."""
-        left, needless = Left(), self._needless.setdefault(job.name, set())
-        parents = (
-            [] if is_named and self._force else [(*each, self.open_account(each[0])) for each in _list_parents(job)]
-        )
+        left = Left()
+        skips_parents = is_named and self._force
+        accounts = cache(self.open_account)
         for at, judged in times.items():
-            is_dismissed = judged.dismissed and job.evidence.is_scheduled_work
-            is_interrupted, may_have_run = _find_doubt(job, at, judged)
             if _is_done(job, at, judged):
                 left.succeeded += 1
             elif at in self._before_joining.get(job.name, ()) and not self._force:
                 left.before_joining.append(at)
             elif judged.cause == OTHER_SCHEDULE and not self._force:
                 left.covered.append(at)
-            elif is_dismissed and not (self._force and (is_named or not judged.has_own_dismissal)):
+            elif self._stays_dismissed(job, judged, is_named=is_named):
                 left.dismissed.append(at)
-            elif (unmet := self._check_parents(parents, at)) == NEEDLESS:
-                needless.add(at)
-            elif unmet is not None:
-                left.blocked[at] = unmet
-            elif may_have_run and not self._force:
-                left.doubtful.append(at)
             else:
-                left.todo.append(at)
-                left.too_old += [at] if judged.cause == NO_HISTORY else []
-                left.forced |= {at} if self._force and (is_dismissed or is_interrupted) else set()
+                checks = [] if skips_parents else _list_checks(job, at, judged, accounts)
+                self._sort_by_parents(left, job, at, judged, checks)
         return left
 
-    def _check_parents(self, parents: Sequence[tuple[str, str, Account]], at: EpochSeconds) -> str | None:
-        """Return why a time must not run yet, ``NEEDLESS`` if it never has to, or None."""
-        unmet = None
-        for name, when, account in parents:
-            try:
-                due, judged = account.find_newest(at) or (None, None)
-            except ErrorResponse as error:
-                if error.status != HTTPStatus.NOT_FOUND:
-                    raise
-                remedy = "`cronstable rerun --to-repair` leaves that check to the node"
-                raise NodeError(f"the parent {name} is not among your token's jobs; {remedy}") from None
-            has_succeeded = (judged is not None and judged.standing is Standing.DONE) or due in self.planned.get(
-                name, ()
-            )
-            has_failed = judged is not None and judged.cause in (Outcome.FAILURE, INTERRUPTED)
-            if (when == "failure" and has_succeeded) or due in self._needless.get(name, ()):
-                return NEEDLESS
-            if not (has_failed if when == "failure" else has_succeeded):
-                unmet = unmet or f"its parent {name} has not {'failed' if when == 'failure' else 'succeeded'}"
-        return unmet
+    def _stays_dismissed(self, job: PastRuns, judged: Judged, *, is_named: bool) -> bool:
+        """Force overrides the dismissal of the named job, but not a child's own dismissal."""
+        if not _is_dismissed(job, judged):
+            return False
+        if not self._force:
+            return True
+        return judged.has_own_dismissal and not is_named
+
+    def _sort_by_parents(
+        self, left: Left, job: PastRuns, at: EpochSeconds, judged: Judged, checks: Sequence[ParentCheckJson]
+    ) -> None:
+        verdicts = [*map(self._read_verdict, checks)]
+        unmet = [check for check, verdict in zip(checks, verdicts, strict=True) if verdict != MET]
+        if NEEDLESS in verdicts:
+            self._needless.setdefault(job.name, set()).add(at)
+        elif unmet:
+            result = "failed" if unmet[0]["when"] == "failure" else "succeeded"
+            left.blocked[at] = f"its parent {unmet[0]['job']} has not {result}"
+        else:
+            self._sort_unblocked(left, job, at, judged)
+
+    def _read_verdict(self, check: ParentCheckJson) -> str:
+        """Return the node's verdict, unless this backfill has planned or left out the parent's time."""
+        parent, at = check["job"], read_time(check["scheduled_at"])
+        if check["verdict"] == HIDDEN:
+            remedy = "`cronstable rerun --to-repair` leaves that check to the node"
+            raise NodeError(f"the parent {parent} is not among your token's jobs; {remedy}")
+        if at in self._needless.get(parent, ()):
+            return NEEDLESS
+        if at in self.planned.get(parent, ()):
+            return judge_parent(check["when"], Standing.DONE)
+        return check["verdict"]
+
+    def _sort_unblocked(self, left: Left, job: PastRuns, at: EpochSeconds, judged: Judged) -> None:
+        is_interrupted, may_have_run = _find_doubt(job, at, judged)
+        if may_have_run and not self._force:
+            left.doubtful.append(at)
+            return
+        left.todo.append(at)
+        if judged.cause == NO_HISTORY:
+            left.too_old.append(at)
+        if is_interrupted or _is_dismissed(job, judged):  # Such a time gets here only by force.
+            left.forced.add(at)
 
     def list_descendants(self, job: str, times: Times, added_at: EpochSeconds) -> Iterator[tuple[str, Times]]:
         """Yield the enabled jobs that come after ``job``, parents first, each with its times that wait for ``times``.
@@ -200,6 +217,20 @@ class Planner:
         return min(times), int(self._now) if following is None else following - 1
 
 
+def _list_checks(
+    job: PastRuns, at: EpochSeconds, judged: Judged, open_account: Callable[[str], Account]
+) -> list[ParentCheckJson]:
+    if judged.parents is not None:
+        return judged.parents
+    # The node is older than 2.8.
+    conditions = list_conditions(job.entry.get("parents", ()), job.keys.get("after"))
+    return [open_account(parent).check_as_parent(when, at) for parent, when in conditions.items()]
+
+
+def _is_dismissed(job: PastRuns, judged: Judged) -> bool:
+    return judged.dismissed and job.evidence.is_scheduled_work
+
+
 def _is_done(job: PastRuns, at: EpochSeconds, judged: Judged) -> bool:
     """The audit judges the work of the schedule. Runs with named parameters, or for other times, are not in it."""
     if job.evidence.params or judged.standing is None:
@@ -214,16 +245,6 @@ def _find_doubt(job: PastRuns, at: EpochSeconds, judged: Judged) -> tuple[bool, 
     is_judged = job.evidence.is_scheduled_work and judged.standing is not None
     is_interrupted = judged.cause == INTERRUPTED if is_judged else job.evidence.is_interrupted(at)
     return is_interrupted, is_interrupted or (is_judged and judged.may_have_run and judged.cause != NO_HISTORY)
-
-
-def _list_parents(job: PastRuns) -> Iterator[tuple[str, str]]:
-    """Yield the parents whose result matters, each with the ``when`` of its item in ``after``."""
-    after = job.keys.get("after")
-    items = (each for each in (after if isinstance(after, list) else [after]) if isinstance(each, dict))
-    whens = {str(each.get("job")): str(each.get("when", "success")) for each in items}
-    for name in job.entry.get("parents") or ():
-        if whens.get(name) != "always":
-            yield name, whens.get(name, "success")
 
 
 def _count_read_errors(state: StateJson) -> int:

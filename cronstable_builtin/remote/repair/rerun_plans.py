@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from datetime import UTC, tzinfo
 from typing import Final, Literal
 
@@ -13,35 +13,31 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import (
+    RefusedRerunJson,
     RerunBatchJson,
     RerunItemJson,
+    RerunProgressJson,
+    RerunRowJson,
     RerunsJson,
-    RerunStatusJson,
     RerunTargetJson,
 )
-from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_rows
-from cronstable_builtin.remote.polling import may_pass, poll
+from cronstable_builtin.answers.requests import RerunStepJson
+from cronstable_builtin.answers.rerun_steps import follow
+from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.polling import poll
+from cronstable_builtin.remote.repair.step_client import StepClient
 
 MAX_POLL: Final[Seconds] = 5.0
 """The longest pause between two dry runs, which cost the leader more than other polls."""
-MAX_FAILURES: Final = 20
-"""How many polls in a row may fail, as they do during a failover."""
-
-
-class RerunRow(RerunStatusJson, total=False):
-    """An occurrence as the command shows it, with the ``node`` of its plan."""
-
-    attempt: int
-    node: str
 
 
 class RerunEnds(RerunTargetJson):
     """The last statuses of a plan's occurrences."""
 
-    occurrences: list[RerunRow]
+    occurrences: list[RerunRowJson]
 
 
-def list_undone(rows: Sequence[RerunRow]) -> list[RerunRow]:
+def list_undone(rows: Sequence[RerunRowJson]) -> list[RerunRowJson]:
     """Return the occurrences that have not succeeded. A descendant that the audit counts as left out needs nothing."""
     needed = (row for index, row in enumerate(rows) if not index or row.get("standing") != "left_out")
     return [row for row in needed if row.get("status") != "success"]
@@ -54,53 +50,40 @@ def post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool = Fal
 
 def wait_for_ends(node: NodeClient, response: RerunsJson, zone: tzinfo | None) -> RerunEnds:
     """Return the statuses of the repeated occurrences once none is pending."""
-    return poll(RerunWatch(node, response, zone).poll, MAX_POLL)
+    watch = RerunWatch(node, zone)
+    step = follow({**response, "occurrences": _list_rows(response)}, paused={})
+
+    def look() -> list[RerunRowJson] | None:
+        progress = watch.send(step)
+        return None if progress["next"] else progress["ended"]
+
+    ends = RerunEnds(job=response["job"], occurrences=poll(look, MAX_POLL))
+    if place := response.get("node"):
+        ends["node"] = place
+        for row in ends["occurrences"]:
+            row.pop("node", None)  # `--json` names the node once.
+    return ends
 
 
 class RerunWatch:
-    """Follows a rerun with dry runs, because only the leader is sure to know its statuses."""
+    """Sends the requests of a step, and prints what the node leaves out or waits for."""
 
-    def __init__(self, node: NodeClient, response: RerunsJson, zone: tzinfo | None) -> None:
-        self._node, self._response, self._zone = node, response, zone
-        self._failures = 0
+    def __init__(self, node: NodeClient, zone: tzinfo | None) -> None:
+        self._client = StepClient(node)
+        self._zone = zone
         self._said: str | None = None
 
-    def poll(self, ignored: Collection[str] = ()) -> RerunEnds | None:
-        """Return the statuses if only ``ignored`` jobs are pending. Otherwise say what the rerun waits for."""
-        path = build_job_path(str(self._response.get("job")), "/rerun")
-        try:
-            plan = self._node.post(RerunsJson, path, select_again(self._response) | {"dryRun": True})
-        except NodeError as error:
-            self._failures += 1
-            if not may_pass(error) or self._failures > MAX_FAILURES:
-                raise NodeError(f"the started reruns go on, but cannot be followed: {error.message}") from None
-            return None
-        self._failures = 0
-        found = {name_row(row): row for row in (*_list_rows(plan), *to_rows(plan.get("spared")))}
-        rows = [found[name] for name in map(name_row, _list_rows(self._response)) if name in found]
-        first = next((row for row in rows if row.get("status") == "pending" and row.get("job") not in ignored), None)
-        if first is None:
-            if rows and _is_unrecorded(_list_rows(self._response)[0], rows[0]):
-                rows[0]["text"] = "unknown: the leader has no record of this rerun, so check whether it has run"
-            return _describe_ends(plan, rows)
-        text = f"waiting for {name_row(first, self._zone)}: {sanitize(first.get('detail') or 'it is running')}"
-        if text != self._said:
-            click.echo(text, err=True)
-        self._said = text
-        return None
-
-
-def _is_unrecorded(added: RerunItemJson, found: RerunItemJson) -> bool:
-    """Return True if the attempt that was added is still the next one. Its leader has died before it could share it."""
-    is_unchanged = (found.get("attempt"), found.get("status")) == (added.get("attempt", 0), added.get("status"))
-    return is_unchanged and found.get("status") not in ("pending", "success")
-
-
-def _describe_ends(plan: RerunsJson, rows: Sequence[RerunItemJson]) -> RerunEnds:
-    ends = RerunEnds(job=plan.get("job", ""), occurrences=[{**row} for row in rows])
-    for row in ends["occurrences"]:
-        row.pop("attempt", None)
-    return ends | {"node": plan["node"]} if plan.get("node") else ends
+    def send(self, step: RerunStepJson) -> RerunProgressJson:
+        """Return the node's answer."""
+        progress = self._client.send(step)
+        for refused in progress["left_out"]:
+            click.echo(_format_refusal(refused, self._zone), err=True)
+        if row := progress.get("waiting"):
+            text = f"waiting for {name_row(row, self._zone)}: {sanitize(row.get('detail') or 'it is running')}"
+            if text != self._said:
+                click.echo(text, err=True)
+            self._said = text
+        return progress
 
 
 def _list_rows(document: RerunsJson) -> list[RerunItemJson]:
@@ -115,12 +98,12 @@ def select_again(plan: RerunsJson) -> dict[str, Json]:
     return keys | {"node": plan["node"]} if plan.get("node") else keys
 
 
-def name_row(row: RerunRow | RerunItemJson, zone: tzinfo | None = UTC) -> str:
+def name_row(row: RerunRowJson | RerunItemJson, zone: tzinfo | None = UTC) -> str:
     place = f" on {sanitize(node)}" if (node := row.get("node")) else ""
     return f"{sanitize(row.get('job'))} for {format_time(row.get('scheduled_at'), zone)}{place}"
 
 
-def describe_status(row: RerunRow) -> str:
+def describe_status(row: RerunRowJson) -> str:
     if row.get("text") and row.get("status") != "success":
         return sanitize(row["text"])
     return sanitize(f"{row.get('status')}: {row['detail']}" if row.get("detail") else row.get("status"))
@@ -128,9 +111,9 @@ def describe_status(row: RerunRow) -> str:
 
 def list_distinct(
     plans: Sequence[RerunsJson | RerunEnds], key: Literal["occurrences", "spared"] = "occurrences"
-) -> list[RerunRow]:
+) -> list[RerunRowJson]:
     """Return the rows of several plans, each with its plan's node. A shared descendant keeps its last place."""
-    rows: list[RerunRow] = [{**row, "node": plan.get("node", "")} for plan in plans for row in plan.get(key) or ()]
+    rows: list[RerunRowJson] = [{**row, "node": plan.get("node", "")} for plan in plans for row in plan.get(key) or ()]
     return list({name_row(row): row for row in reversed(rows)}.values())[::-1]
 
 
@@ -138,10 +121,13 @@ def format_batch(answer: RerunBatchJson, heading: str, zone: tzinfo | None) -> s
     """Return the list of what a batch repeats, spares and leaves out."""
     plans = to_rows(answer.get("reruns"))
     lines = [format_plans(plans, heading, zone)] if plans else []
-    for row in to_rows(answer.get("left_out")):
-        place = f" on {row['node']}" if row.get("node") else ""
-        lines.append(convert_times(sanitize(f"left out: {row.get('job')}{place} ({row.get('reason')})"), zone))
+    lines += (_format_refusal(row, zone) for row in to_rows(answer.get("left_out")))
     return "\n".join(lines)
+
+
+def _format_refusal(row: RefusedRerunJson, zone: tzinfo | None) -> str:
+    place = f" on {row['node']}" if row.get("node") else ""
+    return convert_times(sanitize(f"left out: {row.get('job')}{place} ({row.get('reason')})"), zone)
 
 
 def format_plans(plans: Sequence[RerunsJson], heading: str, zone: tzinfo | None) -> str:

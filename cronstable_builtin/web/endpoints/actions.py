@@ -16,6 +16,7 @@ from cronstable.api import (
     OccurrenceStatus,
     Refused,
     Rerun,
+    RerunJobs,
     RerunOccurrence,
     RunFinished,
     Series,
@@ -123,22 +124,11 @@ class ActionEndpoints:
         "/jobs/{name}/rerun", "Repeat an occurrence and its descendants", RerunsJson, 400, 404, 409, 503, body=RerunJson
     )
     async def _rerun(self, request: web.Request) -> web.Response:
-        command = await parse_rerun(request)
-        done = await self._context.run_command(request, command)
-        return respond_json(_describe_plan(self._context.host.snapshot(), command, done, dry_run=command.dry_run))
+        return respond_json(await rerun_one(self._context, request, await parse_rerun(request)))
 
     @post("/rerun", "Repeat the failed occurrences of several jobs", RerunBatchJson, 400, 404, body=RerunJobsJson)
     async def _rerun_jobs(self, request: web.Request) -> web.Response:
-        batch = await parse_reruns(request)
-        done = await self._context.run_command(request, batch)
-        snapshot = self._context.host.snapshot()
-        reruns, left_out = list[RerunsJson](), list[RefusedRerunJson]()
-        for command, outcome in zip(batch.occurrences, done.outcomes, strict=True):
-            if isinstance(outcome, Refused):
-                left_out.append({**_name_job(command), "reason": outcome.reason, "temporary": outcome.temporary})
-            elif isinstance(outcome, Done) and outcome.reruns:
-                reruns.append(_describe_plan(snapshot, command, outcome, dry_run=batch.dry_run))
-        return respond_json(RerunBatchJson(dry_run=batch.dry_run, reruns=reruns, left_out=left_out))
+        return respond_json(await rerun_batch(self._context, request, await parse_reruns(request)))
 
     @post("/jobs/{name}/dismiss", "Give up or confirm occurrences", DismissedJson, 400, 404, 409, 503, body=DismissJson)
     async def _dismiss(self, request: web.Request) -> web.Response:
@@ -163,6 +153,25 @@ class ActionEndpoints:
     async def _shut_down(self, request: web.Request) -> web.Response:
         await self._context.run_command(request, Shutdown())
         return respond_json(ShuttingDownJson(shuttingDown=True))
+
+
+async def rerun_one(context: ApiContext, request: web.Request, command: RerunOccurrence) -> RerunsJson:
+    """Run the command, and return the body of POST /jobs/{name}/rerun."""
+    done = await context.run_command(request, command)
+    return _describe_plan(context.host.snapshot(), command, done, dry_run=command.dry_run)
+
+
+async def rerun_batch(context: ApiContext, request: web.Request, batch: RerunJobs) -> RerunBatchJson:
+    """Run the command, and return the body of POST /rerun."""
+    done = await context.run_command(request, batch)
+    snapshot = context.host.snapshot()
+    reruns, left_out = list[RerunsJson](), list[RefusedRerunJson]()
+    for command, outcome in zip(batch.occurrences, done.outcomes, strict=True):
+        if isinstance(outcome, Refused):
+            left_out.append({**_name_job(command), "reason": outcome.reason, "temporary": outcome.temporary})
+        elif isinstance(outcome, Done) and outcome.reruns:
+            reruns.append(_describe_plan(snapshot, command, outcome, dry_run=batch.dry_run))
+    return RerunBatchJson(dry_run=batch.dry_run, reruns=reruns, left_out=left_out)
 
 
 def _add_warning(overlap: StartWarningJson, done: Done) -> StartWarningJson:

@@ -17,12 +17,13 @@ from aiohttp import web
 from cronstable.api import HostSnapshot, JobHistory, Json, RunLogs, RunRecord
 from cronstable_builtin.answers.audit import AuditJson, ConfirmPlanJson, RepairPlanJson, ToRepairJson, UnmatchedJson
 from cronstable_builtin.answers.runs import RunListJson
+from cronstable_builtin.web.documents.account.parents import ParentChecker
 from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
 from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument, list_reaches
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
-from cronstable_builtin.web.server.responses import fail, parse_limit, parse_number, parse_time
+from cronstable_builtin.web.server.responses import fail, parse_flag, parse_limit, parse_number, parse_time
 from cronstable_builtin.web.server.routes import MAX_NUMBER, Query, allow_numbers, get
 
 DAY: Final = 86_400
@@ -59,6 +60,7 @@ _OF_AUDIT: Final = (
     Query("without", "Leave out the job with this name; may be repeated", _TEXTS),
     Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT),
     Query("each", "List up to N single occurrences of each job", allow_numbers(1, MAX_EACH)),
+    Query("parents", "With `each`, judge the parents of each occurrence", {"type": "boolean"}),
 )
 ANY_SINCE: Final = Query("since", _SINCE, allow_numbers())
 _OF_REPAIRS: Final = (ANY_SINCE, *(each for each in (*PERIOD, *_OF_AUDIT) if each.name in ("job", "without", "from")))
@@ -97,7 +99,15 @@ class PeriodEndpoints:
             await self._read([*document.needing_each], year, MAX_RUNS, partial(document.add_older, year))
         if is_for_people and snapshot.run_logs is not None:
             document.undone.errors = await _read_errors(snapshot.run_logs, document.undone.list_failures())
-        return await self._context.respond_from_thread(lambda: AuditJson(**document.describe(), **unmatched))
+        answer = await self._context.host.threads.run(document.describe, timeout=RENDER_TIMEOUT, lane="web")
+        if parse_flag(request, "parents"):
+            await self._check_parents(snapshot, answer)
+        return await self._context.respond_from_thread(lambda: AuditJson(**answer, **unmatched))
+
+    async def _check_parents(self, snapshot: HostSnapshot, answer: AuditJson) -> None:
+        prepare = partial(ParentChecker, snapshot, answer["jobs"])
+        checker = await self._context.host.threads.run(prepare, timeout=RENDER_TIMEOUT, lane="web")
+        await self._read(checker.to_read, 0, MAX_RUNS, checker.add)
 
     @get("/audit/to-repair", "List the work that needs a person", ToRepairJson, 400, 404, 504, query=_OF_REPAIRS)
     async def _get_to_repair(self, request: web.Request) -> web.Response:

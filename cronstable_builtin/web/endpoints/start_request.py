@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Final
+from typing import Final, cast
 
+import msgspec
 from aiohttp import web
 
 from cronstable.api import DismissOccurrences, Job, Json, RerunJobs, RerunOccurrence, StartRun
+from cronstable_builtin.answers.requests import RerunStepJson
+from cronstable_builtin.answers.rerun_steps import read_cursor
 from cronstable_builtin.web.server.responses import fail, parse_flag
 from cronstable_builtin.web.server.routes import Query
 
@@ -62,10 +65,23 @@ async def parse_reruns(request: web.Request) -> RerunJobs:
     items, dry_run = body.get("occurrences"), body.get("dryRun", False)
     if not (isinstance(items, list) and isinstance(dry_run, bool)):
         fail(400, 'occurrences must be a list such as [{"job": "backup"}], and dryRun true or false')
-    return RerunJobs(tuple(map(_parse_occurrence, items)), dry_run)
+    return RerunJobs(tuple(map(parse_occurrence, items)), dry_run)
 
 
-def _parse_occurrence(item: Json) -> RerunOccurrence:
+async def parse_rerun_step(request: web.Request) -> RerunStepJson:
+    """Return the body of POST /rerun/step without its ``reason``, or fail with 400."""
+    body = await _read_object(request, ("occurrences", "paused", "cursor", "reason"))
+    body.pop("reason", None)
+    try:
+        read_cursor(msgspec.convert(body, RerunStepJson))
+    except (msgspec.ValidationError, UnicodeError) as error:
+        fail(400, f"send a step of GET /audit/repair-plan, or an unchanged item of `next`: {error}")
+    # The converted copy has lost any misspelt key, which `parse_occurrence` must refuse.
+    return cast("RerunStepJson", body)
+
+
+def parse_occurrence(item: object) -> RerunOccurrence:
+    """Return the command for an item of ``occurrences``, or fail with 400."""
     fields = _check_object("an occurrence", item, ("job", "scheduledAt", "node"))
     if not isinstance(job := fields.get("job"), str):
         fail(400, "each occurrence needs the name of a job")
@@ -110,7 +126,7 @@ async def _read_object(request: web.Request, keys: Sequence[str]) -> dict[str, J
     return _check_object("the body", body, keys)
 
 
-def _check_object(subject: str, value: Json, keys: Sequence[str]) -> dict[str, Json]:
+def _check_object(subject: str, value: object, keys: Sequence[str]) -> dict[str, Json]:
     if not isinstance(value, dict) or not value.keys() <= {*keys}:
         fail(400, f"{subject} must be a JSON object with no other keys than {', '.join(keys[:-1])} and {keys[-1]}")
     return value

@@ -27,6 +27,7 @@ from cronstable_builtin.web.endpoints.metrics import MetricsEndpoint
 from cronstable_builtin.web.endpoints.periods import PeriodEndpoints
 from cronstable_builtin.web.endpoints.planning import ScheduleEndpoints
 from cronstable_builtin.web.endpoints.queries import QueryEndpoints
+from cronstable_builtin.web.endpoints.rerun_steps import RerunStepEndpoint
 from cronstable_builtin.web.limits.host import limit_host
 from cronstable_builtin.web.limits.job_limit import JobLimit
 from cronstable_builtin.web.server.auth import SAFE_METHODS, AccessControl, is_cross_site, is_dashboard_behind_proxy
@@ -87,6 +88,7 @@ class Api:
             LogPageEndpoints(context, self.streams),
             ScheduleEndpoints(context),
             ActionEndpoints(context, self.events),
+            RerunStepEndpoint(context),
             ActionListEndpoint(context),
             CancelEndpoint(context),
             ControlEndpoints(context),

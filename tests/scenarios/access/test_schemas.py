@@ -50,12 +50,13 @@ QUERIES = {
 }
 """What a route needs."""
 FULL_QUERIES = {
-    "/audit": {"each": 5, "cuts": "1800000000"},
+    "/audit": {"each": 5, "parents": "true", "cuts": "1800000000"},
     "/jobs/{name}/decisions": {"fleet": "true"},
     "/readyz": {"problems": "true"},
 }
 """What adds further fields to an answer."""
 BODIES = {
+    "/rerun/step": {"occurrences": [{"job": "{name}"}]},
     "/rerun": {"occurrences": [{"job": "{name}"}]},
     "/jobs/{name}/dismiss": {"scheduledAt": AT, "reason": "checked"},
     "/pause": {"jobs": ["{name}"]},
@@ -224,4 +225,14 @@ async def test_the_published_answers_leave_room_for_further_fields_and_values():
         schemas = (await site.ask(await site.start(), "admin", "/openapi.json")).json["components"]["schemas"]
     rules = ['"additionalProperties": false', '"enum"', '"const"', '"propertyNames"']
     closed = {name for name, rule in product(schemas, rules) if rule in json.dumps(schemas[name])}
-    assert closed == {"Dismiss", "Drain", "Pause", "PauseJobs", "Rerun", "RerunJobs", "RerunOccurrence", "ResumeJobs"}
+    assert closed == {
+        "Dismiss",
+        "Drain",
+        "Pause",
+        "PauseJobs",
+        "Rerun",
+        "RerunJobs",
+        "RerunOccurrence",
+        "RerunStep",
+        "ResumeJobs",
+    }

@@ -50,6 +50,7 @@ BODIES = {
     "/jobs/{name}/dismiss": lambda _: {"scheduledAt": "2027-01-15T08:00:00Z", "reason": "no"},
     "/pause": lambda name: {"jobs": ["web-failed", name]},
     "/resume": lambda name: {"patterns": [name]},
+    "/rerun/step": lambda name: {"occurrences": [{"job": "web-failed"}, {"job": name}]},
     "/rerun": lambda name: {"occurrences": [{"job": "web-failed"}, {"job": name}]},
 }
 CLASSIFIED = OF_ONE_JOB | OF_ALL_JOBS | SOMETIMES_OF_JOBS | WITHOUT_JOBS | FORBIDDEN | BODIES.keys()

@@ -13,7 +13,7 @@ def describe_occurrences(history: JobHistory, first: int, last: int, limit: int)
     """Return the oldest ``limit`` times of a period: the occurrences, and the other times of the present schedule."""
     known = {each.first: _describe(each) for each in history.judge_each(first, last, limit)}
     others = [at for at in history.job.schedule.fires(first - 1, last, limit) if at not in known]
-    found = known | dict(_explain_others(history, others))
+    found = known | dict(explain_others(history, others))
     return [found[at] for at in sorted(found)[:limit]]
 
 
@@ -28,7 +28,7 @@ def _describe(series: Series) -> AuditOccurrenceJson:
     }
 
 
-def _explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[int, AuditOccurrenceJson]]:
+def explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[int, AuditOccurrenceJson]]:
     """Say why each of these times of the present schedule was no occurrence."""
     schedule = history.job.schedule
     scheduled = [at for row in history.rows if (at := row.key.scheduled_at) is not None] if times else []

@@ -9,7 +9,9 @@ const MIN_POLL_MS = 200;
 const MAX_POLL_MS = 5_000;
 const MAX_FAILURES = 20; // in a row, as during a failover
 
-/** Sends each rerun at most once, and only for the times up to the first plan. So it comes to an end. */
+/** Sends each rerun at most once, and only for the times up to the first plan. So it comes to an end.
+ *
+ * The node decides what a step waits for, and when it has ended. */
 export class Repairing {
   refused = new Map(); // the reasons by job
   isStopped = false;
@@ -53,52 +55,47 @@ export class Repairing {
   async #followStep(step, paused) {
     const isNew = (rerun) => !this.#tried.has(identify(rerun)) && rerun.scheduledAt <= this.#until;
     const reruns = [...new Map(step.map(({ rerun }) => [identify(rerun), rerun])).values()];
-    while (reruns.length) await this.#followBatch(reruns.splice(0, MAX_BATCH).filter(isNew), paused);
-  }
-
-  /** A passing refusal is tried again. A newer time would otherwise come first. */
-  async #followBatch(occurrences, paused) {
-    for (let tries = 0; occurrences.length && tries < MAX_FAILURES && !this.isStopped; tries++) {
-      if (tries) await sleep(MAX_POLL_MS);
+    while (reruns.length && !this.isStopped) {
+      const occurrences = reruns.splice(0, MAX_BATCH).filter(isNew);
+      if (!occurrences.length) continue;
       for (const each of occurrences) this.#tried.add(identify(each));
-      const { reruns, left_out: refused } = await this.#api.post("rerun", { occurrences, reason: this.#reason });
-      for (const { job, reason, temporary } of refused) {
-        const own = temporary ? [] : occurrences.filter((each) => each.job === job);
-        const underWay = (await Promise.all(own.map((each) => this.#findUnderWay(each)))).filter(Boolean);
-        if (underWay.length) reruns.push(...underWay);
-        else this.refused.set(job, reason);
-      }
-      for (const rerun of reruns) await this.#waitFor(rerun, paused.get(rerun.job) ?? []);
-      occurrences = occurrences.filter(({ job }) => refused.some((each) => each.temporary && each.job === job));
+      const held = occurrences.map(({ job }) => [job, paused.get(job) ?? []]);
+      await this.#sendAll([{ occurrences, paused: Object.fromEntries(held) }]);
     }
   }
 
-  /** Return the statuses of a rerun that was refused because an earlier one has not ended. */
-  async #findUnderWay({ job, scheduledAt, node }) {
-    const found = await this.#api.post(jobPath(job, "/rerun"), { dryRun: true, scheduledAt, node }).catch(() => null);
-    return found?.occurrences[0].status === "pending" ? found : null;
-  }
-
-  async #waitFor({ job, node, occurrences }, paused) {
-    const getKey = (row) => identify({ job: row.job, scheduledAt: row.scheduled_at, node });
-    const keys = new Set(occurrences.map(getKey));
-    const body = { dryRun: true, scheduledAt: occurrences[0].scheduled_at, node };
-    for (let pause = MIN_POLL_MS, failures = 0; !this.isStopped; pause = Math.min(MAX_POLL_MS, pause * 1.5)) {
+  /** Send the `requests`, and those that the node names next. */
+  async #sendAll(requests) {
+    let pause = MIN_POLL_MS;
+    while (requests.length && !this.isStopped) {
+      const { ended, left_out: refused, next } = await this.#send(requests[0]);
+      requests.splice(0, 1, ...next);
+      for (const { job, reason } of refused) this.refused.set(job, reason);
+      for (const row of ended) this.#noteEnd(row);
+      this.#report();
+      if (!next.length) continue;
       await sleep(pause);
-      const answer = await this.#api.post(jobPath(job, "/rerun"), body).catch((error) => {
-        if ((error.status && error.status < 500) || ++failures > MAX_FAILURES) throw error;
-      });
-      if (!answer) continue;
-      failures = 0;
-      const rows = [...answer.occurrences, ...(answer.spared ?? [])].filter((row) => keys.has(getKey(row)));
-      if (rows.some((row) => row.status === "pending" && !paused.includes(row.job))) continue;
-      for (const row of rows) {
-        this.#ended.add(getKey(row));
-        this.#expected.add(getKey(row));
-        if (row.status !== "skipped") this.#tried.add(getKey(row));
-      }
-      return this.#report();
+      pause = Math.min(MAX_POLL_MS, pause * 1.5);
     }
+  }
+
+  async #send(request) {
+    for (let failures = 0; !this.isStopped; failures++) {
+      try {
+        return await this.#api.post("rerun/step", { ...request, reason: this.#reason });
+      } catch (error) {
+        if (failures >= MAX_FAILURES || !maySendAgain(request, error)) throw error;
+        await sleep(Math.min(MAX_POLL_MS, MIN_POLL_MS * 2 ** failures));
+      }
+    }
+    return { ended: [], left_out: [], next: [] };
+  }
+
+  #noteEnd({ job, scheduled_at: scheduledAt, node, status }) {
+    const key = identify({ job, scheduledAt, node });
+    this.#ended.add(key);
+    this.#expected.add(key);
+    if (status !== "skipped") this.#tried.add(key); // a skipped child may still get a rerun of its own
   }
 
   #report() {
@@ -145,6 +142,13 @@ export class Confirming {
       this.count += 1;
     }
   }
+}
+
+/** Return true if a failed request has started nothing, and may succeed later. */
+function maySendAgain(request, { status, message }) {
+  if (message === "there is no /rerun/step") return true; // a load balancer has chosen a node before 2.8
+  const isPoll = Boolean(request.cursor?.started);
+  return isPoll && (!status || status >= 500);
 }
 
 function fetchPlan(api, path, names) {
