@@ -18,6 +18,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.model import StateConfig
+from cronstable.engine.state.history_cache import HistoryCache, NamedRows
 from cronstable.engine.state.queue_writer import WORKERS, WRITE_TRIES, NoAnswer, QueueWriter
 from cronstable.engine.state.rate_limit import Operations, Throttle
 from cronstable.engine.state.reserve import Reserve
@@ -93,6 +94,7 @@ class StateClient:
     def __attrs_post_init__(self) -> None:
         self._queue = WriteQueue()
         self._throttle = Throttle(self._clock)
+        self._histories = HistoryCache(self._read_named, self._clock)
         self._operations = Operations()
         self._dropped: Counter[str] = Counter()
         self._changed = anyio.Event()
@@ -251,9 +253,17 @@ class StateClient:
         Records that are damaged or have a newer format are quarantined and omitted. A temporarily unreadable record
         fails the whole read, unless ``gaps`` is set and other records are readable.
         """
-        if (found := await self._read_records(lambda store: store.read(stream, limit=limit), gaps=gaps)) is None:
+        self._histories.drop_expired()
+        if stream.startswith("runs/") and limit and not gaps:
+            return await self._histories.read(stream, limit)
+        found = await self._read_named(stream, limit, "", gaps=gaps)
+        return None if found is None else [*found.values()]
+
+    async def _read_named(self, stream: str, limit: int | None, after: str, *, gaps: bool = False) -> NamedRows | None:
+        found = await self._read_records(lambda store: store.read(stream, limit=limit, after=after), gaps=gaps)
+        if found is None:
             return None
-        return [data for record in found if (data := await self._decode_record(stream, record)) is not None]
+        return {each.name: data for each in found if (data := await self._decode_record(stream, each)) is not None}
 
     async def read_after(self, stream: str, after: str, limit: int) -> Sequence[tuple[str, object]] | None:
         """Return (name, data) for the newest readable records named above ``after``, or None without an answer."""

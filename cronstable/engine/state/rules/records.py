@@ -226,8 +226,22 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
     )
 
 
+class CachedRow(dict[str, Json]):
+    """A record that stays in memory. ``decode_runs`` parses it only once."""
+
+    run: RunRecord | None = None
+
+
+def _decode_once(job: str, row: Mapping[str, Json]) -> RunRecord | None:
+    if not isinstance(row, CachedRow):
+        return decode_run(job, row)
+    if row.run is None or row.run.key.job != job:
+        row.run = decode_run(job, row)
+    return row.run
+
+
 def decode_runs(job: str, rows: Iterable[Mapping[str, Json]], now: float) -> list[RunRecord]:
     """Parse the intact records of the stream ``runs/<job>``, given in stored order, and correct their ``order``."""
-    found = [(run, row) for row in rows if (run := decode_run(job, row)) is not None]
+    found = [(run, row) for row in rows if (run := _decode_once(job, row)) is not None]
     marked = {index for index, (_, row) in enumerate(found) if row.get(IN_ORDER) is True}
     return order_stored([run for run, _ in found], now, marked)
