@@ -7,6 +7,7 @@ import pytest
 
 from cronstable.engine.state.rules import records
 from tests.daemons import DUE, virtual
+from tests.scenarios.crontabs import Crontabs
 from tests.scenarios.flows import HOURLY, Flow, child, job
 from tests.setups import SETUPS, WITH_SERVERS, GossipCluster, Guide, OneMachine
 from tests.terminal import type_in
@@ -135,6 +136,39 @@ async def test_a_new_gossip_node_finds_the_date_far_back_in_the_store_of_a_peer(
         site.starts.clear()
         await type_in(node, "run charge --scheduled-at 2027-01-15T08:00:05Z --force")
         await anyio.sleep(5)
+        assert list_dates(site) == [IN_UTC]
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+@virtual
+async def test_a_line_of_a_crontab_keeps_the_date_below_a_new_cron_tz(how):
+    line = f"{DAILY} echo purge"
+    async with Crontabs([line], state="local").running() as site:
+        node = await site.edit(await site.start(wait=20), [f"CRON_TZ={HAWAII}", line], how)
+        result = await type_in(node, f"rerun crontab:2 --scheduled-at {NIGHT} --wait")
+        assert list_dates(site) == [IN_UTC] * 2, result.text
+
+
+@virtual
+async def test_a_renamed_job_and_a_new_child_keep_the_date():
+    async with OneMachine(job("old", DAILY, command="charge")).running() as site:
+        await fail_the_night(site, "old")
+        set_zone(site)
+        await deploy(site, job("charge", DAILY, command="charge"), child("mail", "charge"))
+        await type_in(site.nodes[0], f"{RERUN} --wait")
+        await type_in(site.nodes[0], f"run mail --scheduled-at {NIGHT} --wait")
+        assert list_dates(site) == [IN_UTC] * 3
+
+
+@virtual
+async def test_an_occurrence_keeps_the_date_after_its_row_was_trimmed():
+    async with OneMachine(job("charge", "* 0-1 * * * * *")).running() as site:
+        site.state_keys = {"maxRunsPerJob": 5}
+        await (await site.start(wait=155)).stop()
+        assert DUE not in [row["scheduledAt"] for row in site.read_stream("runs/charge")]
+        set_zone(site)
+        site.starts.clear()
+        await type_in(await site.start(wait=5), f"{RERUN} --force --wait")
         assert list_dates(site) == [IN_UTC]
 
 
