@@ -12,7 +12,7 @@ from cronstable.model.admission import RuleScope
 from cronstable.model.cluster_runs import JobRuns, Member
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.job import Job
-from cronstable.model.policies import ClusterPolicy
+from cronstable.model.policies import ClusterPolicy, OnMissed
 
 SeriesByJob: TypeAlias = Mapping[str, Mapping[str | None, Sequence[Series]]]
 """Series by job and node. The node is None unless each node runs the job for itself."""
@@ -30,6 +30,7 @@ class ClusterFacts(Struct, frozen=True, kw_only=True):
     paused: Collection[str] = ()
     undone: SeriesByJob = {}
     blocked_jobs: SeriesByJob = {}
+    alerts: SeriesByJob = {}
     get_runs: Callable[[Job, str | None], JobRuns] = lambda _job, _node: JobRuns()  # only on the event loop
     cluster: ClusterView | None = None
     source: str = "none"  # that of ``Coverage``
@@ -45,3 +46,12 @@ class ClusterFacts(Struct, frozen=True, kw_only=True):
     def list_required(self, job: str) -> list[str]:
         """Return the parents that must succeed."""
         return [name for scope in self.scopes.get(job, ()) for name in scope.required]
+
+    def needs_each(self, job: str) -> bool:
+        """Return True if the job or an ancestor has ``onMissed: run-all`` now."""
+        chain = [job]
+        for name in chain:
+            if name in self.jobs and self.jobs[name].options.on_missed is OnMissed.RUN_ALL:
+                return True
+            chain += [parent for parent in self.list_parents(name) if parent not in chain]
+        return False

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from cronstable.model.account import JobHistory, Series, Standing, is_forgotten, judge_row
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_facts import ClusterFacts, SeriesByJob
 from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.decision import Reason
+from cronstable.model.decision import STUCK, Reason
 from cronstable.model.job import Job
-from cronstable.model.job_state import FAILED, JobState, count_failed, get_failed_time, is_tolerated
+from cronstable.model.job_state import CLOSING, FAILED, JobState, count_failed, covers, get_failed_time, is_tolerated
 from cronstable.model.repairs import RepairAdvisor, RepairEntry
 from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger
 
@@ -52,6 +52,18 @@ class JobHealth:
 _OK: Final = JobHealth("ok")
 
 
+class PlacedSeries(NamedTuple):
+    """An item of ``JobHealth.undone``."""
+
+    node: str | None
+    series: Series
+
+
+def _split_by_node(runs: JobRuns) -> Iterable[tuple[str | None, JobRuns]]:
+    """Return the runs of each node that runs the job for itself, or else all runs under None."""
+    return runs.nodes.items() or [(None, runs)]
+
+
 def judge_incident(row: RunRecord) -> Series | None:
     """Return the occurrence whose repair closes a row, if any. The newest time of a gap makes up for the others."""
     return replace(judge_row(row), first=at, last=at, count=1) if (at := get_failed_time(row)) else None
@@ -73,20 +85,16 @@ class HealthJudge:
 
     def judge(self, job: Job) -> JobHealth:
         """Return the job's worst condition. A new run does not hide a failure until it has succeeded."""
-        facts, runs = self._facts, self._facts.get_runs(job, self._node)
-        undone = self._list_series(facts.undone, job)
-        is_active = job.options.enabled or job.name in facts.only_elsewhere
-        is_stuck = any(run.stuck_since is not None for _, run in runs.running)
-        health = self._find_trouble(job, runs) if is_active or is_stuck else None
-        if health is None and undone and (is_active or job.name not in facts.jobs):
-            health = JobHealth("undone", undone[0][1].row)
-        if health is None and is_active and self._is_blocked(job, runs):
-            health = self._find_former_incident(job) or JobHealth("blocked")
-        if note := self._explain_no_node(job):
-            health = replace(health or JobHealth("blocked"), note=note)
+        runs = self._facts.get_runs(job, self._node)
+        undone = self._list_series(self._facts.undone, job)
+        health = self._find_condition(job, runs, undone)
         if health is None:
             return JobHealth("running") if runs.running else _OK
-        return replace(health, undone=undone) if undone else self._add_unrecovered(health, job, runs)
+        if note := self._explain_no_node(job):
+            health = replace(health, note=note)
+        if undone and not self._has_lost_run_all(job):
+            return replace(health, undone=undone)  # Each of its failed occurrences is among them.
+        return self._add_unrecovered(health, job, runs, undone)
 
     def advise(self, job: Job, node: str | None, series: Series) -> RepairEntry:
         """Return an item of ``JobHealth.undone`` with its repair. A ``RepairList`` knows more, from the histories."""
@@ -94,17 +102,21 @@ class HealthJudge:
 
     def advise_next(self, job: Job) -> RepairEntry | None:
         """Return the job's oldest occurrence to repair. Those that another node runs for itself are left out."""
-        own = (each for each in self._list_occurrences(job) if each[0] in (None, self._facts.node))
+        own = (each for each in self._list_occurrences(job) if each.node in (None, self._facts.node))
         return next((self.advise(job, *each) for each in own), None)
 
-    def _list_occurrences(self, job: Job) -> list[tuple[str | None, Series]]:
+    def _list_occurrences(self, job: Job) -> list[PlacedSeries]:
         health = self.judge(job)
-        rows = () if health.name in ("stuck", "retrying", "blocked") else health.unrecovered
-        return [*health.undone, *((node, series) for node, row in rows if (series := judge_incident(row)))]
+        found = [PlacedSeries(*each) for each in health.undone]
+        if health.name not in ("stuck", "retrying", "blocked"):
+            for node, row in health.unrecovered:
+                if series := judge_incident(row):
+                    found.append(PlacedSeries(node, series))
+        return found
 
     def _list_entries(self, name: str, node: str | None) -> list[RepairEntry]:
         if (name, node) not in self._entries and (job := self._facts.jobs.get(name)) is not None:
-            own = (each for each in self._list_occurrences(job) if each[0] == node)
+            own = (each for each in self._list_occurrences(job) if each.node == node)
             self._entries[name, node] = [self._advise_own(job, *each) for each in own]
         return self._entries.get((name, node), [])
 
@@ -126,7 +138,7 @@ class HealthJudge:
 
     # -- what is to repair --------------------------------------------------------------------------------------------
 
-    def _list_series(self, found: SeriesByJob, job: Job) -> tuple[tuple[str | None, Series], ...]:
+    def _list_series(self, found: SeriesByJob, job: Job) -> tuple[PlacedSeries, ...]:
         """Return a job's series, oldest first. A time is left out while its retry waits or runs."""
         if job.name not in found:
             return ()
@@ -134,8 +146,18 @@ class HealthJudge:
         for node, series in found[job.name].items():
             if node is None or self._node in (None, node):
                 retried = self._list_retried(job, node, self._facts.get_runs(job, self._node))
-                listed += [(node, each) for each in series if each.count > 1 or each.first not in retried]
-        return tuple(sorted(listed, key=lambda pair: pair[1].first))
+                for each in series:
+                    if each.count > 1 or each.first not in retried:
+                        listed.append(PlacedSeries(node, each))
+        return tuple(sorted(listed, key=lambda each: each.series.first))
+
+    def _has_lost_run_all(self, job: Job) -> bool:
+        """Return True for a job with undone work whose newer failures count like those of any other job."""
+        return job.options.enabled and not self._facts.needs_each(job.name)
+
+    def _needs_time(self, job: Job) -> bool:
+        """Return the argument of ``covers``."""
+        return job.name in self._required or (job.name in self._facts.undone and not self._has_lost_run_all(job))
 
     def _list_retried(self, job: Job, node: str | None, runs: JobRuns) -> set[EpochSeconds | None]:
         """Return the scheduled times whose retry waits or runs. The set has None for a manual run without a time.
@@ -147,9 +169,13 @@ class HealthJudge:
         running = {key.nominal_time for key in keys if key.trigger is Trigger.RETRY}
         return running | {each.scheduled_at for each in retries if each}
 
-    def _add_unrecovered(self, health: JobHealth, job: Job, runs: JobRuns) -> JobHealth:
-        """Add one item for each node: its incident or its blocked occurrence, whichever is newer."""
-        rows, blocked = dict(self._iter_incidents(health, job, runs)), []
+    def _add_unrecovered(
+        self, health: JobHealth, job: Job, runs: JobRuns, undone: tuple[PlacedSeries, ...]
+    ) -> JobHealth:
+        """Add one item for each node to the ``undone``: its incident or its blocked occurrence, whichever is newer."""
+        incidents = self._find_incidents(health, job, runs)
+        rows = {node: row for node, row in incidents.items() if not _is_among(undone, node, row)}
+        blocked = []
         for node, series in self._list_series(self._facts.blocked_jobs, job):
             if series.row is None or (node in rows and rows[node].order > series.row.order):
                 continue
@@ -157,31 +183,101 @@ class HealthJudge:
                 rows[node], health = series.row, replace(health, incident=health.incident or series.row)
             else:
                 rows.pop(node, None)
-                blocked.append((node, series))
-        return replace(health, undone=tuple(blocked), unrecovered=tuple(rows.items()))
+                blocked.append(PlacedSeries(node, series))
+        return replace(health, undone=(*undone, *blocked), unrecovered=tuple(rows.items()))
 
-    def _iter_incidents(self, health: JobHealth, job: Job, runs: JobRuns) -> Iterator[tuple[str | None, RunRecord]]:
-        """Yield each node's incident, unless it is within the job's retries or its ``alert.afterFailures``."""
-        if health.incident is None:
-            return
-        for node, part in runs.nodes.items() or [(None, runs)]:
-            state, name, row = self._judge_state(job, part), health.name, health.incident
-            if node not in (None, row.node):
-                if (own := state.failure or state.missed) is None:
-                    continue
-                name, row = "failing", own
-            is_final = not self._list_retried(job, node, runs)
-            ended = max(1, count_failed(part.history, with_missed=True)) - (not is_final)
-            is_urgent = name == "stuck" or (is_final and state.held) or is_forgotten(row)
-            if is_urgent or not is_tolerated(job.options, ended, part.streak):
-                yield node, row
+    def _find_incidents(self, health: JobHealth, job: Job, runs: JobRuns) -> dict[str | None, RunRecord]:
+        """Return each node's incident if its alert is open, or if it is past the retries and ``afterFailures``."""
+        alerts = self._find_alerts(job, runs)
+        if health.incident is None or health.name == "undone":
+            return alerts
+        found = {}
+        for node, part in _split_by_node(runs):
+            state = self._judge_state(job, part)
+            is_worst = node in (None, health.incident.node)
+            row = health.incident if is_worst else state.failure or state.missed
+            if row is None:
+                continue
+            is_retrying = bool(self._list_retried(job, node, runs))
+            is_stuck = is_worst and health.name == "stuck"
+            is_held = state.held is not None and not is_retrying
+            is_urgent = is_stuck or is_held or is_forgotten(row) or node in alerts
+            if is_urgent or not self._is_tolerated(job, part, is_retrying=is_retrying):
+                found[node] = row
+        return found or alerts
+
+    def _is_tolerated(self, job: Job, runs: JobRuns, *, is_retrying: bool) -> bool:
+        failures = count_failed(runs.history, with_missed=True, needs_time=self._needs_time(job))
+        failures = max(1, failures)  # The incident counts, even if it has left the latest rows.
+        if is_retrying:
+            failures -= 1  # The newest occurrence may still succeed.
+        return is_tolerated(job.options, failures, runs.streak)
+
+    def _find_alerts(self, job: Job, runs: JobRuns) -> dict[str | None, RunRecord]:
+        """Return the latest row of each open alert, by node. A disabled job sends no alerts."""
+        found: dict[str | None, RunRecord] = {}
+        if job.name not in self._facts.alerts or not (job.options.enabled and job.options.has_alert):
+            return found
+        for node, alerts in self._facts.alerts[job.name].items():
+            if node is not None and not self._is_counted_node(job, runs, node):
+                continue
+            for alert in alerts:
+                if alert.row is not None and not self._has_ended(
+                    job, runs.nodes.get(node or "", runs), alert.row, alert.last
+                ):
+                    found[node if runs.nodes else None] = alert.row
+        return found
+
+    def _is_counted_node(self, job: Job, runs: JobRuns, node: str) -> bool:
+        """Return False for a node that has left or no longer has the job. No run can end its alert."""
+        if self._node is not None:
+            return node == self._node
+        return job.options.runs_on(node) and node in (self._facts.node, *runs.nodes, *job.options.on_nodes)
+
+    def _has_ended(self, job: Job, runs: JobRuns, row: RunRecord, failed_time: EpochSeconds) -> bool:
+        """Return True if the rows show the end of an alert. This node's copy of the alert may be older than they."""
+        to_cover = failed_time or get_failed_time(row)
+        for closing in (each for each in runs.deciding if each.kind in CLOSING):
+            # A miss or an interruption can be recorded after the success that makes up for it.
+            is_later = closing.finished_at >= row.finished_at or closing.key.run_id == row.key.run_id != ""
+            is_newer = 0 < failed_time < (closing.key.nominal_time or 0)
+            if (is_later or is_newer) and covers(closing, to_cover, needs_time=self._needs_time(job)):
+                return True
+        return self._is_given_up(job, runs, row)
 
     # -- the condition ------------------------------------------------------------------------------------------------
 
+    def _find_condition(self, job: Job, runs: JobRuns, undone: tuple[PlacedSeries, ...]) -> JobHealth | None:
+        is_active = job.options.enabled or job.name in self._facts.only_elsewhere
+        is_stuck = any(run.stuck_since is not None for _, run in runs.running)
+        trouble = self._find_trouble(job, runs) if is_active or is_stuck else None
+        if trouble is not None:
+            return trouble
+        for _, series in undone:
+            if series.row is not None:
+                return JobHealth("undone", series.row)
+        if is_active and self._is_blocked(job, runs):
+            return self._find_former_incident(job) or JobHealth("blocked")
+        if self._explain_no_node(job):
+            return JobHealth("blocked")
+        if undone:  # These times have no row. The two conditions above would say why.
+            return JobHealth("undone")
+        return self._judge_by_alert(job, runs)
+
+    def _judge_by_alert(self, job: Job, runs: JobRuns) -> JobHealth | None:
+        """Some alerts have no row in the history, such as that of a stuck run which was then cancelled."""
+        row = next(iter(self._find_alerts(job, runs).values()), None)
+        if row is None:
+            return None
+        if row.skip_reason == STUCK and any(run.key.run_id == row.key.run_id for _, run in runs.running):
+            return JobHealth("stuck", row)
+        return JobHealth("missed" if row.missed else "failing", row)
+
     def _find_trouble(self, job: Job, runs: JobRuns) -> JobHealth | None:
-        for node, part in runs.nodes.items() or [(None, runs)] if runs.running else ():
-            if (stuck := part.find_stuck(self._list_pool_waits(job, node))) is not None:
-                return JobHealth("stuck", stuck)
+        if runs.running:
+            for node, part in _split_by_node(runs):
+                if (stuck := part.find_stuck(self._list_pool_waits(job, node))) is not None:
+                    return JobHealth("stuck", stuck)
         state = self._judge_state(job, runs)
         if self._list_retried(job, None, runs):
             return JobHealth("retrying", state.failure)
@@ -197,8 +293,8 @@ class HealthJudge:
     def _list_pool_waits(self, job: Job, node: str | None) -> list[float]:
         """Return since when each attempt has waited for a pool. In a handover, two nodes have the same one."""
         members = (member for member in self._members if node in (None, member.name))
-        waiting = (each for member in members for each in member.waiting.get(job.name, ()) if each.pool is not None)
-        return [*{(each.scheduled_at, each.attempt): each.since for each in waiting}.values()]
+        waiting = (each for member in members for each in member.waiting.get(job.name, ()))
+        return [*{(each.scheduled_at, each.attempt): each.since for each in waiting if each.pool is not None}.values()]
 
     def _is_blocked(self, job: Job, runs: JobRuns) -> bool:
         is_due = job.schedule.timed and job.name not in self._facts.paused and not runs.running
@@ -215,7 +311,7 @@ class HealthJudge:
 
     def _judge_state(self, job: Job, runs: JobRuns) -> JobState:
         """Return the worst of the job's states. A job that runs on every node has one on each."""
-        needs_time = job.name in self._required or job.name in self._facts.undone
+        needs_time = self._needs_time(job)
         holds = job.options.only_if_last_succeeded
         whole = runs.judge(needs_time=needs_time, holds=holds)
         if not runs.nodes and whole.incident is None:
@@ -224,14 +320,12 @@ class HealthJudge:
         # With a shared store, the runs of all nodes count for the hold of each.
         by_node = [part.judge(needs_time=needs_time, holds=holds and self._facts.source != "store") for part in parts]
         failures = (each.failure for each in (*by_node, whole) if each.failure)
-        missed = (each.missed for each in by_node or [whole] if each.missed)
+        misses = filter(None, (each.missed for each in by_node or [whole]))
+        missed = next((row for row in misses if not self._is_given_up(job, runs, row)), None)
         held = (each.held for each in (*by_node, whole) if each.held)
-        return JobState(
-            next(failures, None),
-            next((row for row in missed if not self._is_given_up(job, runs, row)), None),
-            # The run that has replaced another one may still release the job.
-            next((row for row in held if not (runs.running and row.kind is RowKind.REPLACED)), None),
-        )
+        if runs.running:  # The run that has replaced another one may still release the job.
+            held = (row for row in held if row.kind is not RowKind.REPLACED)
+        return JobState(next(failures, None), missed, next(held, None))
 
     def _lacks_parent(self, job: Job, runs: JobRuns) -> bool:
         """Return True if the job's latest occurrence was skipped, and a parent that it needs has no success for it."""
@@ -239,10 +333,7 @@ class HealthJudge:
             return False
         names = self._facts.list_required(job.name)
         for parent in filter(None, map(self._facts.jobs.get, names)):
-            rows = self._facts.get_runs(parent, self._node).history
-            rows = tuple(row for row in rows if row.kind is not RowKind.DISMISSAL)
-            earlier = (row for row in rows if 0 < (row.key.scheduled_at or 0) <= (skip.key.scheduled_at or 0))
-            result = max(earlier, key=lambda row: (row.key.scheduled_at, row.order), default=None)
+            result = _find_newest_result(self._facts.get_runs(parent, self._node).history, skip.key.scheduled_at or 0)
             if result is None or result.outcome is not Outcome.SUCCESS:
                 return not self._is_given_up(job, runs, skip)
         return False
@@ -251,7 +342,8 @@ class HealthJudge:
         """Return True if an operator has dismissed a row's occurrences, or those for which they were skipped."""
         parents: dict[str, list[JobHistory]] = {job.name: []}
         histories = {job.name: JobHistory(job, runs.nodes.get(row.node or "", runs).history, parents=parents[job.name])}
-        for name in (queue := [job.name] if row.outcome is Outcome.SKIPPED else []):
+        queue = [job.name] if row.outcome is Outcome.SKIPPED else []  # Only a skip depends on the ancestors.
+        for name in queue:
             required = self._facts.list_required(name)
             for parent in filter(None, map(self._facts.jobs.get, required)):
                 if parent.name not in histories:
@@ -260,3 +352,18 @@ class HealthJudge:
                     queue.append(parent.name)
                 parents[name].append(histories[parent.name])
         return histories[job.name].is_dismissed(row)
+
+
+def _find_newest_result(rows: Iterable[RunRecord], until: EpochSeconds) -> RunRecord | None:
+    """Return the last run or skip of the newest occurrence up to ``until``."""
+    results = []
+    for row in rows:
+        at = row.key.scheduled_at
+        if at and at <= until and row.kind is not RowKind.DISMISSAL:
+            results.append(row)
+    return max(results, key=lambda row: (row.key.scheduled_at, row.order), default=None)
+
+
+def _is_among(undone: Iterable[PlacedSeries], node: str | None, row: RunRecord) -> bool:
+    at = get_failed_time(row) or 0
+    return any(series.first <= at <= series.last for place, series in undone if place in (None, node))

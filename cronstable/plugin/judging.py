@@ -30,6 +30,7 @@ def make_judge(snapshot: HostSnapshot, node: str | None = None) -> HealthJudge:
         paused=snapshot.paused,
         undone=snapshot.undone,
         blocked_jobs=snapshot.blocked_jobs,
+        alerts=snapshot.alerts,
         get_runs=partial(_get_own_runs, snapshot) if runs is None else runs.get_job,
         members=[*members.values()],
         cluster=snapshot.cluster,

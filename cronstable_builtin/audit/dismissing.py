@@ -128,7 +128,7 @@ class Dismissing:
         if incident is None and (advice := self._point_to_leader()):
             return Refused(f"nothing is dismissed, because no failure is known{advice}")
         # A failure under a former name, or a blocked occurrence, is no incident of the job's own rows.
-        listed = () if self._undone.is_counted(job.name) else self._undone.list_own(job.name)
+        listed = [each for each in self._undone.list_own(job.name) if each.last > self._undone.get_owed_until(job.name)]
         closed = next(iter(listed), None) if incident is None else judge_row(incident)
         warnings = []
         if not command.dry_run:

@@ -12,6 +12,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.dismissing import Dismissing
 from cronstable_builtin.audit.drops import DroppedOccurrences
 from cronstable_builtin.audit.histories import ClusterHistories
+from cronstable_builtin.audit.open_alerts import AlertSharer
 from cronstable_builtin.audit.own_history import OwnHistory
 from cronstable_builtin.audit.pause_watch import PauseWatch
 from cronstable_builtin.audit.peer_repairs import PeerRepairs
@@ -36,8 +37,9 @@ class AuditFeature:
             state=core.state_client,
             clock=core.clock,
         )
+        self.undone_list = UndoneList(current=core.current, versions=self._versions, clock=core.clock)
+        self._alert_sharer = AlertSharer(alerts=core.alerts, statuses=view.status_exchange, host=core.daemon_host)
         self._build_histories(core, view)
-        self.undone_list = UndoneList(current=core.current, versions=self._versions)
         self._build_unrecorded_watch(core, view)
         self._build_rollbacks(core, view)
         self._undone_watch = UndoneWatch(
@@ -135,6 +137,7 @@ class AuditFeature:
             catch_up=core.catch_up,
             own=view.own_work,
             own_history=own_history,
+            undone=self.undone_list,
             replica=view.replica,
             runs=view.shared_runs,
             exchange=core.daemon_host.find_exchange,
@@ -174,3 +177,5 @@ class AuditFeature:
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.histories = self.cluster_histories
         fields.undone, fields.blocked_jobs = self.undone_list.views
+        fields.unread_jobs = self.undone_list.list_uncertain()
+        fields.alerts = self._alert_sharer.collect()

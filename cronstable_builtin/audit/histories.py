@@ -35,7 +35,9 @@ from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
 from cronstable_builtin.audit.pause_watch import find_pause_start
 from cronstable_builtin.audit.rules.messages import FORMER_NAME, AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.rules.nodes import NodeShare, divide
+from cronstable_builtin.audit.rules.rechecks import SETTLING_TIME
 from cronstable_builtin.audit.rules.versions import JobVersion
+from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
@@ -43,8 +45,6 @@ from cronstable_builtin.cluster_view.rules.messages import decode, describe_erro
 from cronstable_builtin.cluster_view.runs.replica import Replica
 
 READERS: Final = 4
-SETTLING_TIME: Final[Seconds] = 60.0
-"""For so long an occurrence without a run or a row may still start, as after a failover."""
 MAX_PAGES_PER_JOB: Final = 200
 """More pages than the longest history needs. It ends the questions to a peer whose answers never end."""
 
@@ -89,10 +89,14 @@ class ClusterHistories:
     _catch_up: CatchUp
     _own: OwnWork
     _own_history: OwnHistory
+    _undone: UndoneList
     _replica: Replica
     _runs: ClusterRuns
     _exchange: Callable[[], PeerExchange | None]
     _clock: Clock
+
+    async def refresh(self, jobs: Sequence[str] = ()) -> None:
+        await self._undone.refresh(jobs)
 
     async def list_removed(self) -> list[str]:
         await self._versions.refresh()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, TypeAlias
@@ -13,19 +14,23 @@ from cronstable.config.current import Current
 from cronstable.engine.advisers import UndoneAdviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.model.account import Series
-from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_facts import SeriesByJob
 from cronstable.model.decision import Reason
 from cronstable.model.job_state import CLOSING
 from cronstable.model.runs import RowKind, RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.audit.rules.rechecks import RecheckPlan
 from cronstable_builtin.audit.rules.undone import is_blocked_from_outside, may_leave_undone
 from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.runs.replica import ReplicaObserver
 
 READ_TIMEOUT: Final[Seconds] = 30.0
 REFRESH_TIMEOUT: Final[Seconds] = 1.0
+AUDIT_TIMEOUT: Final[Seconds] = 10.0
+RETRY_INTERVAL: Final[Seconds] = 5.0
+"""How often the readers of the list have an incomplete read repeated."""
 MAX_AWAITED_JOBS: Final = 20
 """A reader of all jobs does not wait while more than these have new rows."""
 
@@ -42,13 +47,23 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     _current: Current
     _versions: JobVersions
+    _clock: Clock
 
     def __attrs_post_init__(self) -> None:
         self.counted: Mapping[str, None] = {}
         self.watched: Mapping[str, None] = {}
         """The counted jobs, the others that a parent can block, and the renamed ones."""
+        self.blockable: set[str] = set()
+        """The watched jobs whose newest blocked occurrence is kept."""
         self.unread: set[str] = set()
         """The watched jobs whose whole history has not been read yet."""
+        self.counted_until: Mapping[str, float] = {}
+        """When each job that was once counted was disabled or lost ``run-all``. It is watched for the times before."""
+        self.incomplete: dict[str, float] = {}
+        """The boot time of each job's last read, if a store or a peer did not answer."""
+        self.rechecks = RecheckPlan()
+        self._overdue: set[str] = set()  # the jobs that are being read because they lack a row
+        self._index: object = None  # the versions from which ``counted_until`` was taken
         self.requested = EventWakeup()
         self._blocking: set[str] = set()  # the ancestors that a counted job requires
         self._with_undone: set[str] = set()  # the jobs that have or may have an undone occurrence
@@ -57,41 +72,80 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         self._in_progress: dict[str, frozenset[EpochSeconds]] = {}
         self._accepted: dict[str, Rerun] = {}  # by job: the latest rerun that a confirmation here has caused
         self._requests: dict[str, EpochSeconds] = {}  # by job: how far back to read
-        self._awaited: list[str] = []
+        self._awaited: dict[str, None] = {}
         self._reading: str | None = None
         self._has_read = anyio.Event()
 
     def load(self) -> None:
         """Follow a new configuration."""
         rules, jobs, counted = self._current.config.rules, self._current.jobs, self._versions.counted
-        children = (name for name, scopes in rules.scopes.items() if any(each.required for each in scopes))
+        children = filter(self._has_required_parent, rules.scopes)
         # All readers follow the line of a crontab, but only the audit follows another rename.
         present = filter(None, map(jobs.get, self._current.renames.by_former.values()))
         renamed = (job.name for job in present if not job.options.from_crontab)
-        others = (name for name in (*children, *renamed) if name in jobs and jobs[name].options.enabled)
-        watched = {**counted, **dict.fromkeys(others)}
-        kept = {name for name in watched if name in self.watched and (name in counted) == (name in self.counted)}
-        self.counted, self.watched = counted, watched
-        self.unread = {name for name in watched if name in self.unread or name not in kept}
+        others = [job.name for job in filter(None, map(jobs.get, (*children, *renamed))) if job.options.enabled]
+        before = {name: self.get_owed_until(name) for name in self.watched}
+        self.counted, self.counted_until = counted, self._find_formerly_counted()
+        self.watched = dict.fromkeys([*counted, *self.counted_until, *others])
+        self.blockable = set(others) - counted.keys()
+        kept = {name for name in self.watched if before.get(name) == self.get_owed_until(name)}
+        self.unread = self.watched.keys() - (kept - self.unread)
+        self.incomplete = {name: at for name, at in self.incomplete.items() if name in kept}
+        self.rechecks.load({name: job for name, job in jobs.items() if name in kept}, int(self._clock.now().wall))
         self._blocking = set(rules.list_required(counted))
         self._found = {name: found for name, found in self._found.items() if name in kept}
         for name in sorted(self._found):  # The edit may have renamed or removed a parent.
-            self.request(name, min(series[0].first for series in self._found[name].values()))
+            self.request(name, self.find_oldest(name))
         self._in_progress = {name: times for name, times in self._in_progress.items() if name in self._found}
         self._accepted = {name: rerun for name, rerun in self._accepted.items() if name in kept}
         self._with_undone = {*self.unread, *self._found, *self._requests} & counted.keys()
         self._view = None
 
+    def _has_required_parent(self, job: str) -> bool:
+        return any(scope.required for scope in self._current.config.rules.scopes.get(job, ()))
+
+    def _find_formerly_counted(self) -> dict[str, float]:
+        index = self._index = self._versions.index
+        removed = (each.job for each in index.list_removed(self._current.jobs))
+        found: dict[str, float] = {}
+        for name in (*self._current.jobs, *removed):
+            for version in index.list_former(name):
+                if version.needs_each and name not in self.counted:
+                    found[name] = version.until or 0
+        return found
+
+    def follow_versions(self) -> None:
+        """Watch the jobs that were once counted. Their former versions are known only some time after a load."""
+        if self._index is not self._versions.index and self._find_formerly_counted() != self.counted_until:
+            self.load()
+            for name in sorted(self.unread):
+                self.request(name, 0)
+
     # -- queries ------------------------------------------------------------------------------------------------------
 
     @property
     def views(self) -> tuple[SeriesByJob, SeriesByJob]:
-        """The occurrences of the counted jobs, and those of the others. They are the same objects until they change."""
+        """The undone occurrences, and the blocked ones. They are the same objects until they change."""
         if self._view is None:
-            undone = {name: found for name, found in self._found.items() if name in self.counted}
-            blocked = {name: found for name, found in self._found.items() if name not in undone}
+            undone: dict[str, dict[str | None, list[Series]]] = {}
+            blocked: dict[str, dict[str | None, list[Series]]] = {}
+            for name, by_node in self._found.items():
+                for node, series in by_node.items():
+                    for each in series:
+                        view = undone if each.last <= self.get_owed_until(name) else blocked
+                        view.setdefault(name, {}).setdefault(node, []).append(each)
             self._view = MappingProxyType(undone), MappingProxyType(blocked)
         return self._view
+
+    def list_uncertain(self) -> frozenset[str]:
+        """Return the value of ``HostSnapshot.unread_jobs``."""
+        if not self._versions.is_read:
+            return frozenset(self._current.jobs)
+        return frozenset().union(self.unread, self.incomplete, self._overdue)
+
+    def get_owed_until(self, job: str) -> float:
+        """Return the last time up to which the job needs each occurrence, or 0."""
+        return math.inf if job in self.counted else self.counted_until.get(job, 0)
 
     def get(self, job: str) -> ByNode:
         """Return a job's undone occurrences by node."""
@@ -117,12 +171,15 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def list_for_alert(self, job: str) -> tuple[Series, ...]:
         found = list(self.list_own(job)) if job in self.counted else []
-        for child in (children := dict.fromkeys(self._list_blocked(job))):
+        children = dict.fromkeys(self._list_blocked(job))
+        for child in children:
             skips = (each for each in self.list_own(child) if is_blocked_from_outside(each, children))
-            found += (each for each in skips if each.count > 1 or not self._is_repeated(each))
+            found += (each for each in skips if not self._is_repeated(each))
         return tuple(sorted(found, key=lambda each: each.first))
 
     def _is_repeated(self, skip: Series) -> bool:
+        if skip.count > 1:
+            return False
         rerun = self._accepted.get(skip.job)
         if rerun and skip.row and rerun.scheduled_at == skip.first and rerun.attempt > skip.row.key.attempt:
             return True
@@ -146,11 +203,15 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
             self.request(job, at or int(record.finished_at))
         if at is None:
             return
-        if job in self.watched and self._is_trouble(record):
+        self.rechecks.note_row(job, record.node or self._current.node, record)
+        was_counted = at <= self.counted_until.get(job, 0)
+        if was_counted or (job in self.watched and self._is_trouble(record)):
             self.request(job, at)
         elif record.skip_reason == Reason.PAUSED:  # The pause may be over, as after a downtime.
             self.review_pause(job, at)
-        for name in (job, *self._current.config.rules.list_blocked(job)) if self._found or self._reading else ():
+        if not (self._found or self._reading):
+            return
+        for name in (job, *self._current.config.rules.list_blocked(job)):
             if name == self._reading or any(at <= series[-1].last for series in self.get(name).values()):
                 self.request(name, at)
 
@@ -163,7 +224,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def _is_trouble(self, row: RunRecord) -> bool:
         if row.skip_reason == Reason.NOT_ADMITTED:
-            return any(scope.required for scope in self._current.config.rules.scopes.get(row.key.job, ()))
+            return self._has_required_parent(row.key.job)
         return (row.key.job in self.counted or row.key.job in self._current.renames.by_former) and may_leave_undone(row)
 
     def review_pause(self, job: str, since: EpochSeconds) -> None:
@@ -186,16 +247,54 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     async def read(self, jobs: Sequence[str], since: EpochSeconds) -> None:
         """Have those ``jobs`` read first that are counted or blocked, and wait for that."""
-        wanted = [name for name in jobs if name in self.counted or name in self._found]
+        wanted = [*filter(self._may_be_listed, jobs)]
         for name in wanted:
-            self.request(name, since)
-        self._awaited += wanted
+            self._request_first(name, since)
         await self._wait_for(wanted, READ_TIMEOUT)
 
+    def _may_be_listed(self, job: str) -> bool:
+        return job in self.counted or job in self._found
+
+    def _request_first(self, job: str, since: EpochSeconds) -> None:
+        self.request(job, since)
+        self._awaited[job] = None
+
+    def find_oldest(self, job: str) -> EpochSeconds:
+        """Return the job's oldest listed time, or the present."""
+        return min((series[0].first for series in self.get(job).values()), default=int(self._clock.now().wall))
+
+    async def refresh(self, jobs: Sequence[str]) -> None:
+        """Implements ``Histories.refresh``. A store may have gained or lost a row without this node's knowledge."""
+        if not jobs:
+            await self.wait_until_current()
+            return
+        self._request_rechecks()
+        doubtful = {*self._found, *self._requests, *self.unread, *self.incomplete}
+        for name in jobs:
+            if self.get_owed_until(name):
+                self._request_first(name, 0)
+            elif name in doubtful:
+                self._request_first(name, self.find_oldest(name))
+        await self._wait_for(jobs, AUDIT_TIMEOUT)
+
     async def wait_until_current(self) -> None:
-        """Wait briefly until the rows that have just arrived are judged."""
-        if len(self._requests) <= MAX_AWAITED_JOBS:
+        """Wait briefly until the rows that have just arrived are judged, and the due times that lack one."""
+        self._request_rechecks()
+        if self._overdue or len(self._requests) <= MAX_AWAITED_JOBS:
             await self._wait_for([*filter(None, [self._reading]), *self._requests], REFRESH_TIMEOUT)
+
+    def _request_rechecks(self) -> None:
+        """Request the reads that only a reader of the list needs."""
+        self.follow_versions()
+        now = self._clock.now()
+        for name in self.rechecks.list_due(int(now.wall)):
+            if name not in self.incomplete and name not in self._overdue:
+                self._overdue.add(name)
+                self._request_first(name, int(now.wall))
+        if len(self.incomplete) <= MAX_AWAITED_JOBS:
+            for name, read_at in self.incomplete.items():
+                if name != self._reading and now.boot >= read_at + RETRY_INTERVAL:
+                    self.request(name, int(now.wall))
 
     async def _wait_for(self, jobs: Sequence[str], timeout: Seconds) -> None:
         with anyio.move_on_after(timeout):
@@ -211,13 +310,15 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def begin_read(self) -> tuple[str, EpochSeconds] | None:
         """Return the next job to read and how far back, or None. Call ``end_read`` after it."""
-        self._awaited = [name for name in self._awaited if name in self._requests]
+        self._awaited = {name: None for name in self._awaited if name in self._requests}
         self._reading = next(iter(self._awaited or self._requests), None)
         return None if self._reading is None else (self._reading, self._requests.pop(self._reading))
 
     def replace(self, job: str, found: ByNode, in_progress: frozenset[EpochSeconds]) -> None:
         """Replace a job's undone occurrences. ``in_progress`` has the times that wait or run."""
-        found = {node: series for node, series in found.items() if series and job in self.watched}
+        found = {node: series for node, series in found.items() if series}
+        if job not in self.watched:
+            found = {}
         if found != self.get(job):
             self._view = None
         self._found.pop(job, None)
@@ -229,5 +330,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def end_read(self) -> None:
         """Wake those who wait for a read."""
+        if self._reading is not None and self._reading not in self._requests:
+            self._overdue.discard(self._reading)
         has_read, self._has_read, self._reading = self._has_read, anyio.Event(), None
         has_read.set()

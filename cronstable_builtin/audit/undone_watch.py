@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from functools import partial
+from itertools import chain
 from typing import Final
 
 from attrs import define
@@ -15,14 +15,15 @@ from cronstable.engine.reporting.alerts import Alerts
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
+from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.system import Threads
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.own_history import PARSE_TIMEOUT, ROWS_ON_THE_LOOP
 from cronstable_builtin.audit.peer_repairs import PeerRepairs
 from cronstable_builtin.audit.rules.blocked import has_recovered, update_blocked
-from cronstable_builtin.audit.rules.undone import find_reach, is_trimmed, update_undone
-from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.audit.rules.undone import find_reach, is_repair, is_trimmed, list_rowless, update_undone
+from cronstable_builtin.audit.undone import ByNode, UndoneList
 from cronstable_builtin.audit.versions import JobVersions
 
 FIRST_PAUSE: Final[Seconds] = 5.0
@@ -56,7 +57,7 @@ class UndoneWatch:
     def load(self) -> None:
         """Plan the first read of each newly watched job."""
         watched, unread = self._undone.watched, self._undone.unread
-        self._read_until = {name: at for name, at in self._read_until.items() if name in watched and name not in unread}
+        self._read_until = {name: at for name, at in self._read_until.items() if name in watched}
         self._due = {name: at for name, at in self._due.items() if name in watched}
         self._due |= {name: 0.0 for name in watched if name in unread}
         self._planned.set()
@@ -66,13 +67,13 @@ class UndoneWatch:
 
         A periodic read finds a row whose update this node has missed.
         """
+        self._undone.follow_versions()
         while True:
             self._planned.clear()
             now = self._clock.now()
             for name in [name for name, at in self._due.items() if at <= now.boot]:
                 del self._due[name]
-                firsts = (series[0].first for series in self._undone.get(name).values())
-                self._undone.request(name, min(firsts, default=int(now.wall)))
+                self._undone.request(name, self._undone.find_oldest(name))
             await self._planned.wait(min(self._due.values()) - now.boot if self._due else None)
             # Each read plans the next one, and thousands may follow each other.
             await self._clock.sleep(MAX_REST)
@@ -97,8 +98,10 @@ class UndoneWatch:
         if (job := self._versions.find_job(name)) is None:
             return
         known, now = self._undone.get(name), int(self._clock.now().wall)
-        if name in self._undone.watched:
-            since = min(since, self._read_until.get(name, 0))
+        if name in self._undone.unread:
+            since = 0
+        elif name in self._undone.watched:
+            since = int(min(since, self._read_until.get(name, 0), self._undone.rechecks.get_first_open(name)))
         reach = min((find_reach(job, series, since) for series in known.values()), default=since)
         try:
             histories = await self._read_histories(name, reach)
@@ -107,21 +110,25 @@ class UndoneWatch:
             self._plan_next(job, reach, is_complete=False)
             return
         is_complete = not any(each.problems for each in histories)
-        if is_complete:
+        if is_complete and not reach:
             self._undone.unread.discard(name)
+        if is_complete and self._undone.get_owed_until(name):
+            self._undone.rechecks.note_read(
+                job, [*filter(_may_owe_more, histories)], list_rowless(chain(*found.values())), now
+            )
         self._undone.replace(name, found, frozenset(at for each in histories for at in each.active))
         self._plan_next(job, now if is_complete else reach, is_complete=is_complete)
         for history in histories:
             self._warn_of_trim(history, [each for each in found[history.node] if each.first >= reach])
-        has_changed = name in self._undone.counted and self._undone.get(name) != known
         own = next((each.rows for each in histories if each.node in (None, self._current.node)), ())
+        has_changed = name in self._undone.counted and _concerns_alerts(known, self._undone.get(name), own)
         self._alerts.review_undone(job, own, has_changed=has_changed)
         for history in histories:
             await self._peer_repairs.store(history)
 
     async def _read_histories(self, name: str, since: EpochSeconds) -> Sequence[JobHistory]:
         """Most children have succeeded last time. Their first read then needs only that row."""
-        if not since and name not in self._undone.counted:
+        if not since and not self._undone.get_owed_until(name):
             newest = await self._histories.read([name], 0, 1)
             if all(map(has_recovered, newest)):
                 return newest
@@ -130,9 +137,18 @@ class UndoneWatch:
     async def _judge(
         self, history: JobHistory, known: Sequence[Series], since: EpochSeconds, now: EpochSeconds
     ) -> Sequence[Series]:
-        update = partial(
-            update_undone if history.job.name in self._undone.counted else update_blocked, history, known, since, now
-        )
+        owed_until = self._undone.get_owed_until(history.job.name)
+        is_blockable = history.job.name in self._undone.blockable
+
+        def update() -> list[Series]:
+            found = []
+            if owed_until:
+                found += update_undone(history, [each for each in known if each.last <= owed_until], since, now)
+            if is_blockable:
+                blocked = update_blocked(history, [each for each in known if each.last > owed_until], since, now)
+                found += (each for each in blocked if each.last > owed_until)
+            return found
+
         if len(history.rows) <= ROWS_ON_THE_LOOP:
             return update()
         return await self._threads.run(update, timeout=PARSE_TIMEOUT, lane="web")
@@ -142,7 +158,9 @@ class UndoneWatch:
         if name not in self._undone.watched:
             return
         self._read_until[name], now = read_until, self._clock.now().boot
+        self._undone.incomplete.pop(name, None)
         if not is_complete:
+            self._undone.incomplete[name] = now
             self._pauses[name] = FIRST_PAUSE if pause is None else min(MAX_PAUSE, 2 * pause)
             self._due[name] = now + self._pauses[name]
         elif self._undone.get(name):
@@ -157,3 +175,19 @@ class UndoneWatch:
             self._warned[name] = oldest.last
             text = "job %s: %s is not done, and has left the history, so a restart forgets it; repair or dismiss it"
             self._log.warning(text, name, format_scheduled_at(oldest.first))
+
+
+def _may_owe_more(history: JobHistory) -> bool:
+    """Return True if the job needed each occurrence at a time that has not settled yet."""
+    return history.needs_each or history.get_version(int(history.settled_until)).needs_each
+
+
+def _concerns_alerts(before: ByNode, after: ByNode, rows: Sequence[RunRecord]) -> bool:
+    """Return True if the list has changed, unless only times without a row have, as at the start of a catch-up."""
+    if any(map(is_repair, rows)):
+        return before != after
+    return _list_recorded(before) != _list_recorded(after)
+
+
+def _list_recorded(found: ByNode) -> list[Series]:
+    return [each for each in chain(*found.values()) if each.row is not None]

@@ -22,7 +22,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.plugin.contract.cluster_runs import Histories
-from cronstable_builtin.audit import histories
+from cronstable_builtin.audit.rules import rechecks
 from cronstable_builtin.audit.rules.unrecorded import find_unrecorded
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
@@ -90,7 +90,7 @@ class UnrecordedWatch:
         for job in filter(None, map(self._gate.jobs.get, names)):
             if (last := self._find_last_time(job, end)) is not None:
                 left[job.name] = None
-                settled_at = last + histories.SETTLING_TIME + job.options.catch_up_jitter
+                settled_at = last + rechecks.SETTLING_TIME + job.options.catch_up_jitter
                 if self._clock.now().wall > max(end, settled_at) and self._owns(job):
                     ready.append(job)
         for start in range(0, len(ready), JOBS_PER_READ):

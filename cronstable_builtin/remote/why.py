@@ -225,7 +225,7 @@ def _format_answer(facts: _JobFacts, found: _Found) -> Iterator[str]:
 def _format_notes(facts: _JobFacts, found: _Found, conditions: Iterable[ConditionJson]) -> Iterator[str]:
     """Yield the lines about the present state of the node and the job."""
     for row in conditions:
-        if row.get("reason") != "restore-warning":  # That one is about the set-up, and explains no decision.
+        if row.get("reason") not in ("restore-warning", "history-warning"):  # These explain no decision.
             yield f"now on this node: {sanitize(row.get('message'))}"
     if others := [row for row in facts.waiting if not any(match.get("waiting") == row for match in found.matches)]:
         yield _format_also_waiting(others)

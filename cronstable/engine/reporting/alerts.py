@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 
 import anyio
 from anyio.abc import TaskGroup
@@ -71,6 +71,11 @@ SEARCHED_ROWS: Final = (20, 1000)
 """How many history rows are searched for the last success, first and at most."""
 
 
+class _Place(NamedTuple):
+    job: str
+    node: str | None
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Alerts(RunObserver):
     """Turns the results of runs into alerts. The updates of one job are applied in order, in the background."""
@@ -101,6 +106,9 @@ class Alerts(RunObserver):
         )
         self._missed: dict[str, list[MissedRow]] = {}  # by incident: the rows of a queued update that has not begun
         self._dismissals: dict[str, Sequence[RunRecord]] = {}  # by job: those that were read, and still count
+        self.open: dict[str, Mapping[str | None, Sequence[Series]]] = {}
+        """This node's part of ``HostSnapshot.alerts``."""
+        self._listed: dict[str, _Place] = {}  # by incident: its keys in ``open``
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
@@ -143,7 +151,8 @@ class Alerts(RunObserver):
             incident = note_failed_time(await self._open(job, incident, record.finished_at), record)
             is_spread = policy.after_failures > 1 and not self._state.shared and not is_every_node(job)
             rows = self._gate.list_rows(job) if is_spread else ()
-            known = count_failed([each for each in rows if each.finished_at <= record.finished_at])
+            earlier = [each for each in rows if each.finished_at <= record.finished_at]
+            known = count_failed(earlier, with_missed=policy.on_missed, needs_time=self._needs_time(job))
             is_final = event == "onPermanentFailure"
             return add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
 
@@ -319,6 +328,9 @@ class Alerts(RunObserver):
         """Send reminders and resend undelivered messages, until cancelled."""
         jobs: Mapping[str, Job] = {}
         wanted = False
+        if any(job.options.has_alert for job in self._gate.jobs.values()):
+            for name in sorted(await self._incidents.list_outdated()):  # The list to repair needs them at once.
+                self._submit(name, _if_present(lambda incident: incident))
         for check in count():
             await self._host.clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._host.clock.now()))
             if jobs is not self._gate.jobs:
@@ -348,6 +360,7 @@ class Alerts(RunObserver):
     def _submit(self, name: str, change: Change, record: RunRecord | None = None, job: Job | None = None) -> None:
         async def update() -> None:
             before, after = await self._incidents.update(name, change)
+            self._update_open(name, after)
             if after is not None and after.messages and (before is None or before.transmission != after.transmission):
                 # A reload may have removed the job while it ran.
                 await self._send(name, after, record, self._gate.jobs.get(after.job, job))
@@ -355,6 +368,23 @@ class Alerts(RunObserver):
         # A later row of missed runs must not overtake this update.
         self._missed.pop(name, None)
         self._queue.submit(name, update)
+
+    def _update_open(self, name: str, incident: Incident | None) -> None:
+        """Keep ``open`` in step with an incident. Snapshots share its values, so those are replaced."""
+        if place := self._listed.pop(name, None):
+            others = {node: each for node, each in self.open.pop(place.job, {}).items() if node != place.node}
+            if others:
+                self.open[place.job] = others
+        if incident is None or incident.kind is None or not incident.is_failing:
+            return
+        job, row = self._gate.configured.get(incident.job), decode_run(incident.job, incident.run)
+        if job is None or row is None:
+            return
+        node = (_find_only_node(job) or row.node) if name.startswith(f"{PREFIX}/node") else None
+        at = incident.failed_time or 0
+        series = dataclasses.replace(judge_row(row), first=at, last=at, count=1)
+        self._listed[name] = _Place(job.name, node)
+        self.open[job.name] = {**self.open.get(job.name, {}), node: (series,)}
 
     async def _send(self, name: str, incident: Incident, latest: RunRecord | None, job: Job | None) -> None:
         """Send the incident's present message. ``latest`` is the run that has just caused it, with its output."""

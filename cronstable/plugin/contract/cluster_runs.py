@@ -144,8 +144,14 @@ class Histories(Protocol):
         ``parents``. What cannot be read is in ``JobHistory.problems``. A daemon that is too busy raises
         ``TimeoutError``.
 
-        ``only_unsettled`` leaves out each job whose history cannot show more to repair than its health does. The others
+        ``only_unsettled`` leaves out each job whose history cannot be too short to show what is to repair. The others
         need each occurrence or once did, or a restart may have lost their last result.
+        """
+
+    async def refresh(self, jobs: Sequence[str] = ()) -> None:
+        """Bring what is to repair up to date for the next snapshot. See ``HostSnapshot.unread_jobs`` for the rest.
+
+        It waits a second at most. Those of the ``jobs`` that can owe work are read again, for up to ten seconds.
         """
 
     async def list_removed(self) -> Sequence[str]:

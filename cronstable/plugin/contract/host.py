@@ -168,7 +168,7 @@ class HostSnapshot:
     histories: Histories | None = None
     """Access to the past of the jobs on all nodes."""
     undone: Mapping[str, Mapping[str | None, Sequence[Series]]] = field(default_factory=lambda: MappingProxyType({}))
-    """What is undone of the jobs with ``onMissed: run-all`` and their descendants, by job and ``JobHistory.node``."""
+    """What is undone from the times when a job or its ancestor had ``run-all``, by job and ``JobHistory.node``."""
     output_faults: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """A message for each place that takes no output now, by its name, such as ``stdout`` or ``stderr``."""
     run_logs: RunLogs | None = None
@@ -185,6 +185,10 @@ class HostSnapshot:
     """The parents and children that ``jobs`` lacks, in a snapshot of only some jobs. Show only their names."""
     plugin_faults: tuple[str, ...] = ()
     """A message for each factory that the configuration uses, and that cannot be imported."""
+    alerts: Mapping[str, Mapping[str | None, Sequence[Series]]] = field(default_factory=lambda: MappingProxyType({}))
+    """Like ``undone``, for the alerts that this node knows as open: the latest row, and the newest failed time or 0."""
+    unread_jobs: frozenset[str] = frozenset()
+    """The jobs whose history this node has not read far enough to know what is to repair."""
 
 
 class Host(Protocol):

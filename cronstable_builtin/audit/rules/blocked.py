@@ -38,7 +38,8 @@ def update_blocked(
         if each.standing is Standing.DONE or each.is_dismissed or is_needless:
             found = []
         elif each.standing is Standing.UNKNOWN and history.problems:
-            found = [old for old in known if each.first <= old.first <= each.last] or found
+            unconfirmed = [old for old in known if each.first <= old.first <= each.last]
+            found = unconfirmed or found
         elif _counts(history, each):
             found = [each]
     if found and found[0].count > 1:
@@ -55,5 +56,7 @@ def _counts(history: JobHistory, series: Series) -> bool:
 
 def _is_closed(history: JobHistory, series: Series) -> bool:
     """A success or a dismissal without a time is no occurrence, but counts too."""
-    later = (row for row in history.rows if series.row is not None and row.order > series.row.order)
+    if series.row is None:
+        return False
+    later = (row for row in history.rows if row.order > series.row.order)
     return any(row.kind in CLOSING and covers(row, series.last) for row in later)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from cronstable.engine.journal.rules.row_order import TOLERANCE
-from cronstable.model.account import NO_HISTORY, RULED_OUT, JobHistory, Series, Standing
+from cronstable.model.account import NO_HISTORY, RULED_OUT, JobHistory, Series, Standing, judge_row
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
@@ -48,46 +48,88 @@ def is_blocked_from_outside(series: Series, jobs: Container[str]) -> bool:
     return series.cause in RULED_OUT and (root is None or root.job not in jobs or root.cause in RULED_OUT)
 
 
+def list_rowless(known: Iterable[Series]) -> list[Series]:
+    """Return the series of due times that have no row."""
+    return [each for each in known if each.row is None]
+
+
 def list_touched(job: Job, known: Iterable[Series], since: EpochSeconds) -> list[Series]:
     """Return the known series that rows for the times from ``since`` on can change or continue."""
     before = job.schedule.prev_before(since) or since
     return [each for each in known if each.last >= before]
 
 
-def find_reach(job: Job, known: Iterable[Series], since: EpochSeconds) -> EpochSeconds:
-    """Return how far back to read. The skips of a child are judged by its parents' rows, so they are read whole."""
+def find_reach(job: Job, known: Sequence[Series], since: EpochSeconds) -> EpochSeconds:
+    """Return how far back to read. Some series cannot be recalled, so they are read whole.
+
+    Those are the times without a row, and the skips of a child, which its parents' rows decide.
+    """
+    since = min([since, *(each.first for each in list_rowless(known))])
     return min([since, *(each.first for each in list_touched(job, known, since) if _needs_parents(each))])
 
 
 def update_undone(history: JobHistory, known: Sequence[Series], since: EpochSeconds, now: EpochSeconds) -> list[Series]:
-    """Return the undone occurrences. ``history`` reaches back to ``since``, and ``known`` is the result before it.
+    """Return the undone occurrences. ``history`` reaches back to ``since``, and ``known`` is the result before it."""
+    cuts = _list_changes_of_need(history)
+    recorded = _update_recorded(history, [each for each in known if each.row is not None], since, now, cuts)
+    # A time whose row the store has lost is listed once, by the row that is known.
+    cuts += (edge for each in recorded for edge in (each.first, each.last + 1))
+    rowless = list_rowless(history.list_needed(since, now, now, cuts))
+    others = [each for each in rowless if not _overlaps(each, recorded)]
+    return sorted([*recorded, *others], key=lambda each: each.first)
 
-    Only a row makes an occurrence undone, and only a row ends that. A failure that is not ``known`` is ignored if rows
-    after it are lacking, because its repair may be among them.
+
+def _list_changes_of_need(history: JobHistory) -> list[EpochSeconds]:
+    """Return the times from which a job began or ceased to need each occurrence, unless it needs them all now."""
+    times, version = [], history
+    while version.former is not None and not history.needs_each:
+        if version.former.needs_each != version.needs_each:
+            times.append(int(version.former.in_force_until) + 1)
+        version = version.former
+    return times
+
+
+def _update_recorded(
+    history: JobHistory, known: Sequence[Series], since: EpochSeconds, now: EpochSeconds, cuts: Sequence[EpochSeconds]
+) -> list[Series]:
+    """Return the occurrences that a row has made undone. Only another row ends that.
+
+    A failure that is not ``known`` is ignored if rows after it are lacking, because its repair may be among them.
     """
     touched = list_touched(history.job, known, since)
-    if not (touched or any(may_leave_undone(row) or row.skip_reason == Reason.PAUSED for row in history.rows)):
+    if not touched and not any(map(_may_be_owed, history.rows)):
         return list(known)
     first = min([since, *(each.first for each in touched)])
-    found = replace_all(recall(history, touched), active={}).judge(first, now)
+    found = replace_all(recall(history, touched), active={}).judge(first, now, cuts)
     settled = min([history.settled_until, *history.active])
-    hole = max((each.last for each in found if each.cause == NO_HISTORY and each.first < settled), default=0)
+    holes = (each for each in found if each.cause == NO_HISTORY)
+    whole_after = max((each.last for each in holes if each.first < settled), default=0)
     undone = list(known[: len(known) - len(touched)])
     for each in found:
         if each.row is None or each.standing not in _UNSETTLED:
             continue
         if each.cause == Reason.SLOT_HELD and each.first in history.active:
             continue  # The node that holds the slot runs this occurrence.
-        is_new = each.standing is Standing.NOT_DONE and each.row.finished_at > hole
-        if is_new or any(old.first <= each.last and each.first <= old.last for old in touched):
+        is_new = history.is_needed(each) and each.row.finished_at > whole_after
+        if is_new or _overlaps(each, touched):
             undone.append(replace(each, standing=Standing.NOT_DONE))
     return undone
+
+
+def _overlaps(series: Series, others: Iterable[Series]) -> bool:
+    return any(each.first <= series.last and series.first <= each.last for each in others)
+
+
+def _may_be_owed(row: RunRecord) -> bool:
+    return may_leave_undone(row) or row.skip_reason == Reason.PAUSED
 
 
 def is_repair(row: RunRecord) -> bool:
     """Return True if a row dismisses occurrences, or is a success that can follow another row for its time."""
     is_further_try = row.key.attempt > 0 or row.key.requested_for is not None
-    return row.key.nominal_time is not None and (row.kind is RowKind.DISMISSAL or (is_done(row) and is_further_try))
+    if row.key.nominal_time is None:
+        return False
+    return row.kind is RowKind.DISMISSAL or (is_done(row) and is_further_try)
 
 
 def select_settling(repairs: Iterable[RunRecord], stored: Sequence[RunRecord]) -> Iterator[RunRecord]:
@@ -95,17 +137,11 @@ def select_settling(repairs: Iterable[RunRecord], stored: Sequence[RunRecord]) -
 
     Those from before the newest stored row are left out, because a store's rows must stay in order.
     """
-    undone = [_get_span(row) for row in stored if may_leave_undone(row) or row.skip_reason == Reason.PAUSED]
+    undone = [judge_row(row) for row in stored if _may_be_owed(row)]
     since = max((row.order for row in stored), default=0) - TOLERANCE
     for row in repairs:
-        first, last = _get_span(row)
-        if row.order >= since and any(begin <= last and first <= end for begin, end in undone):
+        if row.order >= since and _overlaps(judge_row(row), undone):
             yield row
-
-
-def _get_span(row: RunRecord) -> tuple[EpochSeconds, EpochSeconds]:
-    first = row.key.nominal_time or 0
-    return first, row.skipped_until or first
 
 
 def is_trimmed(history: JobHistory, series: Series) -> bool:

@@ -23,6 +23,8 @@ ANNOUNCE_FOR: Final[Seconds] = 2 * POLL_INTERVAL + 1
 VALID_FOR: Final[Seconds] = 3 * POLL_INTERVAL + 1
 """How long a status counts after its last change."""
 MAX_LISTED: Final = 64
+MAX_ALERTS: Final = 16
+"""The most alerts in a status. Each has a row, and a status must stay small."""
 DIFFERENT_JOBS: Final = "different-jobs"
 """The topic whose notice has a key of its own, where nodes of 2.6 read it."""
 
@@ -33,6 +35,15 @@ class Notice(Struct, frozen=True, order=True):
     order: int = 0  # the wall time, but always above that of the notice before
     is_open: bool = False  # it told of a problem, and not of its end
     node: str = ""  # the end must name the same node, which identifies the incident in a paging service
+
+
+class SharedAlert(Struct, frozen=True):
+    """An item of ``HostSnapshot.alerts``, with the row ``run`` as it is stored."""
+
+    job: str
+    node: str | None
+    time: int
+    run: dict[str, Any]
 
 
 class NodeStatus(Struct, frozen=True, omit_defaults=True):
@@ -57,6 +68,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     notice: Notice | None = None  # about ``DIFFERENT_JOBS``
     notices: dict[str, Notice] = {}  # about the other topics
     symptoms: dict[str, str] = {}  # by topic: what this node sees now of a problem
+    alerts: tuple[SharedAlert, ...] = ()  # the open ones that other nodes cannot derive from the rows
 
     def get_notice(self, topic: str) -> Notice | None:
         """Return the last notice that this node knows, or None if it sends no messages about the topic."""

@@ -40,6 +40,7 @@ from cronstable_builtin.cluster_view.rules.node_status import (
     NodeStatus,
     Notice,
     ReceivedStatus,
+    SharedAlert,
     compute_pause_digest,
 )
 from cronstable_builtin.cluster_view.statuses.differences import Differences
@@ -78,6 +79,7 @@ class StatusExchange:
         self._received: dict[str, ReceivedStatus] = {}
         self._asks: dict[str, None] = {}
         self._retries: dict[str, PendingRetry] = {}
+        self._alerts: tuple[SharedAlert, ...] = ()
         self._notices: dict[str, Notice | None] = {}
         self._symptoms: dict[str, str] = {}
         self._known_peers: frozenset[str] = frozenset()
@@ -155,6 +157,12 @@ class StatusExchange:
         earliest = dict(heapq.nsmallest(MAX_LISTED, pending.items(), key=lambda pair: pair[1].at))
         if earliest != self._retries:
             self._retries = earliest
+            self.wake()
+
+    def share_alerts(self, alerts: tuple[SharedAlert, ...]) -> None:
+        """Put these alerts into this node's status."""
+        if alerts != self._alerts:
+            self._alerts = alerts
             self.wake()
 
     def share_notice(self, topic: str, notice: Notice | None, symptom: str) -> None:
@@ -301,6 +309,7 @@ class StatusExchange:
             calls=dict(self.calls),
             answers=dict(self.answers),
             retries=self._retries,
+            alerts=self._alerts,
             notice=self._notices.get(DIFFERENT_JOBS),
             notices={topic: each for topic, each in self._notices.items() if each and topic != DIFFERENT_JOBS},
             symptoms={topic: each for topic, each in self._symptoms.items() if each},
@@ -313,7 +322,7 @@ class StatusExchange:
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
         has_problem = any(each.has_problem for each in (status, *self.list_statuses()))
-        return has_details or announces or has_problem or bool(status.heard or status.retries)
+        return has_details or announces or has_problem or bool(status.heard or status.retries or status.alerts)
 
     def _encode(self, status: NodeStatus) -> Json:
         self._count += 1

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from cronstable.api import HostSnapshot, Job, JobDifference, UndeliveredReport
 from cronstable_builtin.answers.summary import (
     ConditionDetailsJson,
@@ -41,6 +43,8 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJ
     messages |= _describe_stores(snapshot)
     if snapshot.plugin_faults:
         messages["plugin-broken"] = "; ".join(snapshot.plugin_faults)
+    if unread := snapshot.unread_jobs:
+        messages["history-warning"] = f"the list of repairs may be incomplete: {describe_unread(unread)}"
     messages |= snapshot.output_faults
     if reports := snapshot.undelivered:
         more = f"; and {len(reports) - NAMED_REPORTS} more" if len(reports) > NAMED_REPORTS else ""
@@ -92,6 +96,12 @@ def _describe_difference(difference: JobDifference) -> JobDifferenceJson:
         "different": [*difference.different],
         "complete": difference.is_complete,
     }
+
+
+def describe_unread(jobs: Collection[str]) -> str:
+    """Name some of ``HostSnapshot.unread_jobs``."""
+    more = f" and {len(jobs) - 1:,} more" if len(jobs) > 1 else ""
+    return f"this node has not read the whole history of {min(jobs)}{more}"
 
 
 def describe_stopping(snapshot: HostSnapshot) -> str | None:

@@ -55,6 +55,7 @@ LAST_FAILURE: Final = _gauge("job_last_failure_timestamp_seconds", "When a run l
 JOB_INFO: Final = _gauge("job_info", "Always 1, with details of the job.", "job_name", "schedule", "cluster_policy")
 ENABLED: Final = _gauge("job_enabled", "1 when the job is enabled.", "job_name")
 HEALTH: Final = _gauge("job_health", "Always 1, with the job's health in the whole cluster.", "job_name", "health")
+UNREAD: Final = _gauge("jobs_unread", "Jobs of which this node has not read enough to know what is to repair.")
 TO_REPAIR: Final = _gauge("job_to_repair", "How much of the job is to repair, in the whole cluster.", "job_name")
 RUNNING: Final = _gauge("job_running", "Active runs.", "job_name")
 SLOW: Final = _gauge("job_slow", "While a run is active: 1 from twice the job's median duration.", "job_name")

@@ -23,6 +23,7 @@ from cronstable.api import (
 from cronstable_builtin.web.documents import metric_families as f
 from cronstable_builtin.web.documents.cluster import SPREAD
 from cronstable_builtin.web.documents.metric_families import Family
+from cronstable_builtin.web.documents.removed_jobs import is_stand_in
 
 Sample: TypeAlias = tuple[Family, tuple[str, ...], float | Histogram]
 """A metric sample: its family, its label values and its value."""
@@ -78,7 +79,7 @@ class SampleInputs(Struct, frozen=True):
 def collect_job_facts(
     snapshot: HostSnapshot, slow: Container[str], health: Mapping[str, JobHealth]
 ) -> Iterator[SampleInputs]:
-    """Yield the metric inputs of every configured job. ``slow`` names the jobs that are slower than usual."""
+    """Yield the metric inputs of every job. ``slow`` names the jobs that are slower than usual."""
     for name, job in snapshot.jobs.items():
         last = snapshot.last_runs.get(name)
         yield SampleInputs(
@@ -99,6 +100,10 @@ def collect_job_facts(
 def collect_job(facts: SampleInputs) -> Iterator[Sample]:
     """Yield the metric samples of one job."""
     job, name = facts.job, (facts.job.name,)
+    if is_stand_in(job):
+        if facts.to_repair:
+            yield f.TO_REPAIR, name, facts.to_repair
+        return
     counters = facts.counters or JobMetrics()
     for status in (Outcome.SUCCESS, Outcome.FAILURE, Outcome.CANCELLED, Outcome.SKIPPED, Outcome.UNKNOWN):
         yield f.RUNS, (job.name, status.value), getattr(counters, status.value)
@@ -174,6 +179,7 @@ def collect_work(snapshot: HostSnapshot) -> Iterator[Sample]:
     for (verdict, reason, final), count in sorted({**dict.fromkeys(_DECISIONS, 0), **counters.decisions}.items()):
         yield f.DECISIONS, (verdict, reason, "true" if final else "false"), count
     yield f.DECISION_DELAY, (), counters.decision_delay
+    yield f.UNREAD, (), len(snapshot.unread_jobs)
     yield f.CATCH_UPS, (), counters.catch_ups
     for answer, count in sorted({**dict.fromkeys(_CLAIM_ANSWERS, 0), **counters.claims}.items()):
         yield f.CLAIMS, (answer,), count

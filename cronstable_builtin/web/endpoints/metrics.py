@@ -22,6 +22,7 @@ from cronstable_builtin.web.documents import metric_samples
 from cronstable_builtin.web.documents.cluster_runs import find_slow_jobs
 from cronstable_builtin.web.documents.metric_families import CLUSTER, Family
 from cronstable_builtin.web.documents.metric_samples import Sample, SampleInputs
+from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.server.certificates import Certificates
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import CachedBody, accepts
@@ -66,7 +67,9 @@ class MetricsEndpoint:
         await self._certificates.refresh()
         snapshot = await self._context.refresh_runs()
         slow, judge = find_slow_jobs(snapshot, self._context.wall), make_judge(snapshot)
-        jobs = metric_samples.collect_job_facts(snapshot, slow, {n: judge.judge(j) for n, j in snapshot.jobs.items()})
+        listed = add_removed(snapshot)
+        health = {name: judge.judge(job) for name, job in listed.jobs.items()}
+        jobs = metric_samples.collect_job_facts(listed, slow, health)
         # A starting daemon may still restore its counters, and that step would look like new runs.
         inputs = (
             snapshot,

@@ -133,6 +133,9 @@ class PeriodEndpoints:
         first, last = parse_period(request, self._context.wall, DAY)
         snapshot = await self._context.refresh_runs()
         names, unmatched = await self._select_with_removed(request, add_removed(snapshot))
+        if snapshot.histories is not None:
+            await snapshot.histories.refresh(names)
+            snapshot = self._context.host.snapshot()
         document = ToRepairDocument(snapshot, names, first, each, confirms)
         if confirms is not None and "from" in request.query:
             document.to_read |= dict.fromkeys(names)  # A job that has recovered may also have run in the period.
@@ -141,6 +144,7 @@ class PeriodEndpoints:
         # One of the other jobs shows whether the store and the other nodes answer.
         await self._read([*document.unseen][:1], last, 1, document.add_newest)
         await self._read([*document.to_read], 0, MAX_RUNS, document.add)
+        document.note_unread(names)
         return document, unmatched
 
     async def _select_with_removed(

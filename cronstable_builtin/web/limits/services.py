@@ -53,6 +53,10 @@ class LimitedHistories(Limited):
         """Return the histories of those ``jobs`` that are the token's."""
         return await self._whole.read(self._limit.select(jobs), *rest, **keys)
 
+    async def refresh(self, jobs: Sequence[str] = ()) -> None:
+        """Have only the token's jobs read again."""
+        await self._whole.refresh(self._limit.select(jobs))
+
     async def list_removed(self) -> Sequence[str]:
         """Return the token's removed jobs."""
         return self._limit.select(await self._whole.list_removed())

@@ -114,9 +114,12 @@ class ApiContext:
     async def refresh_runs(self, job: Job | None = None) -> HostSnapshot:
         """Fetch the other nodes' updates, and return a snapshot."""
         snapshot = self.host.snapshot()
-        if snapshot.cluster_runs is None or get_coverage(snapshot).source == "local":
+        if snapshot.cluster_runs is not None and get_coverage(snapshot).source != "local":
+            await snapshot.cluster_runs.refresh(None if job is None else job.name)
+        elif snapshot.histories is not None:
+            await snapshot.histories.refresh()
+        else:
             return snapshot
-        await snapshot.cluster_runs.refresh(None if job is None else job.name)
         return self.host.snapshot()
 
     async def read_cluster(self, request: web.Request, job: Job | None = None) -> tuple[HostSnapshot, str | None]:

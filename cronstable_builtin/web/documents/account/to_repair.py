@@ -17,6 +17,7 @@ from cronstable_builtin.answers.audit import (
 )
 from cronstable_builtin.web.documents.account.period import describe_beginning
 from cronstable_builtin.web.documents.account.undone import UndoneSeries, describe_command, describe_span
+from cronstable_builtin.web.documents.conditions import describe_unread
 from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.documents.jobs import name_zone
 from cronstable_builtin.web.documents.removed_jobs import add_removed
@@ -64,6 +65,12 @@ class ToRepairDocument:
             self._check_reach(history)
             self.undone.add(history, found := self._list.add_history(history))
             self._found += sum(each.count for each in found)
+
+    def note_unread(self, names: Collection[str]) -> None:
+        """Say that the node has not read some of the jobs yet, unless a problem already explains that."""
+        unread = self._snapshot.unread_jobs.intersection(names)
+        if unread and not self.problems:
+            self.problems[describe_unread(unread)] = None
 
     def _check_reach(self, history: JobHistory) -> None:
         """Note a history that is so short that it can hide work."""
