@@ -125,7 +125,7 @@ def test_each_reason_is_listed_with_its_kind() -> None:
 def test_every_hook_is_documented_with_its_exact_signature() -> None:
     text = read_page("reference/plugin-api.md")
     hooks = {name: value for name, value in vars(hookspecs).items() if name.startswith("cronstable_")}
-    assert len(hooks) == 12
+    assert len(hooks) == 13
     for name, hook in hooks.items():
         signature = str(inspect.signature(hook)).replace("'", "")
         assert f"`{name}{signature}`" in text
