@@ -16,7 +16,7 @@ import click
 
 from cronstable.cli.loading import load_once
 from cronstable.cli.registry import DEFAULT_CONFIG
-from cronstable.cli.state import archive
+from cronstable.cli.state import archive, copy_mark
 from cronstable.cli.state import copy as copying
 from cronstable.cli.state.check import find_damage
 from cronstable.cli.state.items import list_items
@@ -172,7 +172,7 @@ def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
         writer = archive.Writer(file)
         try:
             writer.open()
-            items = await list_items(store)
+            items = copy_mark.remove_mark(await list_items(store))
             with _show_progress("backing up", len(items)) as advance:
                 for item in items:
                     await writer.put(item)
@@ -205,7 +205,7 @@ def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
 
     async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
         try:
-            items = archive.read(file)
+            items = await copy_mark.add_mark(archive.read(file))
         except archive.BadArchive as error:
             raise click.ClickException(f"{file}: {error}") from None
         if not force:
@@ -254,7 +254,8 @@ def migrate_command(config: str, target: str, as_json: bool) -> None:
         async with _load_store(target).open(_log) as (store, where):
             if (where.backend, where.location) == (info.backend, info.location):
                 raise click.ClickException(f"both configurations name the store at {info.location}")
-            items, copied = await list_items(source), copying.CopyResult()
+            items = await copy_mark.add_mark(await list_items(source))
+            copied = copying.CopyResult()
             with _show_progress("copying", 2 * len(items)) as advance:
                 await copying.copy_all(items, store, copied, advance, replace=False)
                 mismatches = await copying.verify(copied, store, advance)

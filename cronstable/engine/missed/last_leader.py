@@ -18,6 +18,7 @@ from cronstable.engine.state.rules.records import WriteKind
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decoding import decode_as
+from cronstable.model.job import Json
 
 DOCUMENT: Final = "roster/leader"
 
@@ -32,6 +33,12 @@ class _Mark(Struct, frozen=True, rename="camel"):
     daemon: str
     since: EpochSeconds
     stopped_at: EpochSeconds | None = None
+
+
+def shows_orderly_stop(document: Json) -> bool:
+    """Return True if the content of the document says that the last leader has stopped in order."""
+    mark = decode_as(_Mark, document)
+    return mark is not None and mark.stopped_at is not None
 
 
 class LastLeader:

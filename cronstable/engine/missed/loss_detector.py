@@ -93,7 +93,7 @@ class LossDetector:
         logged = log.stamp
         if (stored := await read_stamp(self._state, logged)) is None:
             return False
-        if stored.stamp.count >= logged:
+        if not stored.stamp.may_lack_work(logged):
             return await self._raise_stamp(log, stored)
         if self._awaits_renewal():
             return False
@@ -142,6 +142,8 @@ class LossDetector:
             return await self._check_stamp(log)
         if (stored := await read_stamp(self._state, 0)) is None:
             return False
+        if stored.stamp.is_copy:
+            return await self._check_stamp(log)  # Other nodes may have used the original for longer than this one.
         after = min(stored.stamp.at or led_since, seen_at)
         return await self._log_loss(log, Loss(after, seen_at), seen_at, stored.stamp)
 

@@ -58,11 +58,11 @@ class ForgottenPeriod:
         return self._state.shared and not logged
 
     async def is_behind(self, logged: int) -> bool:
-        """Return True if the state store answers with a stamp that is lower than the ``logged`` count."""
-        if not (logged and self._state.shared):
+        """Return True if the state store answers with a stamp that shows a loss, given the ``logged`` count."""
+        if not self._state.shared:
             return False
         found = await read_stamp(self._state, logged)
-        return found is not None and found.stamp.count < logged
+        return found is not None and found.stamp.may_lack_work(logged)
 
     async def _compare_stamps(self) -> None:
         """Compare once for each opening of the state store, because no leader may have done so yet."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec import Struct, to_builtins
+from msgspec import Struct, field, to_builtins
 from msgspec.structs import replace
 
 from cronstable.engine.state.client import Absent, StateClient, Stored
@@ -16,15 +16,23 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 
 DOCUMENT: Final = "roster/stamp"
+COPY_KEY: Final = "isCopy"
 MAX_TRIES: Final = 5
 
 
-class Stamp(Struct, frozen=True):
+class Stamp(Struct, frozen=True, omit_defaults=True):
     """The count, and when it was raised. An empty store has the count 0."""
 
     count: int = 0
     at: EpochSeconds = 0
     below: int = 0  # a higher count that the log had while this stamp was the newest
+    is_copy: bool = field(default=False, name=COPY_KEY)  # `cronstable state` copied it while a leader could go on
+
+    def may_lack_work(self, logged: int) -> bool:
+        """Return True if the store may lack work of the cluster whose log has the count ``logged``."""
+        if self.is_copy:
+            return self.count != logged  # A log with a lower count is new, and cannot show that the copy is complete.
+        return self.count < logged
 
 
 class StoredStamp(Struct, frozen=True):

@@ -208,6 +208,23 @@ def test_a_backup_restores_completely_into_another_store(
     assert "0 records written, 15 were there" in again.output
 
 
+@pytest.mark.parametrize(("stopped_at", "mark"), [(None, {"isCopy": True}), (9, {})])
+@pytest.mark.parametrize("command", ["restore", "migrate"])
+def test_a_copy_is_marked_unless_its_leader_has_stopped(place, other, tmp_path, command, stopped_at, mark):
+    stamp, leader = {"count": 3, "at": 5}, {"daemon": "a", "since": 1, "stoppedAt": stopped_at}
+    place.do(lambda store: store.put("roster/stamp", encode(stamp), None))
+    place.do(lambda store: store.put("roster/leader", encode(leader), None))
+    first, second = tmp_path / "first", tmp_path / "second"
+    run("backup", "-c", place.config, first)
+    arguments = {"restore": [other.config, first], "migrate": [place.config, "--to", other.config]}[command]
+    for written in (2, 0):
+        result = run(command, "-c", *arguments)
+        assert (result.exit_code, f"{written} records written" in result.output) == (0, True), result.output
+    assert other.contents()["d", "roster/stamp"] == [encode(stamp | mark)]
+    run("backup", "-c", other.config, second)
+    assert second.read_bytes() == first.read_bytes()
+
+
 def test_an_interrupted_backup_resumes_and_drops_deleted_items(
     place: StoreDirectory, other: StoreDirectory, tmp_path: Path
 ) -> None:

@@ -9,6 +9,10 @@ import pytest
 import yaml
 
 from cronstable.api import template_variables
+from cronstable.builtin.memory_state import MemoryStateStore
+from cronstable.cli.state.copy import CopyResult, copy_all
+from cronstable.cli.state.copy_mark import add_mark
+from cronstable.cli.state.items import list_items
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.audit.cluster import expect
 from tests.scenarios.flows import ALERT, job
@@ -236,6 +240,87 @@ async def test_the_retry_in_an_old_backup_does_not_start_in_a_new_database():
         assert "--force" in await repair_blindly(site)
     assert list_starts(site, "invoice") == [0, 0]
     assert len(list_notices(site)) == 1
+
+
+async def restore_by_command(site, backup):
+    """Do what ``cronstable state restore --force`` does."""
+    items = await add_mark(await list_items(MemoryStateStore(site.clock, backup)))
+    store = MemoryStateStore(site.clock, site.state_server.contents)
+    await copy_all(items, store, CopyResult(), lambda: None, replace=True)
+
+
+@pytest.mark.parametrize(
+    ("setup", "nodes"),
+    [(Containers, "restarted"), (Containers, "running"), (Containers, "started-too-early"), (Guide, "one-was-down")],
+)
+@virtual
+async def test_state_restore_into_a_new_database_needs_no_file(setup, nodes):
+    """The backup lists the retry of the first night, and lacks the second night."""
+    async with make_site(setup).running() as site:
+        empty = site.state_server.dump()
+        site.failing.add("invoice")
+        first, _ = await site.start_all()
+        await site.wait_until(15)
+        site.failing.clear()
+        backup = deepcopy(site.state_server.contents)
+        if nodes == "one-was-down":
+            await first.stop()
+        await site.wait_until(NIGHT + 20)
+        await lose(site, site.servers, nodes)
+        site.state_server.restore(empty)
+        if nodes == "started-too-early":
+            await bring_back(site)
+            await anyio.sleep(20)
+            await lose(site, [], "stopped")
+        await restore_by_command(site, backup)
+        await bring_back(site)
+        await anyio.sleep(60)
+        listed = await repair_blindly(site)
+        await site.restart(await site.wait_for_leader())
+        await site.wait_until(2 * NIGHT + 20)
+    assert list_starts(site, "charge") == [0, NIGHT, 2 * NIGHT]
+    assert list_starts(site, "invoice") == [0, 0, NIGHT, 2 * NIGHT]
+    assert len(list_notices(site)) == 1
+    assert ("--force" in listed) == (nodes != "running"), listed
+
+
+@virtual
+async def test_state_restore_repeats_no_work_that_needs_no_claim():
+    async with make_site(Guide, INVOICE | {"clusterPolicy": "EveryNode"}).running() as site:
+        empty = site.state_server.dump()
+        await site.start_all()
+        await site.wait_until(15)
+        backup = deepcopy(site.state_server.contents)
+        await site.wait_until(NIGHT + 20)
+        await lose(site, [], "stopped")
+        site.disks.clear()
+        site.state_server.restore(empty)
+        await restore_by_command(site, backup)
+        await bring_back(site)
+        await anyio.sleep(60)
+    assert list_starts(site, "invoice") == [0, 0, NIGHT, NIGHT]
+
+
+@pytest.mark.parametrize(("setup", "nodes"), [(Containers, "stopped"), (Split, "killed")])
+@virtual
+async def test_state_restore_of_a_complete_backup_catches_up(setup, nodes):
+    """An orderly stop shows that the backup is complete, and so does a claim log that goes on."""
+    async with make_site(setup).running() as site:
+        empty = site.state_server.dump()
+        await site.start_all()
+        await site.wait_until(30)
+        for node in site.running_nodes:
+            if nodes == "killed":
+                node.kill()
+            else:
+                await node.stop()
+        backup = deepcopy(site.state_server.contents)
+        site.state_server.restore(empty)
+        await restore_by_command(site, backup)
+        await site.wait_until(NIGHT + 70)
+        await bring_back(site)
+        await anyio.sleep(50)
+    assert (list_starts(site, "receipts"), site.messages) == ([0, NIGHT], [])
 
 
 EMPTIED = [(setup, nodes) for setup in WITH_SERVERS for nodes in ("running", "restarted")]
