@@ -91,6 +91,8 @@ class SequenceEnding:
                 self._abandon(job, sequence, OWNER_MOVED, SettleReason.OWNER_MOVED)
             case EndReason.MAY_HAVE_STARTED:
                 self._abandon(job, sequence, MAY_HAVE_STARTED, SettleReason.OWNER_MOVED)
+            case EndReason.SUPERSEDED if self._waits_since_before_rollback(name):
+                self._abandon(job, sequence, MAY_HAVE_STARTED, SettleReason.SUPERSEDED)
             case EndReason.SECRETS_GONE:
                 self._abandon(job, sequence, SECRETS_GONE, SettleReason.EXHAUSTED)
             case EndReason.NOT_ADMITTED:
@@ -116,6 +118,13 @@ class SequenceEnding:
     def take_postponed_report(self, run_id: str) -> ReportFailure | None:
         """Return and forget the report that was held back because the retry ``run_id`` was still active."""
         return self._postponed.pop(run_id, None)
+
+    def _waits_since_before_rollback(self, name: str) -> bool:
+        """Return True if the store may have forgotten a start of the job's waiting attempt."""
+        log, failed = self._claims.open_log, self._sequences.get_failure(name)
+        if log is None or failed is None or self._sequences.get_pending(name) is None:
+            return False
+        return failed.finished_at <= log.forgot_until
 
     def _hand_over(self, job: Job, sequence: RetrySequence) -> None:
         why = STOPPING if self._current.stopping else OWNER_MOVED

@@ -242,6 +242,27 @@ async def test_the_retry_in_an_old_backup_does_not_start_in_a_new_database():
     assert len(list_notices(site)) == 1
 
 
+@virtual
+async def test_a_listed_retry_may_have_run_even_if_the_next_night_ends_it():
+    retry = {"maximumRetries": 1, "initialDelay": HOUR, "maximumDelay": HOUR}
+    async with make_site(Guide, INVOICE | {"onFailure": {"retry": retry}}, *LATER_STEPS).running() as site:
+        site.failing.add("invoice")
+        await site.start_all()
+        await site.wait_until(15)
+        site.failing.clear()
+        dump = site.state_server.dump()
+        await type_in(await site.wait_for_leader(), "rerun invoice --scheduled-at 2027-01-15T08:00:00Z")
+        await site.wait_until(40)
+        assert list_starts(site, "charge") == [0]
+        await lose(site, [site.state_server], "stopped")
+        site.state_server.restore(dump)
+        await bring_back(site)
+        await site.wait_until(NIGHT + 30)
+        await repair_blindly(site)
+        await anyio.sleep(10)
+    assert (list_starts(site, "invoice"), list_starts(site, "charge")) == ([0, 0, NIGHT], [0, NIGHT])
+
+
 async def restore_by_command(site, backup):
     """Do what ``cronstable state restore --force`` does."""
     items = await add_mark(await list_items(MemoryStateStore(site.clock, backup)))
