@@ -75,7 +75,8 @@ def mount_volumes(objects, root):
     pod = find(objects, "StatefulSet")["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     mounts = {mount["name"]: root / mount["mountPath"][1:] for mount in container["volumeMounts"]}
-    assert set(mounts) == {volume["name"] for volume in pod["volumes"]}
+    claims = find(objects, "StatefulSet")["spec"].get("volumeClaimTemplates", [])
+    assert set(mounts) == {volume["name"] for volume in pod["volumes"]} | {each["metadata"]["name"] for each in claims}
     for volume in pod["volumes"]:
         folder = mounts[volume["name"]]
         folder.mkdir(parents=True, exist_ok=True)
@@ -218,6 +219,8 @@ def test_a_restricted_namespace_admits_the_pods_of_each_backend(token, shell):
     shell.run("kubectl label namespace batch pod-security.kubernetes.io/enforce=restricted")
     for values in BACKENDS.values():
         template = find(upgrade(shell, values), "StatefulSet")["spec"]["template"]
+        # The StatefulSet's controller would add this volume.
+        template["spec"]["volumes"].append({"name": "node", "persistentVolumeClaim": {"claimName": "node"}})
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "probe"}, "spec": template["spec"]}
         assert "created" in shell.run(f"echo '{json.dumps(pod)}' | kubectl -n batch create --dry-run=server -f -")
 

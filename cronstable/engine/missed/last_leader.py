@@ -6,6 +6,7 @@ therefore knows what did not run, although its claim log is new.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 import anyio
@@ -35,7 +36,7 @@ class _Mark(Struct, frozen=True, rename="camel"):
     stopped_at: EpochSeconds | None = None
 
 
-def shows_orderly_stop(document: Json) -> bool:
+def shows_orderly_stop(document: Mapping[str, Json] | None) -> bool:
     """Return True if the content of the document says that the last leader has stopped in order."""
     mark = decode_as(_Mark, document)
     return mark is not None and mark.stopped_at is not None

@@ -19,7 +19,7 @@ config:
     backend: kubernetes
 
 # A volume for each pod at /var/lib/cronstable. A node keeps a file there, with which it notices a restored store.
-# To change this later, first run `kubectl delete statefulset NAME --cascade=orphan`.
+# Turn it on if a job must not run twice. For an existing release, `helm get notes` has the steps.
 persistence:
   enabled: false
   size: 1Gi
