@@ -70,7 +70,7 @@ class RollbackWatch(Struct, frozen=True):
     older_since: float | None = None  # since when reads show an older write
     found_at: float | None = None  # the last rollback
     is_settled: bool = True  # a leader has renewed its lease since then, so a restart need not find it again
-    forgot_until: float | None = None  # while it is not settled: the store may lack the claims up to this time
+    forgot_until: float | None = None  # the store may lack claims up to this time; once settled, only the leader has it
 
     def get_warning(self, boot: float) -> str | None:
         """Return the warning while the last rollback is recent."""
@@ -84,7 +84,7 @@ class RollbackWatch(Struct, frozen=True):
         """
         match observation:
             case Held(grant):
-                return replace(self._advance(Version.of(grant), boot), is_own=True)
+                return self._hold(Version.of(grant), boot)
             case Seen(record, is_copy=True) if self.newest is None:
                 # The original may have been used for longer. A renewal would show that the holder has lost nothing.
                 return self._go_back(Version.of(record), boot, found_at=None)
@@ -107,6 +107,19 @@ class RollbackWatch(Struct, frozen=True):
             return replace(self, older_since=since)
         return self._go_back(version, since, found_at=boot)
 
+    def _hold(self, version: Version, boot: float) -> RollbackWatch:
+        """Return the state after a write of this election."""
+        watch = replace(self._advance(version, boot), is_own=True)
+        if self.newest is not None and version.has_term_of(self.newest):
+            # A renewal can come before the claim log is read, as it does after an unanswered acquisition.
+            return replace(watch, forgot_until=self.forgot_until)
+        return watch
+
+    @property
+    def _unsettled_until(self) -> float | None:
+        """The ``forgot_until`` that a later term inherits."""
+        return None if self.is_settled else self.forgot_until
+
     def _locate_vacancy(self, fence: int, count: int | None) -> Version:
         """Return the position of the last write before a vacancy."""
         if self.newest is None or self.newest.fence != fence:
@@ -124,9 +137,9 @@ class RollbackWatch(Struct, frozen=True):
         if self.older_since is not None:
             return self._go_back(version, self.older_since, found_at=boot)
         found_at = boot if self.found_at is None and not self.is_settled else self.found_at
-        return RollbackWatch(version, found_at=found_at, is_settled=self.is_settled, forgot_until=self.forgot_until)
+        return RollbackWatch(version, found_at=found_at, is_settled=self.is_settled, forgot_until=self._unsettled_until)
 
     def _go_back(self, version: Version, since: float, *, found_at: float | None) -> RollbackWatch:
         # The last leader knows its own claims. Any other node cannot tell how long the lost store was in use.
-        forgot_until = self.forgot_until if self.is_own else since
+        forgot_until = self._unsettled_until if self.is_own else since
         return RollbackWatch(version, found_at=found_at, is_settled=False, forgot_until=forgot_until)

@@ -8,12 +8,13 @@ import anyio
 import pytest
 import yaml
 
-from cronstable.api import template_variables
+from cronstable.api import StoreUnavailable, template_variables
 from cronstable.builtin.memory_state import MemoryStateStore
 from cronstable.cli.state.copy import CopyResult, copy_all
 from cronstable.cli.state.copy_mark import add_mark
 from cronstable.cli.state.items import list_items
 from tests.daemons import DUE, REPORT, virtual
+from tests.expiry import DictStore
 from tests.scenarios.audit.cluster import expect
 from tests.scenarios.flows import ALERT, job
 from tests.setups import CLUSTERS, WITH_SERVERS, Containers, GossipCluster, Guide, Split
@@ -261,6 +262,28 @@ async def test_a_listed_retry_may_have_run_even_if_the_next_night_ends_it():
         await repair_blindly(site)
         await anyio.sleep(10)
     assert (list_starts(site, "invoice"), list_starts(site, "charge")) == ([0, 0, NIGHT], [0, NIGHT])
+
+
+@virtual
+async def test_a_restore_is_noticed_if_the_first_acquisition_gets_no_answer(monkeypatch):
+    """The node finds its own write in the store, so its term begins with a renewal."""
+    acquire = DictStore.acquire
+
+    async def lose_answer(*arguments, **keys):
+        monkeypatch.setattr(DictStore, "acquire", acquire)
+        await acquire(*arguments, **keys)
+        raise StoreUnavailable("timed out")
+
+    async with make_site(Guide).running() as site:
+        await site.start("a", wait=15)
+        dump = site.state_server.dump()
+        await site.wait_until(20)
+        await lose(site, [], "stopped")
+        site.state_server.restore(dump)
+        monkeypatch.setattr(DictStore, "acquire", lose_answer)
+        await site.start("a", wait=70)
+    assert DictStore.acquire is acquire
+    assert (list_starts(site, "charge"), len(list_notices(site))) == ([0], 1)
 
 
 async def restore_by_command(site, backup):
