@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing, is_repairable
+from cronstable.model.account.ancestors import judge_newest
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_facts import ClusterFacts
 from cronstable.model.repair_plan import RepairPlan, name_chains, rank_jobs
@@ -110,7 +111,7 @@ class ConfirmationPlanner:
                 if parent.job.name in seen:
                     continue
                 seen.add(parent.job.name)
-                found = parent._judge_newest(time)
+                found = judge_newest(parent, time)
                 if found is None or found.standing is Standing.DONE:
                     continue
                 if not found.may_have_run or self._has_failed(parent, found.last):

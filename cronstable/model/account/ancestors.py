@@ -38,7 +38,7 @@ def follow_parents(history: Past, skipped: Series, seen: set[str]) -> Series:
     for skip in skips:  # The list grows by each ancestor that was skipped too.
         at = skip.series.first
         for parent in skip.history.get_version(at).parents:
-            if parent.job.name in seen or (found := _judge_newest(parent, at)) is None:
+            if parent.job.name in seen or (found := judge_newest(parent, at)) is None:
                 continue
             seen.add(parent.job.name)
             if found.cause in RULED_OUT and not parent.is_removed:
@@ -81,7 +81,7 @@ def _was_left_behind(skip: _Skip) -> bool:
         return False
     repairs = []
     for parent in skip.history.get_version(at).parents:
-        found = _judge_newest(parent, at)
+        found = judge_newest(parent, at)
         if found is None or found.standing is not Standing.DONE:
             return False
         if found.row is not None and found.is_repaired:
@@ -89,14 +89,14 @@ def _was_left_behind(skip: _Skip) -> bool:
     return any(repair.order > row.order for repair in repairs)
 
 
-def _judge_newest(parent: Past, until: EpochSeconds) -> Series | None:
+def judge_newest(parent: Past, until: EpochSeconds) -> Series | None:
     """Judge the newest occurrence up to ``until``, which may be one of an earlier schedule."""
     parent = parent.get_version(until)
     job, former, index = parent.job, parent.former, parent._index
     due = job.schedule.prev_before(until + 1) or 0
     recorded = index.find_newest(until)
     if former is not None and max(due, recorded) <= former.in_force_until and job.options.enabled:
-        return _judge_newest(former, int(former.in_force_until))
+        return judge_newest(former, int(former.in_force_until))
     if recorded < due:
         if found := judge_time(parent, due, index.list_covering(due)):
             return found

@@ -82,6 +82,8 @@ class RecheckPlan:
         expected = self._expected[job.name] = _Expected(job, {}, now, rowless, changed_at)
         for history in histories:
             judged_until = min(now, history.settled_until, *(at - 1 for at in history.active))
+            if history.due_after < math.inf:  # Earlier times of the schedule were not due, and get no row.
+                judged_until = max(judged_until, history.due_after)
             if judged_until < history.due_until:
                 expected.expect_after(history.node, judged_until)
                 for row in history.rows:
