@@ -31,6 +31,9 @@ REFRESH_TIMEOUT: Final[Seconds] = 1.0
 AUDIT_TIMEOUT: Final[Seconds] = 10.0
 RETRY_INTERVAL: Final[Seconds] = 5.0
 """How often the readers of the list have an incomplete read repeated."""
+LONG_LIST: Final = 30
+MAX_POSTPONEMENT: Final[Seconds] = 10.0
+"""If a job has ``LONG_LIST`` undone occurrences, a success is judged this much later, or at the next ``refresh``."""
 MAX_AWAITED_JOBS: Final = 20
 """A reader of all jobs does not wait while more than these have new rows."""
 
@@ -72,6 +75,8 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         self._in_progress: dict[str, frozenset[EpochSeconds]] = {}
         self._accepted: dict[str, Rerun] = {}  # by job: the latest rerun that a confirmation here has caused
         self._requests: dict[str, EpochSeconds] = {}  # by job: how far back to read
+        self._postponed: dict[str, EpochSeconds] = {}  # requests that wait for a reader or for ``_postponed_until``
+        self._postponed_until = 0.0
         self._awaited: dict[str, None] = {}
         self._reading: str | None = None
         self._has_read = anyio.Event()
@@ -213,7 +218,22 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
             return
         for name in (job, *self._current.config.rules.list_blocked(job)):
             if name == self._reading or any(at <= series[-1].last for series in self.get(name).values()):
-                self.request(name, at)
+                self._request_for_row(name, at, record)
+
+    def _request_for_row(self, job: str, at: EpochSeconds, row: RunRecord) -> None:
+        """A read judges all later times too. So the successes of a long repair share one read."""
+        listed = sum(each.count for series in self.get(job).values() for each in series)
+        if row.kind is not RowKind.SUCCESS or listed < LONG_LIST:
+            self.request(job, at)
+            return
+        if not self._postponed:
+            self._postponed_until = self._clock.now().boot + MAX_POSTPONEMENT
+            self.requested.set()  # The watch must shorten its wait.
+        self._postponed[job] = min(at, self._postponed.get(job, at))
+
+    def _request_postponed(self) -> None:
+        for job, since in [*self._postponed.items()]:
+            self.request(job, since)
 
     def note_accepted(self, reruns: Sequence[Rerun]) -> None:
         """Note attempts that the leader has added. Its next update may come later than this node's alert."""
@@ -240,7 +260,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def request(self, job: str, since: EpochSeconds) -> None:
         """Have a job's rows read back to ``since``. Its history is not trimmed meanwhile."""
-        self._requests[job] = min(since, self._requests.get(job, since))
+        self._requests[job] = min(since, self._requests.get(job, since), self._postponed.pop(job, since))
         if job in self.counted:
             self._with_undone.add(job)
         self.requested.set()
@@ -265,6 +285,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     async def refresh(self, jobs: Sequence[str]) -> None:
         """Implements ``Histories.refresh``. A store may have gained or lost a row without this node's knowledge."""
+        self._request_postponed()
         if not jobs:
             await self.wait_until_current()
             return
@@ -307,6 +328,16 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def is_awaited(self) -> bool:
         """True if an alert or a command waits for a read."""
         return bool(self._awaited)
+
+    async def wait_for_request(self) -> None:
+        """Wait until ``requested`` is set, or the postponed requests are due."""
+        if not self._postponed:
+            await self.requested.wait()
+            return
+        with anyio.move_on_after(self._postponed_until - self._clock.now().boot) as timer:
+            await self.requested.wait()
+        if timer.cancel_called:
+            self._request_postponed()
 
     def begin_read(self) -> tuple[str, EpochSeconds] | None:
         """Return the next job to read and how far back, or None. Call ``end_read`` after it."""

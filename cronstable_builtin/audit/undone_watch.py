@@ -92,7 +92,7 @@ class UndoneWatch:
                     self._undone.end_read()
                 if not self._undone.is_awaited:
                     await self._clock.sleep(min(MAX_REST, 2 * (self._clock.now().boot - began)))
-            await self._undone.requested.wait()
+            await self._undone.wait_for_request()
 
     async def _read(self, name: str, since: EpochSeconds) -> None:
         if (job := self._versions.find_job(name)) is None:

@@ -116,10 +116,8 @@ class ApiContext:
         snapshot = self.host.snapshot()
         if snapshot.cluster_runs is not None and get_coverage(snapshot).source != "local":
             await snapshot.cluster_runs.refresh(None if job is None else job.name)
-        elif snapshot.histories is not None:
+        if snapshot.histories is not None:
             await snapshot.histories.refresh()
-        else:
-            return snapshot
         return self.host.snapshot()
 
     async def read_cluster(self, request: web.Request, job: Job | None = None) -> tuple[HostSnapshot, str | None]:

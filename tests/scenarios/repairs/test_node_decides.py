@@ -41,7 +41,7 @@ async def test_a_chain_is_shown_and_repaired_in_order():
         await fleet.wait_until(135)
         assert (await type_in(node, "status")).text.count("\nnot done ") == 2
         fleet.lasts = 10
-        await type_in(node, "rerun charge --scheduled-at 08:00:00Z")
+        assert (await type_in(node, "rerun charge --scheduled-at 2027-01-15T08:00:00Z")).code == 0
         code, text = await type_in(node, "rerun --to-repair")
         assert (code, "left out" in text) == (0, False), text
         reruns = [(each.job, each.at - DUE) for each in fleet.starts if each.attempt]
