@@ -1,7 +1,6 @@
 """What is to repair, by the manual's rules. It knows only the processes and what people did."""
 
 from dataclasses import dataclass
-from itertools import takewhile
 
 from tests.daemons import REPORT
 
@@ -26,30 +25,34 @@ class Task:
     def needs_each(self):
         return any(each.runs_all for each in self.chain)
 
-    def to_job(self, schedule):
+    def to_job(self, schedule, names, zone):
+        """``names`` has the present name of each task. No failure is retried, because all have the exit code 1."""
+        retry = {"maximumRetries": 2, "exceptExitCodes": [1]}
         return {
-            "name": self.name,
+            "name": names[self],
             "command": f"do {self.name}",
             "onlyIfLastSucceeded": self.holds,
             "alert": {"onMissed": True, "repeatAfter": 30, "afterFailures": self.after_failures, **REPORT},
             "monitor": {"url": {"value": f"https://{self.name}.example.org"}, "start": False, "untilRepaired": True},
-            **({"after": self.parent.name} if self.parent else {"schedule": schedule}),
+            **({"after": names[self.parent]} if self.parent else {"schedule": schedule, "timezone": zone}),
+            **({"onFailure": {"retry": retry}} if self.after_failures > 1 else {}),
             **({"onMissed": "run-all"} if self.runs_all else {}),
             **({"onPaused": "repair"} if self.repairs_pauses else {}),
         }
 
 
-def draw_tasks(rng):
+def draw_tasks(rng, children):
     kinds = [
         {},
-        {"after_failures": 2},
         {"holds": True},
         {"runs_all": True},
         {"runs_all": True, "holds": True},
         {"runs_all": True, "repairs_pauses": True},
     ]
-    tasks = [Task(f"root{number}", **keys) for number, keys in enumerate(rng.sample(kinds, 3))]
-    for number in range(3):
+    tasks = [
+        Task(f"root{number}", **keys) for number, keys in enumerate([*rng.sample(kinds, 2), {"after_failures": 2}])
+    ]
+    for number in range(children):
         tasks.append(Task(f"child{number}", rng.choice(tasks)))
     return tasks
 
@@ -60,6 +63,7 @@ class Ledger:
     def __init__(self, tasks, processes):
         self.tasks, self.processes = tasks, processes
         self.nights, self.outages, self.paused, self.dismissed = [], set(), set(), set()
+        self.rerun_late = set()  # the pairs that were rerun after a newer night had gone wrong too
 
     def judge(self, task, night):
         if (task, night) in self.dismissed:
@@ -78,13 +82,26 @@ class Ledger:
         fates = [(night, self.judge(task, night)) for night in self.nights]
         if task.needs_each:
             return [night for night, fate in fates if fate in NOT_DONE]
-        since_success = takewhile(lambda pair: pair[1] not in ("done", "dismissed"), reversed(fates))
-        streak = [night for night, fate in since_success if fate in NOT_DONE]
+        streak = self.list_streak(task)
         return streak[:1] if len(streak) >= task.after_failures else []
+
+    def list_streak(self, task):
+        """Return the nights that have gone wrong in a row, newest first. The rerun of an older night ends nothing."""
+        streak = []
+        for night in reversed(self.nights):
+            fate = self.judge(task, night)
+            if fate in NOT_DONE or (task, night) in self.rerun_late:
+                streak.append(night)
+            elif fate in ("done", "dismissed"):
+                break
+        return streak
 
     def list_all(self):
         return [(task, night) for task in self.tasks for night in self.list_to_repair(task)]
 
     def waits_for_a_check(self, task, night):
         """Return True if the night's run, or that of an ancestor, may have succeeded."""
+        if not task.needs_each and self.judge(task, night) == "missed":  # The list names the last run before a miss.
+            runs = (each for each in self.list_streak(task) if self.judge(task, each) != "missed")
+            night = next(runs, night)
         return any(self.judge(each, night) == "unknown" for each in task.chain)

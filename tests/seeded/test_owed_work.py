@@ -18,6 +18,7 @@ import pytest
 from cronstable.leadership import LeaseTiming
 from tests.audits import to_seconds
 from tests.daemons import DUE, Fleet, virtual
+from tests.gossip import Gossip
 from tests.seeded.excused import choose_seeds
 from tests.seeded.ledger import Ledger, draw_tasks
 from tests.terminal import fetch, type_in
@@ -248,23 +249,36 @@ async def test_the_audit_passes_only_if_nothing_is_owed_and_its_repairs_repeat_n
 
 
 class Mornings:
-    """Drawn chains go through bad nights. Their configuration stays the same, so a ledger knows the exact list."""
+    """Drawn chains go through bad nights. A rename or a new zone moves no night, so a ledger knows the exact list."""
 
     DAY, NIGHTS = 600, 4
 
     def __init__(self, seed):
         self.rng, self.log, self.failure_rate = random.Random(seed), [], 0.0
-        self.tasks, self.checked_runs = draw_tasks(self.rng), 0
-        stores = {"election": "claims", "state": "shared"} if seed % 6 == 1 else {"state": "local"}
-        self.fleet = Fleet(*(each.to_job("*/10 * * * *") for each in self.tasks), at=DUE - 60, **stores)
+        self.is_gossip = seed % 6 == 2
+        # A chain needs a claim log, which gossip lacks.
+        self.tasks, self.checked_runs = draw_tasks(self.rng, children=0 if self.is_gossip else 3), 0
+        self.names, self.zone = {task: task.name for task in self.tasks}, "UTC"
+        if self.is_gossip:
+            self.fleet, self.hosts = Gossip(at=DUE - 60, state="local"), "abc"
+        elif seed % 6 == 1:
+            self.fleet, self.hosts = Fleet(at=DUE - 60, election="claims", state="shared"), "ab"
+        else:
+            self.fleet, self.hosts = Fleet(at=DUE - 60, state="local"), "a"
+        self.renamed_at = dict.fromkeys(self.tasks, 0)
+        self.write_jobs()
         self.fleet.timing, self.fleet.script = LeaseTiming.for_ttl(15), self.script
         self.ledger = Ledger(self.tasks, [])
 
+    def write_jobs(self):
+        self.fleet.jobs = [each.to_job("*/10 * * * *", self.names, self.zone) for each in self.tasks]
+
     def script(self, process):
-        (task,) = (each for each in self.tasks if each.name == process.job)
+        (task,) = (each for each in self.tasks if self.names[each] == process.job)
+        process.job = task.name  # The ledger knows a job by its first name.
         assert self.ledger.judge(task, process.at) not in ("done", "unknown", "dismissed"), f"{task.name} is repeated"
         assert not task.parent or self.ledger.judge(task.parent, process.at) == "done"
-        process.lasts, process.exit_code = RUN_TIME, int(self.rng.random() < self.failure_rate)
+        process.lasts, process.exit_code = RUN_TIME, int(self.rng.random() < self.failure_rate * task.after_failures)
         self.ledger.processes.append(process)
 
     @property
@@ -272,7 +286,7 @@ class Mornings:
         return [each for each in self.fleet.nodes if each.is_running]
 
     async def start_nodes(self):
-        for name in "ab" if self.fleet.election else "a":
+        for name in self.hosts:
             if all(each.name != name for each in self.nodes):
                 await self.fleet.start(name, wait=1)
 
@@ -282,14 +296,16 @@ class Mornings:
         return result.text
 
     async def pass_night(self, second):
-        event, self.failure_rate = self.rng.choice(["none", "pause", "pause", "outage", "crash"]), 0.35
+        # Without a claim log, the fate of a night after an outage or a crash is open.
+        faults = ["none"] if self.is_gossip else ["outage", "crash"]
+        event, self.failure_rate = self.rng.choice(["none", "pause", "pause", *faults]), 0.35
         self.log.append(f"-- night {second}: {event}")
         assert self.fleet.clock.now().wall < DUE + second - 20
         await self.fleet.wait_until(second - 20)
         self.ledger.nights.append(night := DUE + second)
         if event == "pause":
             task = self.rng.choice([each for each in self.tasks if not each.parent])
-            await self.type(f"pause {task.name} --for 40s")
+            await self.type(f"pause {self.names[task]} --for 40s")
             self.ledger.paused.add((task, night))
         elif event == "outage":
             self.ledger.outages.add(night)
@@ -302,13 +318,43 @@ class Mornings:
         await self.start_nodes()
         await anyio.sleep(80)
 
+    async def edit(self):
+        """Rename a job, or move all jobs to a zone in which the nights keep their date."""
+        tasks = [*filter(self.keeps_state_in_rename, self.tasks)]
+        if tasks and self.rng.random() < 0.6:
+            task = self.rng.choice(tasks)
+            self.names[task] += "x"
+            self.renamed_at[task] = self.fleet.clock.now().wall
+        else:
+            self.zone = self.rng.choice(["Europe/Berlin", "Asia/Tokyo", "America/New_York"])
+        self.log.append(f"-- deploy {[*self.names.values()]} in {self.zone}")
+        self.write_jobs()
+        for node in self.nodes:
+            await node.reload()
+        await anyio.sleep(35)
+
+    def keeps_state_in_rename(self, task):
+        """A rename ends a hold, and makes a tolerated failure count at once."""
+        return not (self.ledger.list_streak(task) and (task.holds or task.after_failures > 1))
+
+    async def rerun_old_night(self):
+        """Rerun the oldest of a job's failures in a row. The newer ones still count."""
+        for task in self.tasks:
+            older = self.ledger.list_streak(task)[1:]
+            if older and not task.needs_each and self.ledger.judge(task, older[-1]) == "failed":
+                self.ledger.rerun_late.add((task, older[-1]))
+                rate, self.failure_rate = self.failure_rate, 0.0
+                at = datetime.fromtimestamp(older[-1], UTC).isoformat()
+                await self.type(f"rerun {self.names[task]} --scheduled-at {at} --wait")
+                self.failure_rate = rate
+
     async def act(self):
         """Repair or give up one entry of the list. A repair can fail again."""
         if not (listed := self.ledger.list_all()):
             return
         task, night = self.rng.choice(listed)
-        target = f"{task.name} --scheduled-at {datetime.fromtimestamp(night, UTC).isoformat()}"
-        lines = [f"rerun {target}", f"rerun --to-repair {task.name}"]
+        target = f"{self.names[task]} --scheduled-at {datetime.fromtimestamp(night, UTC).isoformat()}"
+        lines = [f"rerun {target}", f"rerun --to-repair {self.names[task]}"]
         line = self.rng.choice(lines if task.holds else [*lines, f"dismiss {target} --reason waived"])
         await self.type(line)
         if line.startswith("dismiss"):
@@ -320,23 +366,33 @@ class Mornings:
         self.fleet.messages.clear()
         await anyio.sleep(61)
         listed = self.ledger.list_all()
-        counts = Counter(task.name for task, _ in listed)
-        for line in "audit --to-repair", "status", "rerun --to-repair --dry-run":
-            totals = re.findall(r"(\d+) to repair", await self.type(line)) or [0]
-            assert max(map(int, totals)) == len(listed), line
+        counts = Counter(self.names[task] for task, _ in listed)
         for node in self.nodes:
             jobs = json.loads(await fetch(node, "/jobs"))
             assert {each["name"]: each["to_repair"] for each in jobs if "to_repair" in each} == counts, "dashboard"
             samples = re.findall(r'job_to_repair\{job_name="(\w+)"\} ([1-9]\d*)', await fetch(node, "/metrics"))
             assert {name: int(value) for name, value in samples} == counts, "metrics"
+        for line in "status", "audit --to-repair", "rerun --to-repair --dry-run":
+            totals = re.findall(r"(\d+) to repair", await self.type(line)) or [0]
+            assert max(map(int, totals)) == len(listed), line
         self.check_reminders(listed)
-        self.check_check_ins(counts)
+        self.check_check_ins(Counter(task.name for task, _ in listed))
 
     def check_reminders(self, listed):
         """A blocked job has no alert of its own, but can keep that of an ancestor open."""
         reminded = {each.job.name for each in self.fleet.messages if each.alert.kind == "reminder"}
-        own = {task.name for task, night in listed if self.ledger.judge(task, night) in ("failed", "unknown", "missed")}
-        assert own <= reminded <= {each.name for task, _ in listed for each in task.chain}, "reminders"
+        own = {self.names[task] for task, night in listed if self.has_alerted(task, night)}
+        assert own <= reminded <= {self.names[each] for task, _ in listed for each in task.chain}, "reminders"
+        for message in self.fleet.messages:
+            name = message.job.name
+            owed = [task for task, _ in listed if task.needs_each and self.names[task] == name]
+            told = [each.series.count for each in message.alert.to_repair if each.job.name == name]
+            assert message.alert.kind != "reminder" or sum(told) == len(owed), f"the reminder of {name}"
+
+    def has_alerted(self, task, night):
+        """A rename ends the alert, so only the failures after it count."""
+        first = night if task.after_failures == 1 else self.ledger.list_streak(task)[task.after_failures - 1]
+        return first > self.renamed_at[task] and self.ledger.judge(task, night) in ("failed", "unknown", "missed")
 
     def check_check_ins(self, counts):
         latest = {each.job: each for each in self.ledger.processes[self.checked_runs :]}
@@ -359,18 +415,20 @@ async def test_all_readers_agree_with_the_ledger_and_one_command_repairs_the_lis
                 await story.pass_night(night * story.DAY)
                 await story.check()
                 if night < story.NIGHTS - 1:
+                    await story.edit()
+                    await story.rerun_old_night()
                     await story.act()
                     await story.check()
             story.failure_rate, paused = 0.0, story.rng.choice([None, story.tasks[0]])
             if paused:
-                await story.type(f"pause {paused.name} --for 1h")
+                await story.type(f"pause {story.names[paused]} --for 1h")
             await story.type("rerun --to-repair")
             for task, night in ledger.list_all():
                 assert paused in task.chain or ledger.waits_for_a_check(task, night), f"{task.name} is left"
             started = len(ledger.processes)
             await story.type("rerun --to-repair")
             if paused:
-                await story.type(f"resume {paused.name}")
+                await story.type(f"resume {story.names[paused]}")
             await story.check()
             assert len(ledger.processes) == started
         except BaseException:
