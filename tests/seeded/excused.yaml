@@ -13,6 +13,8 @@
   due_during_handover: 1
   silent_when_judged: 1
   skipped_by_another_node: 5
+16:
+  admitted_in_time: 1
 20:
   prefer_leader_without_store: 3
 27:
