@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
-from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.config.model import ClusterConfig, Config
 from cronstable.model.job import Job, Json
-from cronstable.model.renames import Renames
+from cronstable.model.job_names import JobNames
 
 
 class Current:
@@ -18,9 +17,8 @@ class Current:
         self.hostname = hostname
         self.cluster: ClusterConfig | None = None
         """The cluster section in force. ``ClusterManager`` sets it, and may keep the old one after a reload."""
-        self.lines = CrontabLines()
-        """The commands behind the names of crontab jobs. ``LineRecords`` loads them when the jobs come into force."""
-        self.renames = Renames()
+        self.names = JobNames()
+        """``LineRecords`` and ``JobVersions`` load them when the jobs come into force."""
         self.stopping = False
         self.set_config(config)
 
@@ -31,7 +29,7 @@ class Current:
 
     def find_job(self, name: str) -> Job | None:
         """Return the configured job for which the runs of ``name`` count. It may have been renamed."""
-        return self.jobs.get(self.renames.get_present(name))
+        return self.jobs.get(self.names.get_present(name))
 
     def list_secret_sources(self) -> Sequence[Mapping[str, Json]]:
         """Return the secrets of the sections outside the jobs."""

@@ -75,7 +75,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
         on_load=[
             lambda: parts.secrets.load(parts.current.config.jobs),
             parts.line_records.load,
-            parts.recent_runs.follow_lines,
+            parts.job_versions.load,
             parts.run_history.follow_reload,
             parts.pauses.load,
             parts.gate.load,
@@ -96,6 +96,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
         ],
         restore_steps=[
             parts.pauses.wait_restored,
+            parts.job_versions.wait_current,
             parts.run_history.wait_restored,
             # The peers may know what became of the runs in this node's old run list.
             *added.restore_steps,
@@ -108,6 +109,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
         on_leadership_change=[
             parts.local_claims.wake,
             parts.state_client.wake,
+            parts.job_versions.follow_leader,
             parts.run_history.wake,
             parts.lease_guard.wake,
             parts.reboot_jobs.wake,
@@ -162,6 +164,8 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.claims_driver.run,
         parts.admissions.run,
         parts.status_lookups.run,
+        parts.job_versions.run,
+        parts.job_versions.follow_store,
         # An adviser must have begun before the first downtime is decided.
         *added.scheduling_loops,
         parts.reboot_jobs.run,

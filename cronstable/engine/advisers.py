@@ -72,7 +72,7 @@ class UndoneAdviser(Adviser):
         return False
 
     def list_kept_names(self) -> Iterable[str]:
-        """Return the names of jobs, also former ones, whose rows garbage collection must keep."""
+        """Return the jobs, also removed ones, whose rows garbage collection must keep."""
         return ()
 
     def list_for_alert(self, job: str) -> tuple[Series, ...]:

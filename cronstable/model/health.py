@@ -15,7 +15,7 @@ from cronstable.model.cluster_facts import ClusterFacts, SeriesByJob
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import STUCK, Reason
 from cronstable.model.job import Job
-from cronstable.model.job_state import CLOSING, FAILED, JobState, count_failed, covers, get_failed_time, is_tolerated
+from cronstable.model.job_state import CLOSING, JobState, count_failed, covers, get_failed_time, is_tolerated
 from cronstable.model.repairs import RepairAdvisor, RepairEntry
 from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger
 
@@ -257,7 +257,7 @@ class HealthJudge:
             if series.row is not None:
                 return JobHealth("undone", series.row)
         if is_active and self._is_blocked(job, runs):
-            return self._find_former_incident(job) or JobHealth("blocked")
+            return JobHealth("blocked")
         if self._explain_no_node(job):
             return JobHealth("blocked")
         if undone:  # These times have no row. The two conditions above would say why.
@@ -284,11 +284,6 @@ class HealthJudge:
         if (incident := state.incident) is not None:
             return JobHealth("missed" if incident is state.missed else "failing", incident, state.note)
         return None
-
-    def _find_former_incident(self, job: Job) -> JobHealth | None:
-        rows = (series.row for _, series in self._list_series(self._facts.blocked_jobs, job))
-        incidents = (row for row in rows if row is not None and (row.kind in FAILED or row.missed))
-        return next((JobHealth("missed" if row.missed else "failing", row) for row in incidents), None)
 
     def _list_pool_waits(self, job: Job, node: str | None) -> list[float]:
         """Return since when each attempt has waited for a pool. In a handover, two nodes have the same one."""

@@ -215,6 +215,7 @@ class RunRecord:
     ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output. It is not stored.
     ``line_key``: an opaque text that identifies the command of a crontab job, whose name may pass to another line.
     ``is_silent``: the run wrote to no captured stream, so it has no log. Rows from 2.4 and earlier do not say that.
+    ``former_name``: the name under which the row was recorded, if its job has been renamed since.
     """
 
     key: RunKey
@@ -240,6 +241,7 @@ class RunRecord:
     raw_output: tuple[tuple[str, str], ...] = field(default=(), compare=False, repr=False)
     line_key: str | None = field(default=None, compare=False, repr=False)
     is_silent: bool = field(default=False, compare=False, repr=False)
+    former_name: str | None = field(default=None, compare=False, repr=False)
 
     @property
     def kind(self) -> RowKind:

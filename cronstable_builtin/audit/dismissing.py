@@ -13,6 +13,7 @@ from cronstable.config.current import Current
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.account import Series, is_repairable, judge_row
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
@@ -23,7 +24,6 @@ from cronstable.plugin.contract.commands import CommandOutcome, DismissOccurrenc
 from cronstable_builtin.audit.rules.dismissals import MAX_REASON, explain_nothing_undone, make_closing_row, make_row
 from cronstable_builtin.audit.rules.undone import recall
 from cronstable_builtin.audit.undone import UndoneList
-from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 
 MAX_ROWS: Final = 200
@@ -127,7 +127,7 @@ class Dismissing:
         incident, last = self._judge(job, node).incident, self._runs.get_job(job, node).last
         if incident is None and (advice := self._point_to_leader()):
             return Refused(f"nothing is dismissed, because no failure is known{advice}")
-        # A failure under a former name, or a blocked occurrence, is no incident of the job's own rows.
+        # A blocked occurrence is no incident of the job's own rows.
         listed = [each for each in self._undone.list_own(job.name) if each.last > self._undone.get_owed_until(job.name)]
         closed = next(iter(listed), None) if incident is None else judge_row(incident)
         warnings = []

@@ -10,10 +10,10 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.account import is_dropped
 from cronstable.model.decision import Reason
 from cronstable.model.runs import RunRecord
-from cronstable_builtin.audit.versions import JobVersions
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

@@ -13,7 +13,7 @@ from cronstable_builtin.audit.dismissing import Dismissing
 from cronstable_builtin.audit.drops import DroppedOccurrences
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.audit.open_alerts import AlertSharer
-from cronstable_builtin.audit.own_history import OwnHistory
+from cronstable_builtin.audit.own_history import LongRowReader, OwnHistory
 from cronstable_builtin.audit.pause_watch import PauseWatch
 from cronstable_builtin.audit.peer_repairs import PeerRepairs
 from cronstable_builtin.audit.rollbacks import Rollbacks
@@ -22,7 +22,6 @@ from cronstable_builtin.audit.stored_order import StoredOrder
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.undone_watch import UndoneWatch
 from cronstable_builtin.audit.unrecorded import UnrecordedWatch
-from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 
 
@@ -30,13 +29,7 @@ class AuditFeature:
     """The components that read the past of jobs, and keep the list of undone occurrences."""
 
     def __init__(self, core: Components, view: ClusterViewFeature) -> None:
-        self._versions = JobVersions(
-            current=core.current,
-            gate=core.gate,
-            cluster=core.cluster_manager,
-            state=core.state_client,
-            clock=core.clock,
-        )
+        self._versions = core.job_versions
         self.undone_list = UndoneList(current=core.current, versions=self._versions, clock=core.clock)
         self._alert_sharer = AlertSharer(alerts=core.alerts, statuses=view.status_exchange, host=core.daemon_host)
         self._build_histories(core, view)
@@ -114,7 +107,9 @@ class AuditFeature:
         own_history = OwnHistory(
             current=core.current,
             state=core.state_client,
-            history=core.run_history,
+            rows=LongRowReader(
+                names=core.current.names, state=core.state_client, clock=core.clock, threads=core.daemon_host.threads
+            ),
             order=self._stored_order,
             versions=self._versions,
             due=core.due_queue,
@@ -123,7 +118,6 @@ class AuditFeature:
             beginning=core.history_beginning,
             active=core.active_runs,
             replica=view.replica,
-            threads=core.daemon_host.threads,
             clock=core.clock,
         )
         view.request_handlers.serve(AskHistory, own_history.answer)
@@ -144,11 +138,6 @@ class AuditFeature:
             clock=core.clock,
         )
 
-    @property
-    def versions(self) -> JobVersions:
-        """The definitions that the jobs have had."""
-        return self._versions
-
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
         return [self.undone_list, self._drops, self._rollbacks, self._stored_order]
@@ -157,12 +146,8 @@ class AuditFeature:
     def list_phases(self) -> Phases:
         return Phases(
             service_loops=[self._undone_watch.run],
-            on_load=[self._versions.load, self.undone_list.load, self._undone_watch.load],
-            restore_steps=[self._versions.wait_current],
-            on_leadership_change=[self._versions.follow_leader],
+            on_load=[self.undone_list.load, self._undone_watch.load],
             scheduling_loops=[
-                self._versions.run,
-                self._versions.follow_store,
                 self._undone_watch.plan,
                 self._pause_watch.run,
                 self._unrecorded_watch.run,

@@ -20,7 +20,9 @@ from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import identify_job
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.records import decode_run
+from cronstable.engine.state.rules.versions import JobVersion
 from cronstable.model.account import RULED_OUT, JobHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
@@ -33,12 +35,10 @@ from cronstable.model.runs import RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange
 from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
 from cronstable_builtin.audit.pause_watch import find_pause_start
-from cronstable_builtin.audit.rules.messages import FORMER_NAME, AskHistory, HistoryPage, HistoryPart
+from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.rules.nodes import NodeShare, divide
 from cronstable_builtin.audit.rules.rechecks import SETTLING_TIME
-from cronstable_builtin.audit.rules.versions import JobVersion
 from cronstable_builtin.audit.undone import UndoneList
-from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import decode, describe_error, encode
@@ -129,7 +129,7 @@ class ClusterHistories:
             if name in self._versions.counted or any(each.needs_each for each in index.list_former(name)):
                 return True
             rows = self._replica.table.list_newest(name)
-            return may_forget and (self._is_per_node(job, members) or not index.select_rows(name, name, rows))
+            return may_forget and (self._is_per_node(job, members) or not rows)
 
         return [job.name for job in filter(None, map(self._versions.find_job, names)) if is_unsettled(job)]
 
@@ -220,6 +220,8 @@ class ClusterHistories:
     ) -> None:
         exchange, view = self._exchange(), self._own.get_view()
         reached = () if exchange is None else exchange.list_peers()
+        former_names = {job.name: [*names] for job in jobs if (names := self._current.names.list_former(job.name))}
+        request = replace(request, former_names=former_names)
 
         async def ask(node: str) -> None:
             try:
@@ -243,10 +245,9 @@ class ClusterHistories:
 
     async def _parse_part(self, job: Job, node: str, part: HistoryPart) -> ReachedRows:
         await anyio.lowlevel.checkpoint()  # The rows of many jobs at once would delay the start of runs.
-        decoded = (decode_run(str(data.get(FORMER_NAME, job.name)), data) for data in part.rows)
+        decoded = (decode_run(job.name, data) for data in part.rows)
         rows: Sequence[RunRecord] = [row for row in decoded if row is not None]
-        if job.options.from_crontab:  # The peer may have another line under this name.
-            rows = self._current.lines.group(job.name, rows).get(job.name, ())
+        rows = self._current.names.select(job.name, job.name, rows)  # The peer may have another job under this name.
         complete_after = -math.inf if part.complete_after is None else part.complete_after
         if not part.schedule and (former := self._versions.index.list_former(job.name)):
             complete_after = former[-1].until or 0  # The peer does not know this name, but may have run the job.
@@ -269,7 +270,7 @@ class ClusterHistories:
         # A run may have ended while the other jobs were read.
         changed = [place for name, place in self._replica.table.list_changed(reading.version) if name == job.name]
         late = [row for place in changed for row in self._replica.table.get_rows(job.name, place)[-ROWS_KEPT:]]
-        rows += self._versions.index.select_rows(job.name, job.name, late)
+        rows += late
         if not self._is_per_node(job, reading.members.values()):
             return [(None, NodeShare(rows, -math.inf, math.inf))]
         nodes = sorted({row.node for row in rows if row.node} | set(filter(job.options.runs_on, reading.members)))

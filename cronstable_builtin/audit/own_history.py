@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import ClassVar, Final
 
 from attrs import define
 from msgspec import Struct
@@ -18,8 +18,10 @@ from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.rules.records import decode_runs, encode_run, make_stream_name
+from cronstable.engine.state.job_versions import JobVersions
+from cronstable.engine.state.row_reader import RowReader
+from cronstable.engine.state.rules.records import decode_runs, encode_run
+from cronstable.engine.state.rules.rollouts import ROLLOUT_TIME
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
@@ -27,10 +29,8 @@ from cronstable.model.job import Job, Json
 from cronstable.model.runs import RowKind, RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
-from cronstable_builtin.audit.rules.messages import FORMER_NAME, AskHistory, HistoryPage, HistoryPart
-from cronstable_builtin.audit.rules.rollouts import ROLLOUT_TIME
+from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.stored_order import StoredOrder
-from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
 from cronstable_builtin.cluster_view.runs.replica import Replica
@@ -60,12 +60,27 @@ class ReachedRows(Struct, frozen=True):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
+class LongRowReader(RowReader):
+    """Reads whole histories without delaying the start of jobs."""
+
+    searched_rows: ClassVar[int] = MAX_HISTORY_ROWS
+
+    _threads: Threads
+
+    async def _decode(self, name: str, records: Sequence[Mapping[str, Json]]) -> list[RunRecord]:
+        parse = partial(decode_runs, name, records, self._clock.now().wall)
+        if len(records) <= ROWS_ON_THE_LOOP:
+            return parse()
+        return await self._threads.run(parse, timeout=PARSE_TIMEOUT, lane="web")
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class OwnHistory:
     """The rows in this node's state store and memory."""
 
     _current: Current
     _state: StateClient
-    _history: RunHistory
+    _rows: RowReader
     _order: StoredOrder
     _versions: JobVersions
     _due: DueQueue
@@ -74,32 +89,31 @@ class OwnHistory:
     _beginning: HistoryBeginning
     _active: ActiveRuns
     _replica: Replica
-    _threads: Threads
     _clock: Clock
 
     async def read(self, job: Job, since: EpochSeconds, limit: int) -> ReachedRows:
-        """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones of each name."""
-        stored, earlier = await self._read_names(job, since, limit) if self._state.configured else ([], [])
-        rows = [*(stored or ()), *earlier]
+        """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones."""
+        stored = await self._read_stored(job, since, limit) if self._state.configured else ()
+        rows = list(stored or ())
         # An older failure in memory may have outlived the row of its repair.
         first = rows[0].order if rows and self._state.shared else -math.inf
-        for name in (job.name, *self._current.renames.list_former(job.name)):
-            self._active.ends.flush(name)
-            recent = [row for row in self._replica.table.list_newest(name) if row.order >= first]
-            rows += self._versions.index.select_rows(job.name, name, recent)
+        for run in tuple(self._active.list_runs(job.name)):
+            self._active.ends.flush(run.key.job)
+        rows += [row for row in self._replica.table.list_newest(job.name) if row.order >= first]
         if self._scopes.is_elected(job):
             await self._beginning.refresh()
             rows = self._drop_early_refusals(rows)
         due_after = self._find_start(job) if job.name in self._due else None
         if stored is None:
             return ReachedRows(rows, math.inf, due_after, problem="the state store does not answer")
+        stream = [row for row in stored if row.former_name is None]  # The store trims the rows of each name apart.
         if due_after is not None and self._state.shared and len(stored) < limit:
-            due_after = self._skip_rollout(due_after, stored)
+            due_after = self._skip_rollout(due_after, stream)
         former = self._versions.index.list_former(job.name)
         edited_at = former[-1].until if former else None
-        oldest = self._find_oldest(job, stored if len(stored) >= min(limit, self._kept) else [*earlier, *stored])
-        if oldest >= since and (count := len(stored) + LATE_ROWS) < limit:  # The whole stream has been read.
-            oldest = min(oldest, self._versions.index.find_untrimmed(job.name, count) or math.inf)
+        oldest = self._find_oldest(job, stream if len(stream) >= self._kept else stored)
+        if oldest >= since and len(stored) + LATE_ROWS < limit:  # The whole stream has been read.
+            oldest = min(oldest, self._versions.index.find_untrimmed(job.name, len(stream) + LATE_ROWS) or math.inf)
         if self._state.is_lasting:
             return ReachedRows(rows, oldest, due_after, edited_at=edited_at)
         is_volatile = self._due.is_original(job.name)
@@ -135,33 +149,13 @@ class OwnHistory:
             return start  # The job's very first row is still there.
         return max(row.order for row in stored[:LATE_ROWS])
 
-    async def _read_names(
-        self, job: Job, since: EpochSeconds, limit: int
-    ) -> tuple[Sequence[RunRecord] | None, Sequence[RunRecord]]:
-        """Return the stored rows under the job's name, and those under its former names. The first may be None."""
-        index, lines, found = self._versions.index, self._current.lines, []
-        former = index.list_former(job.name)
-        for name in dict.fromkeys((job.name, *(each.stored_name for each in former))):
-            if (rows := await self._read_stored(job, name, since, limit)) is None:
-                return None, ()
-            found.append(index.select_rows(job.name, name, lines.group(name, rows).get(name, ())))
-        # The rows of a removed line lie among those of the other lines that have had its numbers.
-        recent = (each for each in former if (each.until or 0) + ROLLOUT_TIME >= since)
-        keys = {each.line for each in recent if each.line and job.name not in self._current.jobs}
-        for name in sorted({name for name, _ in keys} - {job.name}):
-            if (rows := await self._read_stored(job, name, since, limit)) is None:
-                return None, ()
-            found.append([row for row in rows if (name, lines.stamp(row).line_key) in keys])
-        return found[0], sorted((row for rows in found[1:] for row in rows), key=lambda row: row.order)
-
-    async def _read_stored(self, job: Job, name: str, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
-        """Read the rows of a name back to ``since``. Those of a loaded line are collected from all its numbers."""
-        read = self._history.read_stored if job.name == name and name in self._current.lines.keys else self._read_newest
-        now = self._clock.now().wall
+    async def _read_stored(self, job: Job, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
+        """Read the job's rows back to ``since``. Return None if the store does not answer."""
+        name, now = job.name, self._clock.now().wall
         expected = count_occurrences(job.schedule, since - 1, int(now)) if since and job.schedule.timed else limit
         count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
         first_due = job.schedule.next_after(max(since - 1, self._versions.index.get_start(name) or 0))
-        while (rows := await read(name, count)) is not None:
+        while (rows := await self._rows.read(name, count, since=since - ROLLOUT_TIME)) is not None:
             # A damaged row is left out, so a read that is a little short may not have reached the first.
             is_whole = len(rows) < count - LATE_ROWS
             self._order.note_read(name, rows, is_whole=is_whole)
@@ -169,35 +163,28 @@ class OwnHistory:
                 return rows
             if await self._order.is_in_doubt(name, since):
                 count = limit
-            elif _reaches_back(rows, since, first_due) and not self._lacks_times(job, name, rows, first_due):
+            elif _reaches_back(rows, since, first_due) and not self._lacks_times(job, rows, first_due):
                 return rows
             else:
                 count = min(limit, 4 * count)
         return None
 
-    def _lacks_times(self, job: Job, name: str, stored: Sequence[RunRecord], first_due: EpochSeconds | None) -> bool:
+    def _lacks_times(self, job: Job, stored: Sequence[RunRecord], first_due: EpochSeconds | None) -> bool:
         """Return True if a time from ``first_due`` to the newest known one has neither a row nor an active run.
 
         Its row may lie behind the rows that a former leader has stored late.
         """
-        if first_due is None or name != job.name or not self._state.shared:
+        if first_due is None or not self._state.shared:
             return False
         self._replica.copy_own_running()
         table = self._replica.table
-        running = (run.key.scheduled_at or 0 for _, run in table.list_running(name))
+        running = (run.key.scheduled_at or 0 for _, run in table.list_running(job.name))
         counts = {at: 1 for at in running if at >= first_due}
         newest = 0
-        for row in (*stored, *table.list_newest(name)):
+        for row in (*stored, *table.list_newest(job.name)):
             if (at := row.key.scheduled_at) and (last := row.skipped_until or at) >= first_due:
                 counts[at], newest = max(counts.get(at, 0), row.occurrences), max(newest, last)
         return newest > 0 and sum(counts.values()) < count_occurrences(job.schedule, first_due - 1, newest)
-
-    async def _read_newest(self, name: str, count: int) -> Sequence[RunRecord] | None:
-        if (found := await self._state.read(make_stream_name("runs", name), limit=count)) is None:
-            return None
-        parse = partial(decode_runs, name, found, self._clock.now().wall)
-        is_small = len(found) <= ROWS_ON_THE_LOOP
-        return parse() if is_small else await self._threads.run(parse, timeout=PARSE_TIMEOUT, lane="web")
 
     def _skip_rollout(self, due_after: EpochSeconds, stored: Sequence[RunRecord]) -> EpochSeconds:
         """Let a new job begin with its first row. This node may have loaded it before the leader did."""
@@ -208,7 +195,7 @@ class OwnHistory:
 
     def _find_start(self, job: Job) -> EpochSeconds:
         """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
-        changes = self._current.lines.history.get(job.name, ())[1:]
+        changes = self._current.names.lines.history.get(job.name, ())[1:]
         own = max([self._snapshots.find_start(job), *(int(at) for at, _ in changes)])
         return max(self._versions.correct_start(job, own), self.get_beginning(job))
 
@@ -227,24 +214,22 @@ class OwnHistory:
 
     async def _describe(self, name: str, request: AskHistory, skip: int, room: int) -> tuple[HistoryPart, bool]:
         """Return a job's rows after the newest ``skip``, and whether older ones did not fit into ``room`` bytes."""
-        if (job := self._versions.find_job(name)) is None:
+        if (job := self._find_asked(name, request)) is None:
             return HistoryPart(), False
         found = await self.read(job, request.since, max(1, min(request.limit, MAX_HISTORY_ROWS)))
         wanted = (row for row in found.rows if max(row.finished_at, row.key.nominal_time or 0) >= request.since)
         newest = sorted(wanted, key=lambda row: -row.order)[skip:]
-        rows, more = take_page((self._encode(job, row) for row in newest), room)
+        rows, more = take_page((dict(encode_run(row, self._replica.node)) for row in newest), room)
         complete_after = (
             None if found.complete_after == -math.inf else min(found.complete_after, self._clock.now().wall)
         )
         facts = identify_schedule(job), found.is_volatile, found.problem, found.edited_at
         return HistoryPart(rows, complete_after, found.due_after, *facts), more
 
-    def _encode(self, job: Job, row: RunRecord) -> dict[str, Json]:
-        data = dict(encode_run(row, self._replica.node))
-        # The row of a crontab's line finds its job by its key.
-        if row.key.job != job.name and not job.options.from_crontab:
-            data[FORMER_NAME] = row.key.job
-        return data
+    def _find_asked(self, name: str, request: AskHistory) -> Job | None:
+        """Return the job that a peer asks for. Either of the two nodes may lack a rename."""
+        names = (self._current.names.get_present(name), *request.former_names.get(name, ()))
+        return next(filter(None, map(self._versions.find_job, names)), None)
 
 
 def _get_last_time(row: RunRecord) -> float:

@@ -33,9 +33,8 @@ class PeerRepairs:
         if self._state.shared or not self._state.is_open or history.node is not None:
             return
         name, node = history.job.name, self._current.node
-        if repairs := [row for row in history.rows if row.node != node and row.key.job == name and is_repair(row)]:
+        if repairs := [row for row in history.rows if row.node != node and is_repair(row)]:
             await self._history.wait_stored(STORE_TIMEOUT)
-            names = name, *self._current.renames.list_former(name)
-            stored = [row for each in names for row in await self._history.read_stored(each, len(history.rows)) or ()]
+            stored = await self._history.read_stored(name, len(history.rows)) or ()
             for row in select_settling(list_lost_rows(repairs, stored), stored):
                 self._history.store(row)

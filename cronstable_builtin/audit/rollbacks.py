@@ -17,7 +17,9 @@ from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.history import MAX_SEARCHED_ROWS, RunHistory
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.job_versions import JobVersions
+from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.printable import format_names
 from cronstable.model.runs import RunRecord
@@ -26,7 +28,6 @@ from cronstable.plugin.contract.notifier import HealthChange
 from cronstable.plugin.report_text import NAMED_JOBS
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable_builtin.audit.rules.rollbacks import list_lost_rows, make_doubts
-from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.runs.replica import Replica, ReplicaObserver
 
 TEXT: Final = (

@@ -13,6 +13,7 @@ from attrs import define
 from cronstable.config.current import Current
 from cronstable.engine.advisers import UndoneAdviser
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.account import Series
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_facts import SeriesByJob
@@ -23,7 +24,6 @@ from cronstable.plugin.contract.commands import Rerun
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.rules.rechecks import RecheckPlan
 from cronstable_builtin.audit.rules.undone import is_blocked_from_outside, may_leave_undone
-from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.runs.replica import ReplicaObserver
 
 READ_TIMEOUT: Final[Seconds] = 30.0
@@ -44,8 +44,7 @@ ByNode: TypeAlias = Mapping[str | None, Sequence[Series]]
 class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     """The undone occurrences of the ``counted`` jobs, and the blocked occurrence of each other child.
 
-    A failure or a miss under a former name counts like a blocked occurrence. ``UndoneWatch`` takes the requests, and
-    reads the histories.
+    ``UndoneWatch`` takes the requests, and reads the histories.
     """
 
     _current: Current
@@ -55,7 +54,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def __attrs_post_init__(self) -> None:
         self.counted: Mapping[str, None] = {}
         self.watched: Mapping[str, None] = {}
-        """The counted jobs, the others that a parent can block, and the renamed ones."""
+        """The counted jobs, and the others that a parent can block."""
         self.blockable: set[str] = set()
         """The watched jobs whose newest blocked occurrence is kept."""
         self.unread: set[str] = set()
@@ -85,10 +84,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """Follow a new configuration."""
         rules, jobs, counted = self._current.config.rules, self._current.jobs, self._versions.counted
         children = filter(self._has_required_parent, rules.scopes)
-        # All readers follow the line of a crontab, but only the audit follows another rename.
-        present = filter(None, map(jobs.get, self._current.renames.by_former.values()))
-        renamed = (job.name for job in present if not job.options.from_crontab)
-        others = [job.name for job in filter(None, map(jobs.get, (*children, *renamed))) if job.options.enabled]
+        others = [job.name for job in filter(None, map(jobs.get, children)) if job.options.enabled]
         before = {name: self.get_owed_until(name) for name in self.watched}
         self.counted, self.counted_until = counted, self._find_formerly_counted()
         self.watched = dict.fromkeys([*counted, *self.counted_until, *others])
@@ -171,8 +167,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         return job in self._with_undone
 
     def list_kept_names(self) -> list[str]:
-        index = self._versions.index
-        return [each.stored_name for job in self._with_undone for each in index.list_former(job)]
+        return list(self._with_undone)
 
     def list_for_alert(self, job: str) -> tuple[Series, ...]:
         found = list(self.list_own(job)) if job in self.counted else []
@@ -202,7 +197,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def on_recorded(self, record: RunRecord) -> None:
         """Request a read if a row of any node can change what is undone. An ordinary success cannot."""
-        job, at = self._current.renames.get_present(record.key.job), record.key.nominal_time
+        job, at = self._current.names.get_present(record.key.job), record.key.nominal_time
         is_blocked = job not in self.counted and (job in self._found or job == self._reading)
         if record.kind is RowKind.DISMISSAL or (is_blocked and record.kind in CLOSING):
             self.request(job, at or int(record.finished_at))
@@ -210,7 +205,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
             return
         self.rechecks.note_row(job, record.node or self._current.node, record)
         was_counted = at <= self.counted_until.get(job, 0)
-        if was_counted or (job in self.watched and self._is_trouble(record)):
+        if was_counted or (job in self.watched and self._is_trouble(job, record)):
             self.request(job, at)
         elif record.skip_reason == Reason.PAUSED:  # The pause may be over, as after a downtime.
             self.review_pause(job, at)
@@ -242,10 +237,10 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def on_shared_row(self, row: RunRecord) -> None:
         self.on_recorded(row)
 
-    def _is_trouble(self, row: RunRecord) -> bool:
+    def _is_trouble(self, job: str, row: RunRecord) -> bool:
         if row.skip_reason == Reason.NOT_ADMITTED:
-            return self._has_required_parent(row.key.job)
-        return (row.key.job in self.counted or row.key.job in self._current.renames.by_former) and may_leave_undone(row)
+            return self._has_required_parent(job)
+        return job in self.counted and may_leave_undone(row)
 
     def review_pause(self, job: str, since: EpochSeconds) -> None:
         """Request a read of the jobs for which a pause of ``job`` can leave work to repair."""

@@ -12,6 +12,7 @@ from attrs import define
 from cronstable.config.current import Current
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
@@ -24,7 +25,6 @@ from cronstable_builtin.audit.peer_repairs import PeerRepairs
 from cronstable_builtin.audit.rules.blocked import has_recovered, update_blocked
 from cronstable_builtin.audit.rules.undone import find_reach, is_repair, is_trimmed, list_rowless, update_undone
 from cronstable_builtin.audit.undone import ByNode, UndoneList
-from cronstable_builtin.audit.versions import JobVersions
 
 FIRST_PAUSE: Final[Seconds] = 5.0
 MAX_PAUSE: Final[Seconds] = 900.0

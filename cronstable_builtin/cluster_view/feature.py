@@ -110,6 +110,7 @@ class ClusterViewFeature:
         share_call = partial(SharedCall, tasks=core.tasks, clock=core.clock, log=core.log)
         self._listening = Listening(core.clock, self.own_work.is_busy)
         self.store_feed = StoreFeed(
+            rows=core.row_reader,
             state=core.state_client,
             replica=self.replica,
             clock=core.clock,
@@ -166,6 +167,7 @@ class ClusterViewFeature:
             tasks=core.tasks,
             host=core.daemon_host,
             state=core.state_client,
+            names=core.current.names,
             stores=core.log_stores,
             near=NearCopies(
                 current=core.current, stores=core.log_stores, recent=core.recent_output, host=core.daemon_host
@@ -199,7 +201,7 @@ class ClusterViewFeature:
         sharing, statuses = self._run_sharing, self.status_exchange
         return Phases(
             service_loops=[sharing.run, self._store_requests.run, sharing.follow_term, statuses.run_during_stop],
-            on_load=[self.replica.follow_lines, self.differences.load, statuses.wake],
+            on_load=[self.differences.load, statuses.wake],
             scheduling_loops=[statuses.run],
             on_stop=[statuses.stop],
             stop_steps=[sharing.announce_stop],

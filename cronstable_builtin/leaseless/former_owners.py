@@ -103,5 +103,5 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
 
     def _list_orphans(self, job: Job) -> list[OrphanedRun]:
         """Return the job's runs whose daemons are gone, also those under a former name."""
-        names = self._current.renames.list_names(job.name)
+        names = self._current.names.list_all(job.name)
         return [each for name in names for each in self._departures.orphans.get(name, ()) if not each.has_failed]

@@ -27,8 +27,8 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import ClusterView, PeerStatus
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_names import restore_name
 from cronstable.model.policies import ClusterPolicy
-from cronstable.model.renames import restore_name
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, PeerExchange
 from cronstable.system.concurrency import for_each

@@ -69,7 +69,6 @@ class OpenWorkList(RunObserver):
         self._jobs = self._gate.jobs
         self._open: dict[str, list[TimeRange]] = {}
         self._known: dict[str, list[TimeRange]] = {}  # the times that have a run or a row, here or elsewhere
-        self._removed: list[OpenWork] = []  # of the jobs that a reload has just removed, or perhaps renamed
         self._deferred: dict[str, dict[EpochSeconds, float]] = {}  # each until a boot time
         self._agreed_at: list[EpochSeconds] = []  # for each job set, when this node first saw a quorum with it
         self._is_agreed = False
@@ -79,14 +78,17 @@ class OpenWorkList(RunObserver):
     def load(self) -> None:
         """Follow a reload. An edited job keeps the open times that both of its schedules have."""
         before, self._jobs, self._is_agreed = self._jobs, self._gate.jobs, False
+        removed = []
         for name, times in tuple(self._open.items()):
             job, old = self._find_job(name), before.get(name)
             if old is not None and name not in self._jobs:
-                self._removed.append(OpenWork(name, identify_schedule(old), tuple(times), ()))
+                removed.append(OpenWork(name, identify_schedule(old), tuple(times), ()))
             is_same = job is not None and old is not None and job.schedule.is_written_like(old.schedule)
             self._set_open(name, times if is_same else keep_single_times(times))
         oldest = self._clock.now().wall - REMOVED_JOBS_KEPT
         self._known = {n: times for n, times in self._known.items() if n in self._jobs or times[-1].until > oldest}
+        for work in removed:
+            self._add(work)  # It stays open if its job was only renamed.
 
     def find_quorum(self) -> ClusterView | None:
         """Return the view if this node has a quorum, or else None. Also note the first quorum with each job set."""
@@ -106,7 +108,7 @@ class OpenWorkList(RunObserver):
 
     def find_present(self, name: str) -> Job | None:
         """Return the job for which the runs of ``name`` count. It may have been renamed."""
-        return self._jobs.get(self._current.renames.get_present(name))
+        return self._jobs.get(self._current.names.get_present(name))
 
     def _counts_after(self, name: str) -> EpochSeconds:
         """Return since when the cluster has had the job. Earlier occurrences were due only on a minority."""
@@ -159,14 +161,12 @@ class OpenWorkList(RunObserver):
 
     def list_jobs(self) -> list[str]:
         """Return the jobs that have open work. With a shared store, the run lists and retry records cover orphans."""
-        while self._removed:  # A reload's renames are known only after `load`.
-            self._add(self._removed.pop())
         if self._state.shared or not self._cluster.has_peers:
             self._departures.orphans.clear()
         if not self._cluster.has_peers:
             self._open.clear()
         # A peer that lacks a rename knows the open times only under the former name.
-        names = (name for job in self._open for name in self._current.renames.list_names(job))
+        names = (name for job in self._open for name in self._current.names.list_all(job))
         return [*dict.fromkeys((*names, *self._departures.orphans))]
 
     def close(self, name: str, times: Sequence[TimeRange], orphans: Iterable[OrphanedRun] = ()) -> None:
@@ -279,7 +279,7 @@ class OpenWorkList(RunObserver):
     def _list_known(self, job: str) -> list[TimeRange]:
         """Return the job's times that have a run or a row, under any of its names."""
         known: list[TimeRange] = []
-        for name in self._current.renames.list_names(job):
+        for name in self._current.names.list_all(job):
             known += (*self._known.get(name, ()), *list_known(self._replica.table.list_rows(name)))
         return known
 

@@ -117,7 +117,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     def list_ids(self, job: str, at: EpochSeconds) -> set[OccurrenceId]:
         """Return an occurrence's id under each name of its job. During a rename, the nodes use different ones."""
-        return {identify_occurrence(name, at) for name in self._current.renames.list_names(job)}
+        return {identify_occurrence(name, at) for name in self._current.names.list_all(job)}
 
     def _is_decided(self, key: OccurrenceId) -> bool:
         return key in self._own or key in self._elsewhere

@@ -182,7 +182,7 @@ class RolloutStarts:
         return cache(lambda at: is_accounted_for(at, answers, view.cluster_size))
 
     def _get_job(self, each: OpenOccurrence) -> Job:
-        return self._gate.jobs.get(self._current.renames.get_present(each.job.name), each.job)
+        return self._gate.jobs.get(self._current.names.get_present(each.job.name), each.job)
 
     def _is_own(self, each: OpenOccurrence, at: int) -> bool:
         """Return True if this node has owned the occurrence since it was due. It then needs no answer from anyone."""

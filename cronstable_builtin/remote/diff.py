@@ -16,6 +16,7 @@ from msgspec import Struct
 from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.cron.exclusions import NamedCalendar
+from cronstable.engine.state.rules.versions import WORK_KEYS, list_counted
 from cronstable.model.decoding import decode_as
 from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
@@ -24,8 +25,6 @@ from cronstable.model.job_keys import JOB_KEYS, InId
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.audit import AuditJson
 from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson
-from cronstable_builtin.audit.rules.undone import list_counted
-from cronstable_builtin.audit.rules.versions import WORK_KEYS
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
 from cronstable_builtin.remote.diff_moves import explain_move, explain_new_date
 from cronstable_builtin.remote.diff_renames import (
@@ -101,8 +100,8 @@ class Difference(Struct, frozen=True):
 def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     """Show how the jobs of a running node would change if it loaded CONFIG.
 
-    + marks an added job, - a removed job and ~ a changed job. > marks a job that counts as renamed, so that the audit
-    gives its past to the new name. Each changed key is shown with its old value, new value and position in CONFIG.
+    + marks an added job, - a removed job and ~ a changed job. > marks a job that counts as renamed, and so keeps
+    its history and its hold. Each changed key is shown with its old value, new value and position in CONFIG.
     Values of variables and secrets are never shown. They are compared only if the token has the scope `control`.
     Otherwise the output counts the jobs that could not be fully compared. So it does if CONFIG lacks variables or an
     env_file; it needs no secrets. A calendar is shown with the dates that it gains and loses.
@@ -157,9 +156,7 @@ def _compare_own(running: DefinitionsJson, config: Config, patterns: tuple[str, 
 def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator[str]:
     """Yield the pending retries that the edit would end, and the histories that it would hide or give to other work."""
     changed = {job.name for job, changes in difference.changed if any(_ends_retry(job, each) for each in changes)}
-    # All commands follow a line of a crontab, but only the audit follows another rename.
-    added, successors = {job.name for job in difference.added if not job.options.from_crontab}, difference.successors
-    hidden = {*successors.ended, *(old for old, new in successors.renamed.items() if new in added)}
+    successors = difference.successors
     for old, new in successors.reused.items():
         effect = f"{old} keeps its past and any active run, which {new} can overlap"
         remedy = "rename it first, and reuse the name in a later edit, when the run has ended"
@@ -168,8 +165,11 @@ def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator
         name = entry.get("name")
         if isinstance(retry := entry.get("retry"), dict) and (name in changed or name in difference.removed):
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
-        if name in hidden and entry.get("last_run"):
+        if name in successors.ended and entry.get("last_run"):
             yield f"{name}: the edit hides its history from all commands but `audit`"
+        is_held = "onlyIfLastSucceeded" in entry.get("health_note", "")
+        if is_held and (name in successors.ended or name in successors.reused):
+            yield f"{name}: onlyIfLastSucceeded holds it, but not another job that gets its work; repair it first"
 
 
 def _list_moved(difference: Difference) -> list[str]:

@@ -11,16 +11,16 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.config.files import is_crontab
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule_text
+from cronstable.engine.state.rules.versions import WORK_KEYS, find_renames
+from cronstable.model.crontab_lines import CrontabLines
 from cronstable.model.definition import definitions, seal
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable_builtin.answers.jobs import DefinitionJson
-from cronstable_builtin.audit.rules.versions import WORK_KEYS, find_renames
 from cronstable_builtin.remote.client import to_object
 
 _LINE_OPTIONS: Final = JobOptions(from_crontab=True)

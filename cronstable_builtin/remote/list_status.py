@@ -347,7 +347,7 @@ def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
 
 
 def _describe_cause(entry: JobJson, run: RunJson) -> Iterator[str]:
-    """Yield why the shown run has ended or was skipped. After a pause or a rename, yield the oldest cause to repair."""
+    """Yield why the shown run has ended or was skipped. After a pause or an edit, yield the oldest cause to repair."""
     if run.get("skip_detail") and run.get("outcome") == "success":
         yield f"confirmed by {run.get('started_by')}: {run['skip_detail']}"
     elif run.get("skip_detail") and run.get("skip_reason") != "paused":

@@ -37,7 +37,7 @@ def _fetch_run_ids(node: NodeClient, job: str) -> set[str]:
     entry = node.get(JobJson, build_job_path(job, "?removed=true"))
     rows: list[ActiveRunJson | AuditSeriesJson | DecisionJson | RunRowJson] = [
         *to_rows(entry.get("running_on")),
-        # These may be from before a rename.
+        # These may have left the history.
         *to_rows(to_object(entry.get("undone")).get("series")),
         *to_rows(node.get(DecisionsJson, build_job_path(job, f"/decisions{_ALL}")).get("decisions")),
         *node.get_runs(job, _ALL),

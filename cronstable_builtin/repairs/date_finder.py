@@ -16,13 +16,13 @@ from cronstable.engine.advisers import DateAdviser
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_run
 from cronstable.model.run_date import RunDate, compute_date
 from cronstable.model.runs import RunKey
-from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.repairs.rules.dates import find_recorded_date, infer_date
 from cronstable_builtin.repairs.standings import Standings

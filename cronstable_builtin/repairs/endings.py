@@ -100,7 +100,7 @@ class Endings:
             self._admissions.statuses.results.get(job.name, at),
             None if log is None else log.find_skip(job.name, at),
         )
-        if self._current.lines.has_had_another(job.name, at):
+        if self._current.names.lines.has_had_another(job.name, at):
             known = None, None  # Both go by name, while the rows follow a line of a crontab.
         result = max(filter(None, (*known, read_result(rows, at))), key=lambda each: each.rank, default=None)
         last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)

@@ -32,7 +32,7 @@ class RepairsFeature:
             scopes=core.job_scopes,
             recent=core.recent_runs,
             replica=view.replica,
-            versions=audit.versions,
+            versions=core.job_versions,
             standings=standings,
             log=core.log,
         )

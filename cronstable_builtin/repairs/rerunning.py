@@ -274,7 +274,7 @@ class Rerunning:
         """Give the admission rules the results of the parents that are not repeated, as the audit knows them.
 
         The rules may remember a failure that a manual run on another node has repaired. They also find no row that is
-        under a former name or in a peer's store, so that is stored once more.
+        in a peer's store, so that is stored once more.
         """
         jobs, rules, repeated = self._gate.jobs, self._current.config.rules, {each.job for each in reruns}
         needs = {(name, each.scheduled_at): None for each in reruns for name in rules.list_parents(each.job)}

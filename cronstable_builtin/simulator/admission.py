@@ -15,8 +15,8 @@ from cronstable.model.admission import ActiveAttempt, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, DecisionRing, Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_names import JobNames
 from cronstable.model.job_rules import JobRules
-from cronstable.model.renames import Renames
 from cronstable.model.runs import RunKey
 from cronstable_builtin.simulator.engine import FiberWakeup, Steps, follow
 from cronstable_builtin.simulator.node import DaemonProcess
@@ -39,7 +39,7 @@ class SimAdmissionContext:
     ) -> None:
         self.jobs: Mapping[str, Job] = world.jobs
         self.rules: JobRules = world.setup.rules
-        self.renames = Renames()
+        self.names = JobNames()
         self._decisions = decisions
         self._runs = runs
         self._record = record

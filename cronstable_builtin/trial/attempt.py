@@ -31,8 +31,8 @@ from cronstable.engine.runs.prepare import add_date, prepare
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.model.job import MASK, Job
+from cronstable.model.job_names import JobNames
 from cronstable.model.redaction import is_secret_variable
-from cronstable.model.renames import Renames
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.runner import read_no_site
 from cronstable.plugin.manager import Plugins
@@ -70,7 +70,7 @@ class Trial:
         variables["CRONSTABLE_OCCURRENCE_ID"] = make_start_id(key.run_id)
         self._request = RunRequest(key, self._job, self._run.cancellation, variables)
         self._sink, self._observers = TerminalSink(), Observers(host.log)
-        self._active = ActiveRuns(self._observers, DeferredEnds(host.clock), Renames())
+        self._active = ActiveRuns(self._observers, DeferredEnds(host.clock), JobNames())
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:

@@ -33,10 +33,12 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.locks import StoreLeases
 from cronstable.engine.state.node_records import Counters, Manifests
 from cronstable.engine.state.output_archive import Archive
+from cronstable.engine.state.row_reader import RowReader
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.engine.state.slots import Slots
 from cronstable.engine.state.winners import Winners
@@ -72,7 +74,7 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
     parts.advisers = Advisers()
     parts.observers = Observers(parts.log)
     parts.deferred_ends = DeferredEnds(parts.clock)
-    parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends, parts.current.renames)
+    parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends, parts.current.names)
     parts.log_stores = LogStores(
         tasks=parts.tasks,
         plugins=deps.plugins,
@@ -90,19 +92,36 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
     parts.run_claims = RunClaims(parts.local_claims, parts.clock)
 
 
-def build_history(parts: Components, deps: Dependencies) -> None:
-    """Build what keeps the records of jobs and runs in the state store."""
+def _build_run_history(parts: Components) -> None:
+    """Build the stored history, and what makes it follow a rename."""
+    names = parts.current.names
     parts.line_records = LineRecords(current=parts.current, state=parts.state_client, clock=parts.clock)
+    parts.job_versions = JobVersions(
+        current=parts.current,
+        cluster=parts.cluster_manager,
+        state=parts.state_client,
+        line_records=parts.line_records,
+        clock=parts.clock,
+    )
+    parts.row_reader = RowReader(names=names, state=parts.state_client, clock=parts.clock)
     parts.run_history = RunHistory(
         current=parts.current,
         state=parts.state_client,
         line_records=parts.line_records,
+        versions=parts.job_versions,
+        rows=parts.row_reader,
         recent=parts.recent_runs,
         advisers=parts.advisers,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
     )
+    names.watchers += (parts.recent_runs.move, parts.run_history.read_again, lambda _: parts.active_runs.regroup())
+
+
+def build_history(parts: Components, deps: Dependencies) -> None:
+    """Build what keeps the records of jobs and runs in the state store."""
+    _build_run_history(parts)
     parts.pauses = Pauses(
         current=parts.current,
         state=parts.state_client,
@@ -182,7 +201,11 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         current=parts.current, state=parts.state_client, counts=parts.metrics_collector, clock=parts.clock
     )
     parts.manifests = Manifests(
-        current=parts.current, state=parts.state_client, advisers=parts.advisers, clock=parts.clock
+        current=parts.current,
+        state=parts.state_client,
+        versions=parts.job_versions,
+        advisers=parts.advisers,
+        clock=parts.clock,
     )
     parts.garbage_collector = GarbageCollector(
         state=parts.state_client, clock=parts.clock, rng=deps.seams.rng, log=parts.log

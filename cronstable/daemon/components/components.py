@@ -85,9 +85,11 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.node_records import Counters, Manifests
 from cronstable.engine.state.output_archive import Archive
+from cronstable.engine.state.row_reader import RowReader
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.engine.state.slots import Slots
 from cronstable.engine.state.winners import Winners
@@ -132,6 +134,8 @@ class Components:
 
     # base.build_history
     line_records: LineRecords
+    job_versions: JobVersions
+    row_reader: RowReader
     run_history: RunHistory
     pauses: Pauses
     archive: Archive

@@ -59,7 +59,7 @@ class Admissions(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self.statuses = Statuses(self._claims.results)
-        self.queue = AdmissionQueue(self.statuses, self._find_hold, self._report_error, self._daemon.renames)
+        self.queue = AdmissionQueue(self.statuses, self._find_hold, self._report_error, self._daemon.names)
         self.logged = LoggedWaits(queue=self.queue, statuses=self.statuses, claims=self._claims, daemon=self._daemon)
         self.left_waiting: dict[ActiveAttempt, str] = {}
         """Why each attempt waited that the stop has taken out of the queue."""

@@ -18,8 +18,8 @@ from cronstable.model.admission import ActiveAttempt
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_names import JobNames
 from cronstable.model.job_rules import JobRules
-from cronstable.model.renames import Renames
 from cronstable.model.runs import RunKey
 
 
@@ -31,7 +31,7 @@ class AdmissionContext(Protocol):
     @property
     def rules(self) -> JobRules: ...
     @property
-    def renames(self) -> Renames: ...
+    def names(self) -> JobNames: ...
     def list_runs(self) -> Iterable[RunKey]: ...
     def list_job_runs(self, job: str) -> Iterable[RunKey]: ...
     @property
@@ -75,8 +75,8 @@ class DaemonAdmissionContext:
         return self._current.config.rules
 
     @property
-    def renames(self) -> Renames:
-        return self._current.renames
+    def names(self) -> JobNames:
+        return self._current.names
 
     def list_runs(self) -> Iterable[RunKey]:
         return (run.key for run in self._active.list_all())

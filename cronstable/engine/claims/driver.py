@@ -168,7 +168,7 @@ class ClaimsDriver:
         session = Session(
             self._current.node,
             token,
-            Handover(token, claims.ttl, self._tokens, self._current.renames),
+            Handover(token, claims.ttl, self._tokens, self._current.names),
             window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
             mode=CatchUpMode(str(settings.get("mode", "all"))),
             limit=limit if isinstance(limit, int) else 100,

@@ -71,7 +71,7 @@ class Pauses:
         self._shared: dict[str, PauseChange] = {}  # those and the changes in the pause set
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
         self._matched_jobs = current.jobs
-        self._lines_version = current.lines.version
+        self._lines_version = current.names.lines.version
         self._told: set[float] = set()  # the orders of the pauses whose command is gone
         self._highest = 0.0
         self._restored = anyio.Event()
@@ -119,7 +119,7 @@ class Pauses:
 
     def stamp(self, change: PauseChange, key: str) -> PauseChange:
         """Return ``change`` with the id ``key``, and an order above that of every change known here, and line keys."""
-        lines = tuple(self._current.lines.keys.get(name, "") for name in change.names)
+        lines = tuple(self._current.names.lines.keys.get(name, "") for name in change.names)
         lines = lines if any(lines) and len(lines) <= MAX_JOB_RECORDS else ()
         return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP), lines=lines)
 
@@ -141,7 +141,7 @@ class Pauses:
         self._highest = max(self._highest, change.order)
         written = jobs if len(jobs) <= MAX_JOB_RECORDS else [job for job in jobs if job in self._stored]
         for job in written:
-            own = replace(change, lines=(key,) if (key := self._current.lines.keys.get(job)) else ())
+            own = replace(change, lines=(key,) if (key := self._current.names.lines.keys.get(job)) else ())
             self._stored[job] = (*self._stored.get(job, ()), own)[-CHANGES_KEPT:]
             self._written[job] = record = {**encode_change(own), "job": job}
             stream = make_stream_name("paused", job)
@@ -200,8 +200,8 @@ class Pauses:
         outdated = {*jobs, *chain(*map(self._list_owners, changed)), *chain(*map(self.match, patterns))}
         outdated.update(self.active.keys() - self._current.jobs.keys() if patterns else ())
         stored, renamed = self._group_stored()
-        if self._lines_version != self._current.lines.version:
-            self._lines_version = self._current.lines.version
+        if self._lines_version != self._current.names.lines.version:
+            self._lines_version = self._current.names.lines.version
             outdated.update(self._intervals, self.active, by_name, stored)
         if outdated:
             self._replay(outdated | renamed, by_name, by_pattern, stored)
@@ -210,7 +210,7 @@ class Pauses:
 
     def _find_key(self, name: str, key: str, change: PauseChange) -> str | None:
         """Return ``key``, or else the line key that the name had at the time. Older versions send none."""
-        return key or self._current.lines.find_key(name, change.at)
+        return key or self._current.names.lines.find_key(name, change.at)
 
     def _list_keys(self, change: PauseChange) -> list[tuple[str, str | None]]:
         pairs = zip_longest(change.names, change.lines[: len(change.names)], fillvalue="")
@@ -218,7 +218,7 @@ class Pauses:
 
     def _list_owners(self, change: PauseChange) -> Sequence[str]:
         """Return today's names of the jobs that ``change`` names."""
-        lines = self._current.lines
+        lines = self._current.names.lines
         if not lines.keys:
             return change.names
         return [owner for name, key in self._list_keys(change) if (owner := lines.find_job(name, key)) is not None]
@@ -229,19 +229,19 @@ class Pauses:
 
     def _group_stored(self) -> tuple[Mapping[str, Sequence[PauseChange]], set[str]]:
         """Return the stored changes by the job that owns them, and the jobs that own some under another name."""
-        if not self._current.lines.keys:
+        if not self._current.names.lines.keys:
             return self._stored, set()
         groups: dict[str, list[PauseChange]] = {}
         renamed = set()
         for name, key, change in self._list_stored():
-            if (owner := self._current.lines.find_job(name, key)) is not None:
+            if (owner := self._current.names.lines.find_job(name, key)) is not None:
                 groups.setdefault(owner, []).append(change)
                 renamed.update({owner} - {name})
         return groups, renamed
 
     def _tell_of_lost_pauses(self) -> None:
         """Warn once of each pause whose command has been edited or removed."""
-        lines, now = self._current.lines, self._clock.now().wall
+        lines, now = self._current.names.lines, self._clock.now().wall
         if not lines.keys:
             return
         shared = ((name, key, change) for change in self._shared.values() for name, key in self._list_keys(change))
@@ -343,7 +343,9 @@ class Pauses:
             if not self._state.is_open:
                 return None
             unread += 1
-        names = {make_stream_name("paused", name): name for name in (*self._current.jobs, *self._current.lines.history)}
+        names = {
+            make_stream_name("paused", name): name for name in (*self._current.jobs, *self._current.names.lines.history)
+        }
         for name in known:
             if name != GROUP_STREAM and name not in names:
                 continue
@@ -357,7 +359,7 @@ class Pauses:
                 self._update(())
             else:
                 self._apply_stored(names[name], records)
-        if self._lines_version != self._current.lines.version:
+        if self._lines_version != self._current.names.lines.version:
             self._update(())
         self._tell_of_lost_pauses()
         return unread

@@ -14,7 +14,7 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, Cancellation
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
-from cronstable.model.renames import Renames
+from cronstable.model.job_names import JobNames
 from cronstable.model.runs import INTERRUPTED, LiveRun, Resources, RunKey
 
 LATE_START: Seconds = 0.9
@@ -60,12 +60,11 @@ class ActiveRun(Struct, eq=False):
 class ActiveRuns:
     """Answers queries about the active runs, and asks them to end. Only the launcher adds and removes runs."""
 
-    def __init__(self, observers: Observers, ends: DeferredEnds, renames: Renames) -> None:
-        self._renames = renames
+    def __init__(self, observers: Observers, ends: DeferredEnds, names: JobNames) -> None:
+        self._names = names
         self._observers = observers
         self._runs: dict[str, list[ActiveRun]] = {}
         self._live_view: Mapping[str, tuple[LiveRun, ...]] | None = None
-        self._viewed_renames = renames.by_former
         self.ends = ends
         """Finished runs that are not recorded yet. Flush a job's ends before deciding anything about that job."""
 
@@ -84,6 +83,10 @@ class ActiveRuns:
         if not runs:
             del self._runs[active.job.name]
         active.set_finished()
+        self._live_view = None
+
+    def regroup(self) -> None:
+        """Note that runs may count for other jobs now."""
         self._live_view = None
 
     def set_started(self, active: ActiveRun, live: LiveRun) -> None:
@@ -120,7 +123,7 @@ class ActiveRuns:
 
     def list_runs(self, job: str) -> Sequence[ActiveRun]:
         """Return the runs of ``job``, also under its former names, oldest first."""
-        if former := self._renames.list_former(job):
+        if former := self._names.list_former(job):
             return sorted((run for name in (*former, job) for run in self._runs.get(name, ())), key=lambda run: run.at)
         return self._runs.get(job, ())
 
@@ -134,8 +137,8 @@ class ActiveRuns:
 
     def get_live_runs(self) -> Mapping[str, tuple[LiveRun, ...]]:
         """Return the runs that have a process, by their job's present name. The object is reused until they change."""
-        if self._live_view is None or self._viewed_renames is not self._renames.by_former:
-            self._viewed_renames, names = self._renames.by_former, map(self._renames.get_present, self._runs)
+        if self._live_view is None:
+            names = map(self._names.get_present, self._runs)
             found = {name: tuple(run.run for run in self.list_runs(name) if run.run is not None) for name in names}
             self._live_view = MappingProxyType({name: runs for name, runs in found.items() if runs})
         return self._live_view

@@ -99,7 +99,7 @@ class Journal:
 
     def correct_row(self, record: RunRecord) -> None:
         """Replace the row of an interrupted or lost run by its real result. The run is not counted again."""
-        if record.key.job in self._current.jobs:
+        if self._current.find_job(record.key.job) is not None:
             self._log.info(
                 "job %s: run %s has a result after all: %s",
                 record.key.job,

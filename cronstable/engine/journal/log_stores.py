@@ -271,15 +271,32 @@ class LogStores(RunObserver):
 
     async def find(self, job: str, run_id: str) -> StoredLog | None:
         """Return a run's log, or None if there is no store or no such log."""
-        return None if self._latest is None else await self._ask(partial(self._get_store(run_id).find, job, run_id))
+        if self._latest is None:
+            return None
+        for name in self._current.names.list_stored(job):
+            log = await self._ask(partial(self._get_store(run_id).find, name, run_id))
+            if log is not None and self._current.names.owns(job, name, log.started_at):
+                return log
+        return None
 
     async def count_lines(self, log: StoredLog) -> int:
         """See ``LogStore.count_lines``."""
         return await self._ask(partial(self._get_store(log.run_id).count_lines, log))
 
     async def list_logs(self, job: str, limit: int, before: StoredLog | None) -> Sequence[StoredLog]:
-        """See ``LogStore.list_logs``."""
-        return () if self._latest is None else await self._ask(lambda: self._get_store().list_logs(job, limit, before))
+        """See ``LogStore.list_logs``. The logs of the job's former names follow those of its own, on later pages."""
+        if self._latest is None:
+            return ()
+        names = self._current.names.list_stored(job)
+        if before is not None and before.job in names:
+            names = names[names.index(before.job) :]
+        for name in names:
+            while page := await self._ask(partial(self._get_store().list_logs, name, limit, before)):
+                if own := [log for log in page if self._current.names.owns(job, name, log.started_at)]:
+                    return own
+                before = page[-1]
+            before = None
+        return ()
 
     async def read(self, log: StoredLog, after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
         """Work like ``RunLog.read``. The store skips no line, because that would hide gaps. No batch is empty."""

@@ -12,6 +12,7 @@ from cronstable.engine.journal.rules.row_order import is_fresh, order_stored, se
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock
 from cronstable.model.daily_counts import Day
+from cronstable.model.job_names import Moves
 from cronstable.model.job_state import select_deciding
 from cronstable.model.output import discard_output, measure_output
 from cronstable.model.results import LastRun, update_last_run
@@ -96,7 +97,7 @@ class RecentRuns:
         count = self.count_new(record)
         if record.outcome is Outcome.SKIPPED:
             self._latest_skip = (record, count)
-        for (owned,) in self._current.lines.group(record.key.job, [record]).values():
+        for (owned,) in self._current.names.group(record.key.job, [record]).values():
             self._add(owned, count)
 
     def _add(self, record: RunRecord, count: int) -> None:
@@ -116,7 +117,7 @@ class RecentRuns:
 
     def merge(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
-        for owner, owned in self._current.lines.group(job, rows).items():
+        for owner, owned in self._current.names.group(job, rows).items():
             self._merge(owner, owned)
 
     def _merge(self, job: str, rows: Sequence[RunRecord]) -> None:
@@ -144,15 +145,14 @@ class RecentRuns:
         else:
             self._older.pop(job, None)
 
-    def follow_lines(self) -> None:
-        """Move the rows and counts of each crontab job that a reload has renamed."""
-        lines = self._current.lines
-        rows = {name: (*self._list_rows(name), *self._older.get(name, ())) for name in lines.moves}
-        days = {name: self._days.pop(name) for name in lines.moves if name in self._days}
-        self.forget(self._history.keys() - lines.moves.keys())
-        self._days |= {new: day for name, day in days.items() if (new := lines.moves[name]) is not None}
+    def move(self, moves: Moves) -> None:
+        """Give the rows and the counts of these names to the jobs that own them now."""
+        rows = {name: (*self._list_rows(name), *self._older.get(name, ())) for name in moves}
+        days = {name: self._days.pop(name) for name in moves if name in self._days}
+        self.forget(self._history.keys() - moves.keys())
+        self._days |= {new: day for name, day in days.items() if (new := moves[name]) is not None}
         for name, found in rows.items():
-            for owner, owned in lines.group(name, found).items():
+            for owner, owned in self._current.names.group(name, found).items():
                 self._insert(owner, owned)
                 self._limit_output(owner)
 

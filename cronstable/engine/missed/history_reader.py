@@ -18,13 +18,13 @@ from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, has_occurrence, read_past
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.history import MAX_SEARCHED_ROWS
+from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
 from cronstable.engine.state.rules.records import decode_run, make_stream_name
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job
+from cronstable.model.job_names import restore_name
 from cronstable.model.open_run import OpenRun
-from cronstable.model.renames import restore_name
 from cronstable.model.runs import RunRecord
 
 
@@ -104,7 +104,7 @@ class HistoryReader:
     async def _read_former_starts(self, job: Job, runs: RunsSnapshot) -> list[TimeRange] | None:
         """Return the latest times that have run under a former name. A node uses that name until it gets the edit."""
         keys = []
-        for name in () if job.options.from_crontab else self._current.renames.list_former(job.name):
+        for name in () if job.options.from_crontab else self._current.names.list_former(job.name):
             if (rows := await self.read_rows(restore_name(job, name), HISTORY_LENGTH)) is None:
                 return None
             found: list[RunRecord | OpenRun] = [*rows, *runs.listed.get(name, ())]

@@ -15,7 +15,8 @@ from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.history import MAX_SEARCHED_ROWS, RunHistory
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord

@@ -114,7 +114,7 @@ class ClaimedRuns(RunObserver):
         recent = self._adopted_at.items()
         self._adopted_at = {run_id: at for run_id, at in recent if run_id in active and boot < at + HOLD_SECONDS}
         held += [active[run_id].request.job for run_id in self._adopted_at]
-        return frozenset(self._current.renames.get_present(job.name) for job in held if _depends_on_last_run(job))
+        return frozenset(self._current.names.get_present(job.name) for job in held if _depends_on_last_run(job))
 
     def is_findable(self, run: DurableRun) -> bool:
         is_restarting = self._cluster.elects and self._cluster.view() is None

@@ -28,9 +28,9 @@ from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_names import restore_name
 from cronstable.model.log_fields import about_run
 from cronstable.model.open_run import OpenRun, needs_repeat
-from cronstable.model.renames import restore_name
 from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RowKind, RunRecord
 from cronstable.plugin.errors import PluginError
 

@@ -124,7 +124,7 @@ class UnclaimedRuns(RunsElsewhere):
         boot = self._clock.now().boot
         found = (_Listing(run, stored.version, boot) for stored in lists for run in stored.runs)
         scheduled = (each for each in found if each.run.key.scheduled_at is not None and not each.run.claimed)
-        get_present = self._current.renames.get_present
+        get_present = self._current.names.get_present
         return {get_present(each.run.key.job): each for each in scheduled if not self._listed.has_moved(each.run)}
 
     async def _search_lists(self, job: Job, first: _Listing | None) -> Sighting | None:

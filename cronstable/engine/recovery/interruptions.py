@@ -26,9 +26,9 @@ from cronstable.engine.state.run_lists import RunLists, StoredList
 from cronstable.engine.state.winners import Winners, make_repeat_key, make_reported_key
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
+from cronstable.model.job_names import restore_name
 from cronstable.model.log_fields import about_result
 from cronstable.model.open_run import Fate, OpenRun, needs_repeat
-from cronstable.model.renames import restore_name
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 

@@ -89,7 +89,7 @@ class ListedRuns(RunObserver):
                 await self._check_still_own(own)
         done: dict[str, bool] = {}
         for run in orphans:
-            job, run_id = self._gate.jobs.get(self._current.renames.get_present(run.key.job)), run.key.run_id
+            job, run_id = self._gate.jobs.get(self._current.names.get_present(run.key.job)), run.key.run_id
             if job is None or run.process is not None or not self._runners.is_durable(job):
                 continue
             if run is newest[run_id]:

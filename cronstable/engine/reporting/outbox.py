@@ -157,7 +157,7 @@ class Outbox(RunObserver):
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         if key.startswith(ROW) and (found := self._take_over(key, entry)) is not None:
             result, _ = found
-            if result.record.key.job in self._current.jobs:
+            if self._current.find_job(result.record.key.job) is not None:
                 self._history.merge(result.record.key.job, [result.record])
             if not result.awaits_row:
                 self._write_row(result)

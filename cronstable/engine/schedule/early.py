@@ -18,7 +18,7 @@ from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import identify_job
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, list_early
-from cronstable.engine.state.history import MAX_SEARCHED_ROWS
+from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import DecisionRecord, Verdict
 from cronstable.model.job import Job

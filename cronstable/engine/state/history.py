@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import anyio
 from attrs import define
@@ -16,18 +16,18 @@ from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
+from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS, RowReader
 from cronstable.engine.state.rules.records import (
     IN_ORDER,
     WriteKind,
     decode_run,
-    decode_runs,
     encode_run,
     make_stream_name,
 )
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
@@ -36,8 +36,6 @@ from cronstable.model.runs import Outcome, RunRecord, Trigger, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
 
-MAX_SEARCHED_ROWS: Final = 1000
-"""The most rows that are searched for an older result. The history of a parent job keeps at least this many."""
 MAX_AGE: Final[Seconds] = 20.0
 """How long a job's last run, as read from a shared store, counts as up to date."""
 READERS: Final = 8
@@ -57,10 +55,6 @@ def _has_success(rows: Sequence[RunRecord]) -> bool:
     )
 
 
-def _name_stored(row: Mapping[str, Json]) -> str:
-    return str(row.get("runId") or row.get("finishedAt"))
-
-
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RunHistory:
     """Writes new history rows and reads stored ones, both in the background."""
@@ -68,6 +62,8 @@ class RunHistory:
     _current: Current
     _state: StateClient
     _line_records: LineRecords
+    _versions: JobVersions
+    _rows: RowReader
     _recent: RecentRuns
     _advisers: Advisers
     _observers: Observers
@@ -77,6 +73,7 @@ class RunHistory:
     def __attrs_post_init__(self) -> None:
         self._known: set[str] = set()
         self._read_at: dict[str, float] = {}
+        self._outdated: set[str] = set()  # the jobs that may own other rows than at their last read
         self._restored = anyio.Event()
         self._woken = EventWakeup()
         self._writes: deque[Write] = deque()
@@ -86,7 +83,7 @@ class RunHistory:
         policy = self._state.policy
         if policy is None:
             return None
-        row = encode_run(self._current.lines.stamp(record), self._current.node)
+        row = encode_run(self._current.names.lines.stamp(record), self._current.node)
         if self._recent.follows_future_row(record):
             row = {**row, IN_ORDER: True}
         while self._writes and self._writes[0].over.is_set():
@@ -104,11 +101,11 @@ class RunHistory:
 
     async def _keep_results(self, job: str, keep: int | None) -> int | None:
         """Copy the rows that decisions need to ``results/<job>``. Return ``keep``, or None without an answer."""
-        if (newest := await self._read(job, HISTORY_LENGTH, gaps=True)) is None:
+        if (newest := await self._rows.read(job, HISTORY_LENGTH, gaps=True)) is None:
             return None
         if (keep is None or keep > 2 * HISTORY_LENGTH) and (len(newest) < HISTORY_LENGTH or _has_success(newest)):
             return keep
-        if (rows := await self._read(job, MAX_SEARCHED_ROWS, gaps=True, with_results=True)) is None:
+        if (rows := await self._rows.read(job, MAX_SEARCHED_ROWS, gaps=True, with_results=True)) is None:
             return None
         if not (results := select_results(merge_rows(len(rows), rows))):
             return keep
@@ -127,50 +124,19 @@ class RunHistory:
 
     async def runs(self, job: str, limit: int) -> Sequence[RunRecord]:
         """Return a job's latest runs, newest first. Only rows in memory are returned if the store does not answer."""
-        stored = await self._read(job, limit, gaps=True) if limit > 0 and self._state.configured else ()
+        stored = await self._rows.read(job, limit, gaps=True) if limit > 0 and self._state.configured else ()
         if stored and len(stored) < limit and not _has_success(stored):
-            stored = await self._read(job, limit, gaps=True, with_results=True)
+            stored = await self._rows.read(job, limit, gaps=True, with_results=True)
         return self._recent.combine(job, stored or (), limit)[::-1]
 
     async def read_latest(self, job: str) -> Sequence[RunRecord] | None:
         """Return a job's latest stored and local rows, oldest first, or None if the store did not answer."""
-        stored = await self._read(job, HISTORY_LENGTH)
+        stored = await self._rows.read(job, HISTORY_LENGTH)
         return None if stored is None else self._recent.combine(job, stored, HISTORY_LENGTH)
 
     async def read_stored(self, job: str, limit: int) -> Sequence[RunRecord] | None:
         """Return a job's newest stored rows, oldest first, or None if one of them cannot be read."""
-        return await self._read(job, limit)
-
-    async def _read(
-        self, job: str, limit: int, *, gaps: bool = False, with_results: bool = False
-    ) -> Sequence[RunRecord] | None:
-        """Read a job's newest rows. Those of a crontab job may be under its former names, among those of others."""
-        lines = self._current.lines
-        rows = await self._read_name(job, limit, gaps=gaps, with_results=with_results)
-        if rows is None or job not in lines.keys:
-            return rows
-        own = [*lines.group(job, rows).get(job, ())]
-        is_enough = len(own) >= limit and own[0].finished_at >= lines.history[job][-1][0]
-        if is_enough or not (names := lines.list_former_names(job)):
-            return own
-        for name in (*names, job) if len(own) < len(rows) >= limit else names:
-            if (rows := await self._read_name(name, max(limit, MAX_SEARCHED_ROWS), gaps=gaps)) is None:
-                return None
-            own += lines.group(name, rows).get(job, ())
-        return merge_rows(limit, own)
-
-    async def _read_name(
-        self, job: str, limit: int, *, gaps: bool, with_results: bool = False
-    ) -> Sequence[RunRecord] | None:
-        """Read the newest rows of a name. ``with_results`` puts the copies of ``_keep_results`` before them."""
-        rows = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=gaps)
-        if rows is not None and with_results:
-            if (newest := await self._state.newest(make_stream_name("results", job), gaps=gaps)) is None:
-                return None
-            copies = decode_as(list[dict[str, Any]], (newest.record or {}).get("rows")) or ()
-            stored = set(map(_name_stored, rows))
-            rows = [*(copy for copy in copies if _name_stored(copy) not in stored), *rows]
-        return None if rows is None else decode_runs(job, rows, self._clock.now().wall)
+        return await self._rows.read(job, limit)
 
     # -- runs of other daemons ----------------------------------------------------------------------------------------
 
@@ -208,7 +174,7 @@ class RunHistory:
 
     def _is_known(self, job: str) -> bool:
         read_at = self._read_at.get(job)
-        if read_at is None:
+        if read_at is None or job in self._outdated or not self._versions.is_read:
             return False
         return not self._state.shared or self._clock.now().boot <= read_at + MAX_AGE
 
@@ -220,10 +186,15 @@ class RunHistory:
     # -- after the start ----------------------------------------------------------------------------------------------
 
     def follow_reload(self) -> None:
-        """Read a history again if its job comes back, or if its name has passed to another line of a crontab."""
+        """Read a history again if its job comes back."""
         jobs = self._current.jobs
-        self._known = self._known.intersection(jobs).difference(self._current.lines.moves)
+        self._known = self._known.intersection(jobs)
         self._read_at = {name: at for name, at in self._read_at.items() if name in jobs}
+        self.wake()
+
+    def read_again(self, jobs: Iterable[str]) -> None:
+        """Have the history of these jobs read as if they were new."""
+        self._outdated.update(jobs)
         self.wake()
 
     def wake(self) -> None:
@@ -241,6 +212,11 @@ class RunHistory:
                 self._read_at.clear()
                 generation = opened
             await self._line_records.restore(opened)
+            await self._versions.wait_current()
+            while self._outdated:
+                name = self._outdated.pop()
+                self._known.discard(name)
+                self._read_at.pop(name, None)
             jobs = self._current.jobs
             gated = [job.name for job in jobs.values() if job.options.only_if_last_succeeded]
             await self._restore([name for name in gated if self._state.shared or name not in self._known], READERS)
@@ -271,9 +247,11 @@ class RunHistory:
                     continue
                 gated = job.options.only_if_last_succeeded
                 # A gated job allows no gaps, because an older row must not stand in for its last run.
-                rows = await self._read(name, MAX_SEARCHED_ROWS if first and gated else HISTORY_LENGTH, gaps=not gated)
+                rows = await self._rows.read(
+                    name, MAX_SEARCHED_ROWS if first and gated else HISTORY_LENGTH, gaps=not gated
+                )
                 if rows and not _has_success(rows) and not self._follows_last_read(name, rows):
-                    rows = await self._read(name, MAX_SEARCHED_ROWS, gaps=not gated, with_results=True)
+                    rows = await self._rows.read(name, MAX_SEARCHED_ROWS, gaps=not gated, with_results=True)
                 if rows is None and self._state.is_open:
                     continue
                 if rows is None:

@@ -11,6 +11,7 @@ import anyio
 from cronstable.config.current import Current
 from cronstable.engine.advisers import Advisers
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.counters import (
     SHARD_COUNT,
     decode_counters,
@@ -118,11 +119,14 @@ class Counters:
 class Manifests:
     """Stores this node's job names every six hours, so that garbage collection can recognize removed jobs.
 
-    The name of a removed or renamed job stays among them while it has work that is not done.
+    A removed job stays among them while it has work that is not done. Each job also keeps its former names.
     """
 
-    def __init__(self, *, state: StateClient, current: Current, advisers: Advisers, clock: Clock) -> None:
+    def __init__(
+        self, *, state: StateClient, current: Current, versions: JobVersions, advisers: Advisers, clock: Clock
+    ) -> None:
         self._state = state
+        self._versions = versions
         self._advisers = advisers
         self._clock = clock
         self._current = current
@@ -131,13 +135,15 @@ class Manifests:
         """Write a manifest when the store opens, and then regularly until cancelled."""
         while True:
             await self._state.wait_open()
+            await self._versions.wait_current()
             self.write()
             await self._clock.sleep(MANIFEST_INTERVAL)
 
     def write(self) -> None:
         """Write one manifest, split into as many records as it needs."""
         config, node, now = self._current.config, self._current.node, self._clock.now().wall
-        names = sorted({*self._current.jobs, *self._advisers.undone.list_kept_names()})
+        jobs = (*self._current.jobs, *self._advisers.undone.list_kept_names())
+        names = sorted({name for job in jobs for name in self._current.names.list_stored(job)})
         pieces = [names[i : i + NAMES_PER_RECORD] for i in range(0, len(names), NAMES_PER_RECORD)] or [[]]
         policy = self._state.policy
         keep = count_manifests_to_keep(policy.gc_grace if policy is not None else None) * len(pieces)

@@ -54,9 +54,9 @@ from cronstable.engine.state.run_lists import RunLists, StoredList
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_names import restore_name
 from cronstable.model.lease import Grant, Observation, Seen
 from cronstable.model.policies import ConcurrencyPolicy
-from cronstable.model.renames import restore_name
 from cronstable.model.runs import RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import SlotView
 from cronstable.system.background_tasks import BackgroundTasks
@@ -150,7 +150,7 @@ class Slots(RunObserver):
 
     async def _check_former_slots(self, job: Job, key: RunKey) -> Decision | None:
         """Acquire and release the slot of each former name under which another daemon lists a run."""
-        if not (names := self._current.renames.list_former(job.name)):
+        if not (names := self._current.names.list_former(job.name)):
             return None
         listed = {run.key.job for each in await self._other_lists.get() or () for run in each.runs}
         for name in sorted(listed.intersection(names)):
@@ -343,7 +343,7 @@ class Slots(RunObserver):
             return
         self._cancelled_fences[name] = fence
         self._log.info("job %s: ended, %s wants to run it", name, by)
-        for run in self._active.get_live_runs().get(self._current.renames.get_present(name), ()):
+        for run in self._active.get_live_runs().get(self._current.names.get_present(name), ()):
             if self._job_by_run.get(run.key.run_id) == name:
                 self._active.end(name, run.key.run_id, f"replaced by a run on {by}")
 

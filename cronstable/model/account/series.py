@@ -83,10 +83,11 @@ class Series:
         """The cause in plain words. It is meant for people, and its wording may change."""
         if (row := self.row) is None:
             return _TEXTS.get(self.cause, self.cause)
-        is_renamed = row.key.job != self.job
+        name = row.former_name or row.key.job
+        is_renamed = name != self.job
         if row.outcome is Outcome.SKIPPED:  # The text of a skip may name a parent.
-            return _explain_skip(row, self) + (f" ({self.job} was called {row.key.job})" if is_renamed else "")
-        return _explain_run(row) + (f" (under its former name {row.key.job})" if is_renamed else "")
+            return _explain_skip(row, self) + (f" ({self.job} was called {name})" if is_renamed else "")
+        return _explain_run(row) + (f" (under its former name {name})" if is_renamed else "")
 
 
 def _explain_skip(row: RunRecord, series: Series) -> str:

@@ -176,7 +176,7 @@ class HostSnapshot:
     blocked_jobs: Mapping[str, Mapping[str | None, Sequence[Series]]] = field(
         default_factory=lambda: MappingProxyType({})
     )
-    """Like ``undone``, for other jobs: the newest time that was blocked, or went wrong under a former name."""
+    """Like ``undone``, for other jobs: the newest time that was blocked."""
     min_nodes: int = 0
     """The value of ``notify.minNodes``, or 0."""
     actions: Actions | None = None

@@ -1,7 +1,4 @@
-"""Finds the occurrence of a child that a parent has blocked, and that no later success has made up for.
-
-A failure or a miss under a job's former name counts too, because the rows of its present name do not show it.
-"""
+"""Finds the occurrence of a child that a parent has blocked, and that no later success has made up for."""
 
 from __future__ import annotations
 
@@ -10,7 +7,7 @@ from collections.abc import Sequence
 from cronstable.model.account import JobHistory, Series, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
-from cronstable.model.job_state import CLOSING, FAILED, covers
+from cronstable.model.job_state import CLOSING, covers
 from cronstable.model.runs import RowKind
 from cronstable_builtin.audit.rules.undone import replace_all
 
@@ -40,18 +37,11 @@ def update_blocked(
         elif each.standing is Standing.UNKNOWN and history.problems:
             unconfirmed = [old for old in known if each.first <= old.first <= each.last]
             found = unconfirmed or found
-        elif _counts(history, each):
+        elif each.cause == Reason.NOT_ADMITTED and each.standing is not Standing.LEFT_OUT:
             found = [each]
     if found and found[0].count > 1:
         found = history.judge(found[0].last, found[0].last)
     return [each for each in found if not _is_closed(history, each)]
-
-
-def _counts(history: JobHistory, series: Series) -> bool:
-    if series.cause == Reason.NOT_ADMITTED:
-        return series.standing is not Standing.LEFT_OUT
-    row = series.row if series.standing is Standing.NOT_DONE else None
-    return row is not None and (row.kind in FAILED or row.missed) and row.key.job != history.job.name
 
 
 def _is_closed(history: JobHistory, series: Series) -> bool:

@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds
-
-FORMER_NAME: Final = "formerName"
-"""The further key of a row from before its job's rename. Nodes before 2.7 neither send nor read it."""
 
 
 class AskHistory(Struct, frozen=True, tag="history"):
     """A request for a ``HistoryPage`` with the rows of ``jobs`` back to ``since``.
 
     ``limit``: the most stored rows to read per job. ``skip``: the rows of the first job that the caller already has.
+    ``former_names``: by job, for a node that lacks a rename. Nodes before 2.8 neither send nor read them.
     """
 
     jobs: tuple[str, ...]
     since: EpochSeconds
     limit: int
     skip: int = 0
+    former_names: dict[str, list[str]] = {}
 
 
 class HistoryPart(Struct, frozen=True, omit_defaults=True):

@@ -5,36 +5,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
 from cronstable.engine.journal.rules.row_order import TOLERANCE
+
+# The Ansible role imports this name from here, also that of earlier releases.
+from cronstable.engine.state.rules.versions import list_counted as list_counted
 from cronstable.model.account import NO_HISTORY, RULED_OUT, JobHistory, Series, Standing, judge_row
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
-from cronstable.model.job_rules import JobRules
-from cronstable.model.policies import OnMissed
 from cronstable.model.results import is_done
 from cronstable.model.runs import RowKind, RunRecord
 
 _UNSETTLED: Final = (Standing.NOT_DONE, Standing.UNKNOWN)
 _HARMLESS: Final = (RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.LEFT_OUT, RowKind.NOT_HERE, RowKind.DISMISSAL)
-
-
-def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:
-    """Return the enabled jobs that have ``onMissed: run-all``, or have an ancestor with it."""
-    children: dict[str, list[str]] = {}
-    for child in rules.scopes:
-        for parent in rules.list_parents(child):
-            children.setdefault(parent, []).append(child)
-    found = [name for name, job in jobs.items() if job.options.on_missed is OnMissed.RUN_ALL]
-    seen = set(found)
-    for name in found:
-        found += (new := [child for child in dict.fromkeys(children.get(name, ())) if child not in seen])
-        seen.update(new)
-    return [name for name in found if name in jobs and jobs[name].options.enabled]
 
 
 def may_leave_undone(row: RunRecord) -> bool:

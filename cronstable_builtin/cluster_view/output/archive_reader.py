@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
@@ -12,14 +13,19 @@ from cronstable.engine.state.output_archive import ArchivedRun
 from cronstable.engine.state.queue_writer import NoAnswer
 from cronstable.engine.state.rules.records import decode, make_stream_name
 from cronstable.model.decoding import decode_as
+from cronstable.model.job_names import JobNames
 from cronstable.plugin.contract.state_store import HasPages, StateStore, StoredRecord
 
 FIRST_RECORDS: Final = 4
 
 
 class _PageStart(Struct, frozen=True):
-    """The page of the records whose names are below ``before``. ``newer`` counts the other records."""
+    """The page of the records whose names are below ``before``. ``newer`` counts the other records.
 
+    ``stream`` is an index into the names that the job has had.
+    """
+
+    stream: int = 0
     before: str | None = None
     newer: int = 0
 
@@ -30,9 +36,10 @@ class ArchiveReader:
     It holds one page, and remembers the page of each run that it has passed. Use it for one request.
     """
 
-    def __init__(self, state: StateClient, job: str) -> None:
+    def __init__(self, state: StateClient, names: JobNames, job: str) -> None:
         self._state = state
-        self._stream = make_stream_name("logs", job)
+        self._streams = names.list_stored(job)
+        self._is_own = partial(names.owns, job)
         self._next: _PageStart | None = _PageStart() if state.configured else None
         self._positions: dict[str, _PageStart] = {}
         self._names: dict[str, str] = {}
@@ -72,18 +79,23 @@ class ArchiveReader:
         for record in reversed(records):
             data = decode(record.data)
             run = None if data is None else decode_as(ArchivedRun, data, ("finishedAt",))
+            if run is None or not self._is_own(self._streams[position.stream], run.finished_at):
+                continue
             # A run that was presumed to be interrupted has two records. The newer one has its end.
-            if run is not None and self._names.setdefault(run.run_id, record.name) == record.name:
+            if self._names.setdefault(run.run_id, record.name) == record.name:
                 page[run.run_id], self._positions[run.run_id] = run, position
         self._page = page
-        return _PageStart(records[0].name, position.newer + len(records)) if records else None
+        if records:
+            return _PageStart(position.stream, records[0].name, position.newer + len(records))
+        return _PageStart(position.stream + 1) if position.stream + 1 < len(self._streams) else None
 
     async def _read(self, store: StateStore, position: _PageStart) -> Sequence[StoredRecord]:
+        stream = make_stream_name("logs", self._streams[position.stream])
         if isinstance(store, HasPages):
-            return await store.read_before(self._stream, position.before)
+            return await store.read_before(stream, position.before)
         # Such a store returns only the newest records. Doubling their number keeps the search for a recent run small.
         limit = 2 * position.newer + FIRST_RECORDS
-        while len(found := await store.read(self._stream, limit=limit)) == limit:
+        while len(found := await store.read(stream, limit=limit)) == limit:
             if _select_older(found, position):
                 break
             limit *= 2

@@ -142,14 +142,14 @@ class NearCopies:
         """Return a run's live log, unless it belongs to another job. A token may reach only one of the two."""
         if (live := self._recent.find(run_id)) is None or live.job == job:
             return live
-        snapshot, renames = self._host.snapshot(), self._current.renames
+        snapshot = self._host.snapshot()
         keys = (run.key for runs in snapshot.live.values() for run in runs)
         owner = live.job or next((key.job for key in keys if key.run_id == run_id), job)
         is_listed = any(row.key.run_id == run_id for row in snapshot.history.get(job, ()))
-        return live if is_listed or renames.get_present(owner) == job else None
+        return live if is_listed or self._current.names.get_present(owner) == job else None
 
     def _open_record(self, job: str, run_id: str) -> RunLog:
-        history = self._host.snapshot().history.get(job, ())
+        history = self._host.snapshot().history.get(self._current.names.get_present(job), ())
         record = next((row for row in history if row.key.run_id == run_id), None)
         texts = () if record is None else (record.stdout, record.stderr)
         if record is None or DISCARDED in texts or set(texts) == {None}:

@@ -132,9 +132,16 @@ class RemoteCopies:
 
     async def _ask_page(self, node: str, ask: AskOutput, within: Seconds) -> OutputPage:
         try:
-            return await self._ask(node, ask, OutputPage, within)
+            return await self._ask(node, self._use_recorded_name(ask), OutputPage, within)
         except OSError as error:
             return OutputPage(problem=f"{node} did not send it ({describe_error(error)})")
+
+    def _use_recorded_name(self, ask: AskOutput) -> AskOutput:
+        """Ask under the name that the run had, which its node knows even if it lacks a rename."""
+        table = self._replica.table
+        names = {run.key.run_id: run.key.job for _, run in table.list_running(ask.job)}
+        names |= {row.key.run_id: row.former_name for row in table.list_rows(ask.job) if row.former_name}
+        return structs.replace(ask, job=names.get(ask.run, ask.job))
 
     async def _ask(self, node: str, request: Struct, kind: type[T], within: Seconds) -> T:
         async with self._requests:

@@ -18,6 +18,7 @@ from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.recent_output import truncate_line
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Seconds
+from cronstable.model.job_names import JobNames
 from cronstable.model.output import ADD_LOGS, NO_END, explain_inner_gap, explain_lost_output, explain_missing_output
 from cronstable.model.printable import strip_controls
 from cronstable.model.runs import Line
@@ -61,6 +62,7 @@ class RunOutput:
     _tasks: TaskGroup
     _host: Host
     _state: StateClient
+    _names: JobNames
     _stores: LogStores
     _near: NearCopies
     _remote: RemoteCopies
@@ -170,7 +172,7 @@ class RunOutput:
             stores=self._stores,
             remote=self._remote,
             replica=self._replica,
-            archive=ArchiveReader(self._state, job),
+            archive=ArchiveReader(self._state, self._names, job),
             archive_lock=self._archive_lock,
         )
 

@@ -12,7 +12,7 @@ from cronstable.engine.state.rules.records import decode_run, encode_run
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.job import Json
-from cronstable.model.renames import Renames
+from cronstable.model.job_names import JobNames
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable_builtin.cluster_view.rules.merging import (
     ROWS_KEPT,
@@ -33,9 +33,9 @@ _NO_ROWS: Final = NodeRuns()
 class RunTable:
     """The runs of all nodes. Each change gets the next ``version``, so readers can ask for what is new."""
 
-    def __init__(self, renames: Renames | None = None) -> None:
+    def __init__(self, names: JobNames | None = None) -> None:
         self.version = 0
-        self._renames = renames or Renames()
+        self._names = names or JobNames()
         self._parts: dict[str, dict[str, NodeRuns]] = {}
         self._running: dict[str, Mapping[str, Sequence[LiveRun]]] = {}  # by node, then job
         self._lost: dict[str, tuple[str, LiveRun]] = {}  # by job
@@ -109,7 +109,7 @@ class RunTable:
         self._changed.pop((job, node), None)
         self._changed[job, node] = self.version
         self._cache.pop(job, None)
-        if (present := self._renames.get_present(job)) != job:
+        if (present := self._names.get_present(job)) != job:
             self.mark_changed(present, node)
 
     def get(self, job: str, nodes: Collection[str] | None = None) -> JobRuns:
@@ -132,7 +132,7 @@ class RunTable:
 
     def _find_running(self, job: str) -> Mapping[str, Sequence[LiveRun]]:
         found = {node: runs[job] for node, runs in self._running.items() if job in runs}
-        for name in self._renames.list_former(job):
+        for name in self._names.list_former(job):
             for node, run in self.get(name).running:
                 found[node] = (run, *found.get(node, ()))
         return found

@@ -16,6 +16,7 @@ from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
 from cronstable.model.daily_counts import Day, sum_days
+from cronstable.model.job_names import Moves
 from cronstable.model.runs import LiveRun, RunRecord, identify_row
 from cronstable_builtin.cluster_view.rules.messages import Cursor, Sender, Update, take_page
 from cronstable_builtin.cluster_view.rules.table import RETIRED_AFTER, RunTable, decode_change
@@ -64,7 +65,7 @@ class Replica:
     own_waits: WaitLog
 
     def __attrs_post_init__(self) -> None:
-        self.table = RunTable(self._current.renames)
+        self.table = RunTable(self._current.names)
         self.observers: list[ReplicaObserver] = []
         self.members: dict[str, Member] = {}
         self.recorded_for_others: set[tuple[str, str]] = set()
@@ -75,10 +76,10 @@ class Replica:
         self._own_name = ""
         self._copied: object = None  # the result of ``live`` that ``_own_running`` holds
         self._own_running: Mapping[str, Sequence[LiveRun]] = {}
-        self._renames = self._current.renames.by_former  # as the table last saw them
         self._started_at = self._clock.now()
         self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
         self._future_rows: dict[str, list[RunRecord]] = {}  # by job: the latest rows, if they were dated in the future
+        self._current.names.watchers.append(self._move)
 
     @property
     def node(self) -> str:
@@ -100,23 +101,23 @@ class Replica:
         for node, found in by_node.items():
             self._add_to_owners(job, node, found, share=share)
 
-    def follow_lines(self) -> None:
-        """Move the rows of each crontab job that a reload has renamed."""
-        removed = {name: self.table.remove(name) for name in self._current.lines.moves}
-        self._days = {job: days for job, days in self._days.items() if job not in removed}
+    def _move(self, moves: Moves) -> None:
+        """Give the rows and the counts of these names to the jobs that own them now."""
+        removed = {name: self.table.remove(name) for name in moves}
+        days = {name: self._days.pop(name) for name in moves if name in self._days}
         for name, parts in removed.items():
+            self.table.mark_changed(name, self.node)  # It may have other active runs now.
             for node, part in parts.items():
                 self._add_to_owners(name, node, part.rows, share=True, failures=part.failures)
+        self._days |= {new: found for name, found in days.items() if (new := moves[name]) is not None}
 
     def _add_to_owners(
         self, name: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
     ) -> None:
-        """Add rows to the jobs that own them here. Their node may have another version of a crontab."""
-        lines = self._current.lines
-        groups = lines.group(name, [*map(lines.stamp, rows)] if name in lines.history else rows)
-        is_whole = [len(owned) for owned in groups.values()] == [len(rows)]
-        for job, owned in groups.items():
-            self._add(job, node, owned, share=share, failures=failures if is_whole else ())
+        """Add rows to the jobs that own them here. Their node may have other names for the jobs."""
+        names = self._current.names
+        for job, owned in names.group(name, [*map(names.lines.stamp, rows)]).items():
+            self._add(job, node, owned, share=share, failures=failures if len(owned) == len(rows) else ())
 
     def _add(
         self, job: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
@@ -162,11 +163,7 @@ class Replica:
         }
 
     def copy_own_running(self) -> None:
-        """Copy this node's active runs into the table, and show it the latest renames."""
-        if (renames := self._current.renames.by_former) is not self._renames:
-            for job in (*self._renames.values(), *renames.values()):
-                self.table.mark_changed(job, self.node)
-            self._renames = renames
+        """Copy this node's active runs into the table."""
         if self._own_name != self.node:
             self.table.set_running(self._own_name, {})
             self._own_name = self.node
@@ -267,8 +264,8 @@ class Replica:
 
     def list_last_running(self, job: str) -> set[str]:
         """Return the other nodes whose latest update has a run of ``job`` that has neither ended nor moved."""
-        names = (job, *self._current.renames.list_former(job))
-        ended = {row.key.run_id for name in names for row in self.table.list_rows(name)}
+        names = self._current.names.list_all(job)
+        ended = {row.key.run_id for row in self.table.list_rows(job)}
         places = {run.key.run_id: node for node, run in self.table.get(job).running}
         return {
             node

@@ -146,7 +146,7 @@ class RunSharing(RunObserver):
         """Exchange updates, expire silent members and prune the run table, until cancelled."""
         clock = self._host.clock
         await self._state.wait_first_open(BUSY_INTERVAL)
-        pruned_at, jobs = clock.now().boot, self._current.jobs
+        pruned_at, jobs = clock.now().boot, self._current.names.in_use
         while True:
             if self._channels.uses_store:
                 self._store.tick(has_retries=bool(self._own.retries))
@@ -157,8 +157,9 @@ class RunSharing(RunObserver):
             if not (self._channels.uses_store and self._store.readable):
                 self._replica.expire_members()
             now = clock.now()
-            if jobs is not self._current.jobs or now.boot > pruned_at + PRUNE_INTERVAL:
-                pruned_at, jobs = now.boot, self._current.jobs
+            # During a reload, the table has the rows under the names in force, and not yet under the configured ones.
+            if jobs is not self._current.names.in_use or now.boot > pruned_at + PRUNE_INTERVAL:
+                pruned_at, jobs = now.boot, self._current.names.in_use
                 others = (name for each in self._host.snapshot().different_jobs for name in each.only_there)
                 self._replica.prune({*jobs, *others})
             # Align with the daemon's other timers, so that an idle daemon wakes up less often.

@@ -14,7 +14,8 @@ from msgspec import Struct, structs, to_builtins
 from cronstable.config.current import Current
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, decode_runs, make_stream_name
+from cronstable.engine.state.row_reader import RowReader
+from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.system.shared_call import SharedCall, Work
@@ -46,6 +47,7 @@ class StoreFeed:
     """The replica's connection to the state store. It appends this node's updates, and applies the others'."""
 
     _state: StateClient
+    _rows: RowReader
     _replica: Replica
     _clock: Clock
     _current: Current
@@ -245,7 +247,6 @@ class StoreFeed:
 
     async def load(self, job: str, limit: int = ROWS_KEPT) -> bool:
         """Merge a job's stored history into the table. Return False if the store did not answer."""
-        stored = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=True)
-        rows = decode_runs(job, stored or (), self._clock.now().wall)
-        self._replica.add_rows(job, rows, share=not self._state.shared)
-        return stored is not None
+        rows = await self._rows.read(job, limit, gaps=True)
+        self._replica.add_rows(job, rows or (), share=not self._state.shared)
+        return rows is not None

@@ -84,7 +84,7 @@ class ActionReader:
         return ActionPage(*take_page(found), problem)
 
     async def _read_own(self, ask: AskActions) -> tuple[list[Action], str | None]:
-        is_selected = records.make_filter(ask.selections, self._current.jobs, self._current.renames.get_present)
+        is_selected = records.make_filter(ask.selections, self._current.jobs, self._current.names.get_present)
 
         def is_wanted(action: Action) -> bool:
             return action.at >= ask.since and (action.at, action.id) < ask.last and is_selected(action)

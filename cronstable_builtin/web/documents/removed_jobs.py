@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import UTC
 from typing import Final
 
-from cronstable.api import HostSnapshot, Job, JobOptions, Schedule
+from cronstable.api import ClusterRuns, HostSnapshot, Job, JobOptions, Schedule
 
 _OPTIONS: Final = JobOptions(enabled=False, capture_stdout=True)
 _NO_SCHEDULE: Final = Schedule("", UTC, reboot=True)
@@ -36,11 +36,19 @@ def add_removed(snapshot: HostSnapshot, *, own_only: bool = False) -> HostSnapsh
     added = {name: make_stand_in(name) for name in list_removed(snapshot) if name in snapshot.live or not own_only}
     if (runs := snapshot.cluster_runs) is not None and not own_only:
         added |= {name: make_stand_in(name) for name in snapshot.undone if name not in snapshot.jobs}
-        for name in (name for each in snapshot.different_jobs for name in each.only_there if name not in snapshot.jobs):
+        for name in _list_only_elsewhere(snapshot, runs):
             job = make_stand_in(name)
             if (last := runs.get_job(job).last) is not None and (last.failing or last.run.interrupted):
                 added[name] = job
     return replace(snapshot, jobs={**snapshot.jobs, **added}) if added else snapshot
+
+
+def _list_only_elsewhere(snapshot: HostSnapshot, runs: ClusterRuns) -> Iterable[str]:
+    """Yield the jobs that only another node has, unless this node shows their runs under another name."""
+    for each in snapshot.different_jobs:
+        own = filter(None, map(snapshot.jobs.get, each.only_here))
+        shown = {row.former_name for job in own for row in runs.get_job(job).history}
+        yield from (name for name in each.only_there if name not in snapshot.jobs and name not in shown)
 
 
 def is_stand_in(job: Job) -> bool:

@@ -6,7 +6,6 @@ import re
 from collections import deque
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
-from itertools import dropwhile
 from typing import Final
 
 from aiohttp import web
@@ -21,10 +20,8 @@ from cronstable_builtin.web.endpoints.run_lookup import (
     MAX_ID_LENGTH,
     RUN,
     describe_line,
-    find_log_name,
     find_newest_run,
     find_origin,
-    list_renamed_runs,
     parse_run,
 )
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, ApiContext
@@ -95,7 +92,7 @@ class LogPageEndpoints:
         if not run:
             return _Opened(job.name, run, _describe_run("", None, None), None, logs.explain(job.name), problem)
         ran_on, started_at = await find_origin(self._context, snapshot, job, run, node)
-        log = await logs.open(find_log_name(snapshot, job, run), run, ran_on, saved=saved)
+        log = await logs.open(job.name, run, ran_on, saved=saved)
         hint = _join_hints(log.hint, logs.explain(job.name))
         return _Opened(job.name, run, _describe_run(run, ran_on, started_at or log.started_at), log, hint, log.problem)
 
@@ -147,16 +144,13 @@ class LogPageEndpoints:
         else:
             known = await self._list_runs(snapshot, job, node)
         runs = [(run, ran_on) for run, (ran_on, _) in known.items()]
-        renamed = [row for row in list_renamed_runs(snapshot, job, node) if only in (None, row.key.run_id)]
-        remaining = [*dropwhile(lambda row: row.key.run_id != search.first, renamed)]
-        if (runs or node is None) and not remaining:
+        if runs or node is None:
             async with aclosing(logs.open_all(job.name, runs, search.first)) as found:
                 async for run, log in found:
                     ran_on, started_at = known.get(run, (None, None))
                     facts = _describe_run(run, ran_on, started_at or log.started_at)
                     if not await search.add_run(run, log, facts) or ((only or node) and run == runs[-1][0]):
                         break
-        await search.add_rows(remaining or renamed, logs, snapshot.node_name)
         # The log store does not know the nodes of the runs that have left the history.
         if node and not only and search.is_finished and await self._has_older_runs(snapshot, job, logs):
             search.leave_out("", "the node of a run that has left the history is not known; search without `node`")
@@ -292,15 +286,6 @@ class _Search(Struct, kw_only=True):
         if problem is not None or not (log.is_complete or (log.active and not log.total)):
             self.leave_out(run, problem or log.hint, has_failed=bool(problem))
         return True
-
-    async def add_rows(self, rows: Iterable[RunRecord], logs: RunLogs, own_node: str | None) -> None:
-        """Search each row's run under the row's own job name, until the request must end."""
-        for row in rows:
-            if not self.is_finished:
-                return
-            run, ran_on = row.key.run_id, row.node or own_node
-            log = await logs.open(row.key.job, run, ran_on, saved=None)
-            await self.add_run(run, log, _describe_run(run, ran_on, row.started_at))
 
     async def _read(self, log: RunLog, after: int, facts: LogOriginJson, cuts: list[str]) -> int | None:
         """Collect the matches of a log, and in ``cuts`` what it lacks although it has seemed whole.

@@ -21,7 +21,6 @@ from cronstable_builtin.web.endpoints.run_lookup import (
     MAX_ID_LENGTH,
     RUN,
     describe_line,
-    find_log_name,
     find_newest_run,
     find_origin,
     is_run_of_other_job,
@@ -94,8 +93,8 @@ class LogStreamEndpoints:
         last, origin = parse_number(request, "last", 1, MAX_NUMBER), None
         if (runs := snapshot.cluster_runs) is not None and (logs := snapshot.run_logs) is not None:
             ran_on, started_at = await find_origin(self._context, snapshot, job, position.run, node)
-            name, coverage = find_log_name(snapshot, job, position.run), get_coverage(snapshot)
-            origin = Origin(runs, logs, name, ran_on, snapshot.node_name, started_at, coverage, problem)
+            coverage = get_coverage(snapshot)
+            origin = Origin(runs, logs, job.name, ran_on, snapshot.node_name, started_at, coverage, problem)
         record = _find_record(snapshot, job.name, position.run)
         draws = parse_flag(request, "unfinished")
         tail = OutputTail(self._context.host, self._cache, position, record, origin, last, draws=draws)

@@ -26,20 +26,9 @@ def parse_run(request: web.Request, host: Host, snapshot: HostSnapshot, job: Job
     run = request.query.get("run")
     if run is not None and not 0 < len(run) <= MAX_ID_LENGTH:
         fail(400, "run must be the id of a run")
-    if run is not None and is_run_of_other_job(host, snapshot, run, find_log_name(snapshot, job, run)):
+    if run is not None and is_run_of_other_job(host, snapshot, run, job.name):
         fail(404, f"{run!r} is not a run of the job {job.name!r}")
     return run
-
-
-def find_log_name(snapshot: HostSnapshot, job: Job, run: str) -> str:
-    """Return the name under which a run's output is kept. A run that is to repair may have the job's former name."""
-    return next((row.key.job for row in _list_runs_to_repair(snapshot, job) if row.key.run_id == run), job.name)
-
-
-def list_renamed_runs(snapshot: HostSnapshot, job: Job, node: str | None) -> list[RunRecord]:
-    """Return the runs that are to repair and have a former name of the job, newest first."""
-    rows = (row for row in _list_runs_to_repair(snapshot, job) if node in (None, row.node or snapshot.node_name))
-    return sorted((row for row in rows if row.key.job != job.name), key=lambda row: -row.finished_at)
 
 
 def _list_runs_to_repair(snapshot: HostSnapshot, job: Job) -> list[RunRecord]:
@@ -61,10 +50,9 @@ def is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) 
 async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) -> tuple[str, str | None]:
     """Return the id of the job's newest run, which may be empty, and why a run may have been missed.
 
-    A run that is to repair outlasts a rename. Stored logs outlast a history that is only in memory.
+    Stored logs outlast a history that is only in memory.
     """
     newest = _find_newest_row(get_job_runs(snapshot, job, node), snapshot)
-    newest = newest or next((row.key.run_id for row in list_renamed_runs(snapshot, job, node)), "")
     if newest or node is not None or snapshot.run_logs is None:
         return newest, None
     async with aclosing(snapshot.run_logs.open_all(job.name, ())) as stored:

@@ -89,6 +89,23 @@ async def test_a_failure_that_is_to_repair_keeps_its_log_through_a_rename(missed
         assert (await nodes[1].search("locked", limit=1))[0] == [(newer, 1), (failed.key.run_id, 1)]
 
 
+@pytest.mark.parametrize(("source", "place"), [("store", "shared"), ("store", None), ("peers", "own")])
+@virtual
+async def test_a_success_keeps_its_log_through_a_rename_and_a_restart(source, place):
+    keys = {"name": "old", "schedule": "0 8 * * *", "captureStdout": True, "archiveOutput": place is None}
+    async with Cluster(source, place, "local", **keys).running() as fleet:
+        fleet.print(["all is well"])
+        nodes = {name: await fleet.start(name, wait=1) for name in "ab"}
+        await fleet.wait_until(10)
+        (row,) = await nodes["a"].host.runs("old", 10)
+        fleet.jobs = [fleet.jobs[0] | {"name": "job"}]
+        for name in "ba":
+            await nodes[name].stop()
+            nodes[name] = await fleet.start(name, wait=20)
+            assert (await nodes["b"].walk())[0] == ["all is well"]
+            assert (await nodes["b"].search("well"))[0] == [(row.key.run_id, 1)]
+
+
 @pytest.mark.parametrize("place", ["shared", "own"])
 @virtual
 async def test_a_log_is_found_after_its_row_is_gone(place):

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import pytest
 
 from cronstable.api import Outcome, Pause, RunKey, RunRecord, template_variables
-from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.rules.alerts import Incident, MissedRow, add_missed
 from cronstable.engine.state.rules.records import decode, encode
 from cronstable.model.job import JobOptions
+from cronstable.model.job_names import JobNames
 from cronstable.model.policies import AlertPolicy
 from cronstable.testing.clock import VirtualClock
 from tests.daemons import DUE, REPORT, Fleet, virtual
@@ -85,7 +85,7 @@ async def test_an_incident_from_a_fast_clock_does_not_outrank_a_later_recovery()
 
 def test_a_repeated_gap_adds_only_its_new_occurrences_to_the_counts():
     clock, job = VirtualClock(wall=DUE), SimpleNamespace(name="job")
-    current = SimpleNamespace(node="a", jobs={}, lines=CrontabLines())
+    current = SimpleNamespace(node="a", jobs={}, names=JobNames())
     recent = RecentRuns(clock, current)
     metrics = MetricsCollector(current=current, recent=recent, clock=clock)
     for count, total in ((4, 4), (4, 4), (6, 6), (5, 6)):

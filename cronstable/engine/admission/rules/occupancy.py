@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import NO_PERMIT, ActiveAttempt
 from cronstable.model.job import Job
+from cronstable.model.job_names import JobNames
 from cronstable.model.job_rules import JobRules
 from cronstable.model.policies import ConcurrencyPolicy
-from cronstable.model.renames import Renames
 from cronstable.model.runs import RunKey
 
 
@@ -25,8 +25,8 @@ class Occupancy:
     A run counts in its job's present pools, and in those that the job had when the run began.
     """
 
-    def __init__(self, renames: Renames) -> None:
-        self._renames = renames
+    def __init__(self, names: JobNames) -> None:
+        self._names = names
         self._jobs: Mapping[str, Job] = {}
         self._runs: dict[str, dict[str, ActiveAttempt]] = {}  # this node's, by job and run id
         self._logged: dict[str, dict[str, ActiveAttempt]] = {}  # the claim log's, by job and run id
@@ -69,14 +69,14 @@ class Occupancy:
 
     def counts(self, job: str) -> bool:
         """Return True if the job's runs matter to a waiting attempt."""
-        return self._renames.get_present(job) in self._pools or job in self._runs
+        return self._names.get_present(job) in self._pools or job in self._runs
 
     def list_pools(self, job: str, run_id: str = "") -> tuple[str, ...]:
         """Return the pools in which one of the job's runs needs a permit."""
         earlier = self._own_pools.get(run_id) or self._noted_pools.get(run_id, ())
         if earlier is NO_PERMIT:
             return ()
-        present = self._pools.get(self._renames.get_present(job), ())
+        present = self._pools.get(self._names.get_present(job), ())
         return present if not earlier or earlier == present else tuple(dict.fromkeys((*earlier, *present)))
 
     # -- changes
@@ -126,7 +126,7 @@ class Occupancy:
 
     def _is_shared(self, name: str) -> bool:
         """Return True if other nodes' runs of the job count here. A removed job may be the former name of a parent."""
-        job = self._jobs.get(self._renames.get_present(name))
+        job = self._jobs.get(self._names.get_present(name))
         return job is None or (job.name in self._pools and not is_every_node(job))
 
     def _index(self, job: str) -> None:
@@ -145,7 +145,7 @@ class Occupancy:
 
     def list_job(self, job: str, *, is_local: bool) -> list[ActiveAttempt]:
         """Return the job's active attempts in the cluster, or only those on this node."""
-        names = (*self._renames.list_former(job), job)
+        names = (*self._names.list_former(job), job)
         return [attempt for name in names for part in self._split(name, is_local=is_local) for _, attempt in part]
 
     def list_pool(self, pool: str, *, is_local: bool, but: str | None = None) -> list[ActiveAttempt]:
@@ -161,7 +161,7 @@ class Occupancy:
                 for part in self._split(job, is_local=is_local)
             )
             is_serial = job in self._jobs and self._jobs[job].options.concurrency_policy is not ConcurrencyPolicy.ALLOW
-            found += [] if self._renames.get_present(job) == but else here[:1] if is_serial else here
+            found += [] if self._names.get_present(job) == but else here[:1] if is_serial else here
             found += elsewhere
         return found
 

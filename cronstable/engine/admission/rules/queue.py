@@ -33,10 +33,10 @@ from cronstable.model.admission import (
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_names import JobNames
 from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.model.open_run import OpenRun
 from cronstable.model.policies import ConcurrencyPolicy
-from cronstable.model.renames import Renames
 from cronstable.model.runs import Trigger
 
 REVIEW_INTERVAL: Final[Seconds] = 10.0
@@ -64,10 +64,10 @@ class AdmissionQueue:
         statuses: Statuses,
         find_hold: Callable[[Waiter], Admission | None],
         on_error: Callable[[str, Job, BaseException], None],
-        renames: Renames | None = None,
+        names: JobNames | None = None,
     ) -> None:
-        self._renames = renames or Renames()
-        self.occupancy = Occupancy(self._renames)
+        self._names = names or JobNames()
+        self.occupancy = Occupancy(self._names)
         self.statuses = statuses
         self.elsewhere = RunsElsewhere()
         """The daemon replaces this, because the real source needs the launcher."""
@@ -184,7 +184,7 @@ class AdmissionQueue:
         self.version += 1
         self._mark_readers((job, at))
         self._mark_readers((job, None))
-        if (present := self._renames.get_present(job)) != job:
+        if (present := self._names.get_present(job)) != job:
             self.touch(present, at)
         for pool in self.occupancy.list_used_pools(job):
             self._mark_readers(pool)

@@ -9,8 +9,8 @@ from cronstable.engine.claims.rules import handover_notes
 from cronstable.engine.claims.rules.handover_notes import HandoverNote, NotesByToken, RunResult, observe
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, Json
+from cronstable.model.job_names import JobNames
 from cronstable.model.policies import ConcurrencyPolicy
-from cronstable.model.renames import Renames
 
 NOTE_POLL_INTERVAL: Final[Seconds] = 5.0
 ACTIVE_NOTE_INTERVAL: Final[Seconds] = 1.0
@@ -25,8 +25,8 @@ class Handover:
     unchanged for ``ttl`` seconds counts as dead. All times are boot times.
     """
 
-    def __init__(self, token: str, ttl: Seconds, former: Iterable[str] = (), renames: Renames | None = None) -> None:
-        self.renames = renames or Renames()
+    def __init__(self, token: str, ttl: Seconds, former: Iterable[str] = (), names: JobNames | None = None) -> None:
+        self.names = names or JobNames()
         self._token = token
         self.ttl = ttl
         self._own_tokens = frozenset((token, *former))
@@ -75,7 +75,7 @@ class Handover:
         active: dict[str, tuple[str, ...]] = {}
         for note in self.list_live_notes(boot):
             for run_id, name in note.runs.items():
-                job = self.renames.get_present(name)
+                job = self.names.get_present(name)
                 active[job] = (*active.get(job, ()), run_id)
         return active
 
@@ -190,7 +190,7 @@ class Handover:
             return False
         since = max(self._first_read_at, boot - FRESH_FOR)
         fresh = (name for each in self._notes.values() if each.since > since for name in each.note.runs.values())
-        return job.name not in map(self.renames.get_present, fresh)
+        return job.name not in map(self.names.get_present, fresh)
 
     @property
     def started_runs(self) -> frozenset[str]:

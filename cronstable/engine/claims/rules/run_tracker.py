@@ -158,7 +158,7 @@ class RunTracker:
         others = {
             run: claim
             for run, claim in (state.ledger.open.items() if jobs else ())
-            if claim.kind and handover.renames.get_present(claim.job) in jobs and not self.knows(run)
+            if claim.kind and handover.names.get_present(claim.job) in jobs and not self.knows(run)
         }
         if not others:
             return {}

@@ -129,6 +129,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "cancelledBy": record.cancelled_by,
         "lineKey": record.line_key,
         "silent": record.is_silent or None,
+        "formerName": record.former_name,
     }
     if used is not None:
         row["resources"] = {
@@ -178,11 +179,12 @@ class _StoredRun(Struct, rename="camel"):
     param_values: dict[str, str] | None = None
     line_key: str | None = None
     silent: bool | None = None
+    former_name: str | None = None
 
 
 _LENIENT: Final = (
     "runId", "failReason", "skipReason", "skipDetail", "resources", "node", "handle", "startedBy", "cancelledBy",
-    "paramValues", "lineKey", "silent", "date", "zone",
+    "paramValues", "lineKey", "silent", "formerName", "date", "zone",
 )  # fmt: skip
 
 
@@ -223,6 +225,7 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         param_values=tuple(sorted(run.param_values.items())) if run.param_values else (),
         line_key=run.line_key,
         is_silent=bool(run.silent),
+        former_name=run.former_name,
     )
 
 

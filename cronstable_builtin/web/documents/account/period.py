@@ -170,7 +170,7 @@ def _is_lost_by_edit(snapshot: HostSnapshot, history: JobHistory, at: int) -> bo
     until = history.get_version(at).in_force_until
     if snapshot.state is None or until == math.inf:
         return until < math.inf
-    own = [row.order for row in history.rows if row.key.job == history.job.name]
+    own = [row.order for row in history.rows if row.former_name is None]
     return until < min(own, default=math.inf) and len(own) < (snapshot.state.max_runs_per_job or math.inf)
 
 

@@ -13,11 +13,11 @@ import yaml
 
 from cronstable.api import Exclusion, NamedCalendar, Schedule, define_calendars
 from cronstable.config import load
+from cronstable.engine.state.rules.versions import apply_edit, describe_jobs
 from cronstable.model.definition import definitions, seal, sealing_key
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
 from cronstable.plugin.manager import load_plugins
-from cronstable_builtin.audit.rules.versions import apply_edit, describe_jobs
 from cronstable_builtin.remote.diff import CalendarChange, Difference, _list_unreported, compare
 from cronstable_builtin.remote.diff_moves import explain_move
 from cronstable_builtin.remote.source_locations import KeyLocator

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.engine.journal.capture import SAVED_CHARACTERS, StreamCapture
 from cronstable.engine.journal.recent_runs import OUTPUT_BYTES_IN_TOTAL, OUTPUT_BYTES_PER_JOB, RecentRuns
 from cronstable.engine.state.rules.records import WriteKind
 from cronstable.engine.state.write_queue import Write, WriteQueue
 from cronstable.model.events import RunFinished
+from cronstable.model.job_names import JobNames
 from cronstable.model.output import BYTES_PER_QUEUE, DISCARDED, measure_output, truncate_output
 from cronstable.model.redaction import Mask
 from cronstable.model.runs import Outcome, RunKey, RunRecord
@@ -22,7 +22,7 @@ from cronstable.system.event_bus import EventBus
 pytestmark = pytest.mark.anyio
 
 MEGABYTE = "x" * 1_000_000
-CURRENT = SimpleNamespace(node="a", jobs={}, lines=CrontabLines())
+CURRENT = SimpleNamespace(node="a", jobs={}, names=JobNames())
 LOG = logging.getLogger("test")
 
 

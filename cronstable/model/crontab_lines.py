@@ -1,4 +1,4 @@
-"""Tells which job a record belongs to, when an edit has given the lines of a crontab other names.
+"""Recognizes the lines of a crontab for ``JobNames``, after an edit has given them other names.
 
 Records are stored under a job's name, and a line's name is its number. So each line also has a *line key*, which
 identifies its command. Nothing is renamed in the store. A record goes to the line that best matches its key when it is
@@ -11,7 +11,6 @@ have two versions of the file, that line can run twice for one time.
 from __future__ import annotations
 
 import hashlib
-import os.path
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -27,9 +26,14 @@ KeyHistory: TypeAlias = tuple[tuple[float, str], ...]
 """The line keys that a name has had, oldest first, each with the wall time at which it was loaded."""
 
 
+def _get_place(job: Job) -> str:
+    """Return the job's ``FILE:LINE``, without the file's directory."""
+    return job.source.rpartition("/")[2]
+
+
 def _is_named_by_line(job: Job) -> bool:
     """Return True for a job whose name is ``FILE:LINE``."""
-    return job.options.from_crontab and job.name == os.path.basename(job.source)
+    return job.options.from_crontab and job.name == _get_place(job)
 
 
 def _hash(value: object, size: int) -> str:
@@ -47,7 +51,7 @@ def identify_lines(jobs: Iterable[Job]) -> dict[str, str]:
         if id(job.options) not in variables:
             public = [pair for pair in job.options.environment if not is_secret_variable(*pair)]
             variables[id(job.options)] = _hash(sorted(public), 2)
-        file = os.path.basename(job.source).rpartition(":")[0]
+        file = _get_place(job).rpartition(":")[0]
         hashes[job.name] = (_hash((file, job.command), 6), _hash(job.schedule.text, 3), variables[id(job.options)])
     counts = Counter(each[:length] for each in hashes.values() for length in (1, 2, 3))
     keys, seen = {}, Counter[tuple[str, str, str]]()
@@ -103,6 +107,10 @@ class CrontabLines:
             for length in (1, 2, 3, 4):
                 self._by_prefix.setdefault(tuple(key.split(".")[:length]), name)
         self.version, self._former_names = self.version + 1, None
+
+    def get_named_at(self, name: str) -> float | None:
+        """Return the wall time at which a loaded line got its name, or None for any other job."""
+        return self.history[name][-1][0] if name in self.keys else None
 
     def find_key(self, name: str, at: float) -> str | None:
         """Return the line key that a name had at a wall time. The first known key covers all earlier times."""

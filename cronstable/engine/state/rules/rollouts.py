@@ -8,9 +8,9 @@ from typing import Final
 
 from msgspec import Struct
 
+from cronstable.engine.state.rules.versions import JobVersion
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
-from cronstable_builtin.audit.rules.versions import JobVersion
 
 ROLLOUT_TIME: Final = 3600
 """The seconds that an edit may take to reach the leader."""

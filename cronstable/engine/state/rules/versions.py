@@ -20,9 +20,9 @@ from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.fingerprint import identify_schedule, read_schedule
 from cronstable.model.job import Job, JobOptions
+from cronstable.model.job_names import NameUse
 from cronstable.model.job_rules import JobRules
-from cronstable.model.policies import ClusterPolicy
-from cronstable.model.runs import RunRecord
+from cronstable.model.policies import ClusterPolicy, OnMissed
 
 KEPT_SECONDS: Final = 366 * 86_400
 MAX_FORMER_VERSIONS: Final = 20
@@ -84,6 +84,22 @@ class JobVersion(Struct, frozen=True, array_like=True, omit_defaults=True):
         schedule, names = found or (_NO_SCHEDULE, [])
         used = [each for each in calendars if each.name in names]
         return Job(self.job, "", schedule.with_calendars(used) if len(used) == len(names) else _NO_SCHEDULE, options)
+
+
+def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:
+    """Return the enabled jobs that have ``onMissed: run-all``, or have an ancestor with it."""
+    children: dict[str, list[str]] = {}
+    for child in rules.scopes:
+        for parent in rules.list_parents(child):
+            children.setdefault(parent, []).append(child)
+    found = [name for name, job in jobs.items() if job.options.on_missed is OnMissed.RUN_ALL]
+    seen = set(found)
+    for name in found:  # The list grows by each job's children.
+        for child in children.get(name, ()):
+            if child not in seen:
+                seen.add(child)
+                found.append(child)
+    return [name for name in found if name in jobs and jobs[name].options.enabled]
 
 
 def describe_jobs(
@@ -166,10 +182,12 @@ def find_renames(gone: Mapping[str, Hashable], added: Mapping[str, Hashable]) ->
     return {name: by_work[work] for name, work in gone.items() if work and work in by_work and counts[work] == 2}
 
 
-def list_renames(versions: Iterable[JobVersion], names: Container[str]) -> dict[str, str]:
-    """Return the configured job that last had each name that is now unused."""
-    owners = {each.stored_name: each.job for each in sorted(versions, key=lambda each: each.until or math.inf)}
-    return {former: job for former, job in owners.items() if former not in names and job in names}
+def list_name_uses(versions: Iterable[JobVersion]) -> Iterator[NameUse]:
+    """Yield the name that each former version had."""
+    for each in versions:
+        if each.until is not None:
+            name, line_key = each.line or (each.stored_name, None)
+            yield NameUse(each.job, name, each.until, line_key)
 
 
 def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
@@ -215,13 +233,11 @@ class VersionIndex:
     def __init__(self, versions: Iterable[JobVersion], now: float) -> None:
         self._present: dict[str, JobVersion] = {}
         self._former: dict[str, list[JobVersion]] = {}
-        self._by_stream: dict[str, list[JobVersion]] = {}
         for each in sorted(versions, key=lambda each: (each.until is None, each.until or 0)):
             if each.until is None:
                 self._present[each.job] = each
             elif each.until <= now:
                 self._former.setdefault(each.job, []).append(each)
-                self._by_stream.setdefault(each.stored_name, []).append(each)
 
     def get_start(self, job: str) -> EpochSeconds | None:
         """Return since when the job has had its present version."""
@@ -267,16 +283,3 @@ class VersionIndex:
     def list_removed(self, names: Container[str]) -> list[JobVersion]:
         """Return the last version of each job that is not among the configured ``names``."""
         return [versions[-1] for job, versions in sorted(self._former.items()) if job not in names]
-
-    def select_rows(self, job: str, stream: str, rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
-        """Return the rows of a stream that belong to ``job``. After a rename, a new job may have got the old name."""
-        versions = self._by_stream.get(stream, ())
-        last_owner = stream if stream in self._present or not versions else versions[-1].job
-        if last_owner == job and all(each.job == job for each in versions):
-            return rows
-
-        def find_owner(row: RunRecord) -> str:
-            at = row.key.nominal_time or row.finished_at
-            return next((each.job for each in versions if at <= (each.until or 0)), last_owner)
-
-        return [row for row in rows if find_owner(row) == job]

@@ -1,4 +1,4 @@
-"""Stores the versions of the jobs, and knows the jobs that an edit has removed."""
+"""Stores the versions of the jobs, and knows the jobs that an edit has renamed or removed."""
 
 from __future__ import annotations
 
@@ -14,27 +14,27 @@ from msgspec.structs import replace
 from cronstable.config.current import Current
 from cronstable.config.zones import find_zone
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.gate.gate import Gate
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
-from cronstable.engine.state.write_queue import Write
-from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decoding import decode_as
-from cronstable.model.job import Job
-from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
-from cronstable.system.wakeup import EventWakeup
-from cronstable_builtin.audit.rules.rollouts import Arrival, find_arrival, find_deadline, list_edited
-from cronstable_builtin.audit.rules.undone import list_counted
-from cronstable_builtin.audit.rules.versions import (
+from cronstable.engine.state.rules.rollouts import Arrival, find_arrival, find_deadline, list_edited
+from cronstable.engine.state.rules.versions import (
     JobVersion,
     StoredVersions,
     VersionIndex,
     apply_edit,
     describe_jobs,
     follow_lines,
-    list_renames,
+    list_counted,
+    list_name_uses,
 )
+from cronstable.engine.state.write_queue import Write
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decoding import decode_as
+from cronstable.model.job import Job
+from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
+from cronstable.system.wakeup import EventWakeup
 
 STREAM: Final = "roster/versions"
 RECORDS_KEPT: Final = 2
@@ -50,9 +50,9 @@ class JobVersions:
     """
 
     _current: Current
-    _gate: Gate
     _cluster: ClusterManager
     _state: StateClient
+    _line_records: LineRecords
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -60,7 +60,9 @@ class JobVersions:
         self.counted: Mapping[str, None] = {}
         """The jobs that need each occurrence, also removed ones."""
         self.watchers: list[Callable[[], None]] = []
-        """The functions to call when ``counted`` may have changed."""
+        """The functions to call when ``counted`` or the names of jobs may have changed."""
+        self._jobs: Mapping[str, Job] = {}  # During a reload, they lag behind ``Current.jobs``.
+        self._has_jobs = anyio.Event()
         self._stored = StoredVersions([])
         self._generation: int | None = None  # of the store that was read last
         self._writes: Sequence[Write | None] = ()
@@ -82,17 +84,19 @@ class JobVersions:
         """Follow a new configuration."""
         self._is_confirmed |= self._loaded_at is not None and self._is_leader()
         self._loaded_at = self._clock.now().wall
+        self._jobs = self._current.jobs
         self._count()
-        self._load_renames()
+        self._load_names()
+        self._has_jobs.set()
         self._woken.set()
 
-    def _load_renames(self) -> None:
-        """Tell the core of a reload's renames at once, because a new name may be due before the store answers."""
-        jobs, versions = self._gate.configured, self._indexed
+    def _load_names(self) -> None:
+        """Apply a reload's renames at once, because a new name may be due before the store answers."""
+        jobs, versions = self._jobs, self._indexed
         if any(each.until is None and each.job not in jobs for each in versions):
-            loaded = describe_jobs(jobs, self._current.config.rules, {}, self._current.lines.keys)
+            loaded = describe_jobs(jobs, self._current.config.rules, {}, self._current.names.lines.keys)
             versions = apply_edit(versions, loaded, jobs, int(self._clock.now().wall))
-        self._current.renames.load(list_renames(versions, jobs))
+        self._current.names.load_uses(list_name_uses(versions), jobs)
 
     def follow_leader(self) -> None:
         """Read the versions again, because another node may have led meanwhile."""
@@ -102,7 +106,7 @@ class JobVersions:
     def find_job(self, name: str) -> Job | None:
         """Return a configured job, or a stand-in for a removed one."""
         former = self.index.list_former(name)
-        return self._gate.configured.get(name) or (self.make_job(former[-1]) if former else None)
+        return self._jobs.get(name) or (self.make_job(former[-1]) if former else None)
 
     def correct_start(self, job: Job, own: EpochSeconds) -> EpochSeconds:
         """Return since when the cluster has had the job's schedule. ``own`` is the time that this node would name."""
@@ -133,35 +137,39 @@ class JobVersions:
 
     async def wait_current(self) -> None:
         """Wait until ``index`` has the last edit."""
-        if self._indexed_jobs is not self._gate.configured or (self._state.is_open and not self.is_read):
+        if self._indexed_jobs is not self._jobs or (self._state.is_open and not self.is_read):
             await self.refresh()
 
     async def refresh(self) -> bool:
         """Bring ``index`` and the store up to date. Return False if the store must be tried again."""
+        await self._has_jobs.wait()
         async with self._lock:
             self._deadline, is_known = None, await self._read()
-            if self._indexed_jobs is self._gate.configured and self._indexed == self._stored.versions:
+            if self._indexed_jobs is self._jobs and self._indexed == self._stored.versions:
                 return is_known
-            jobs, now = self._gate.configured, self._clock.now().wall
+            jobs, now = self._jobs, self._clock.now().wall
             kept = 0 if (policy := self._state.policy) is None else policy.max_runs_per_job or MAX_HISTORY_ROWS
             limits = dict.fromkeys(self.counted, kept)
-            loaded = describe_jobs(jobs, self._current.config.rules, limits, self._current.lines.keys)
+            loaded = describe_jobs(jobs, self._current.config.rules, limits, self._current.names.lines.keys)
             # The occurrence of this second may belong to the new version already.
             versions = self._apply(loaded, int(now) - 1)
             record = self._choose_record(loaded, versions, now) if is_known else None
             self._indexed, self._indexed_jobs = versions if record is None else record.versions, jobs
             self.index = VersionIndex(self._indexed, now + MAX_SKEW)
-            before = self.counted, self._current.renames.by_former
-            self._current.renames.load(list_renames(self._indexed, jobs))
+            has_renames = self._current.names.load_uses(list_name_uses(self._indexed), jobs)
             is_done = is_known and (record is None or self._write(record))
+        counted = self.counted
         self._count()
-        for watcher in self.watchers if (self.counted, self._current.renames.by_former) != before else ():
-            watcher()
+        if has_renames or self.counted != counted:
+            for watcher in self.watchers:
+                watcher()
         return is_done
 
     def _apply(self, loaded: Mapping[str, JobVersion], at: EpochSeconds) -> list[JobVersion]:
-        jobs = self._gate.configured
-        return apply_edit([*follow_lines(self._stored.versions, self._current.lines.find_job, jobs)], loaded, jobs, at)
+        jobs = self._jobs
+        return apply_edit(
+            [*follow_lines(self._stored.versions, self._current.names.lines.find_job, jobs)], loaded, jobs, at
+        )
 
     def _choose_record(
         self, loaded: Mapping[str, JobVersion], versions: Sequence[JobVersion], now: float
@@ -179,7 +187,7 @@ class JobVersions:
         if not arrival.is_edit:
             return None
         since = int(max(arrival.at, stored.at))
-        if now <= (deadline := find_deadline([*filter(None, map(self._gate.configured.get, edited))], since)):
+        if now <= (deadline := find_deadline([*filter(None, map(self._jobs.get, edited))], since)):
             self._deadline = deadline + 1
             return None
         return StoredVersions(self._apply(loaded, since - 1), now, arrival.at)
@@ -196,7 +204,7 @@ class JobVersions:
         return arrival
 
     def _count(self) -> None:
-        jobs = self._gate.configured
+        jobs = self._jobs
         removed = (each.job for each in self.index.list_removed(jobs) if each.needs_each)
         self.counted = dict.fromkeys([*list_counted(jobs, self._current.config.rules), *removed])
 
@@ -225,6 +233,8 @@ class JobVersions:
         generation, is_writing = self._state.generation, any(each and not each.over.is_set() for each in self._writes)
         if not self._state.configured or (self._generation == generation and (is_writing or not self._is_common)):
             return True
+        if not await self._line_records.restore(generation):
+            return False
         if self._is_common and self._generation != generation:
             if (own := await self._state.newest(self._own_stream, gaps=True)) is None:
                 return False
@@ -248,7 +258,7 @@ class JobVersions:
         if (streams := await self._state.streams("runs/")) is None:
             return None
         names = (stream.removeprefix("runs/") for stream in streams)
-        return [JobVersion(name) for name in names if name not in self._gate.configured and not name.startswith("~")]
+        return [JobVersion(name) for name in names if name not in self._jobs and not name.startswith("~")]
 
     def _write(self, record: StoredVersions) -> bool:
         if record.versions == self._stored.versions:

@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.cli.main import run
-from cronstable.config.crontabs.lines import KEYS_PER_NAME, CrontabLines, identify_lines
+from cronstable.model.crontab_lines import KEYS_PER_NAME, CrontabLines, identify_lines
 
 
 @pytest.fixture

@@ -8,16 +8,18 @@ from msgspec import convert, to_builtins
 from cronstable.api import Outcome, RunKey, RunRecord
 from cronstable.config.zones import find_zone
 from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, decode, encode
-from cronstable.model.admission import AppliedRule, RuleScope
-from cronstable.model.job_rules import JobRules
-from cronstable_builtin.audit.rules.versions import (
+from cronstable.engine.state.rules.versions import (
     KEPT_SECONDS,
     MAX_FORMER_VERSIONS,
     StoredVersions,
     VersionIndex,
     apply_edit,
     describe_jobs,
+    list_name_uses,
 )
+from cronstable.model.admission import AppliedRule, RuleScope
+from cronstable.model.job_names import JobNames
+from cronstable.model.job_rules import JobRules
 from tests.daemons import make_job
 
 
@@ -66,9 +68,11 @@ def test_only_an_edit_that_changes_the_account_begins_a_version():
 
 
 def test_a_new_job_with_a_former_name_does_not_get_the_rows_of_the_renamed_one():
-    index = VersionIndex(load(load(load([], 10, "a x"), 20, "b x"), 30, "b x", "a y"), 30)
+    names = JobNames()
+    names.load_uses(list_name_uses(load(load(load([], 10, "a x"), 20, "b x"), 30, "b x", "a y")), {"a", "b"})
     old, new = (RunRecord(RunKey(str(at), "a", at), Outcome.FAILURE, 1, at, at, 0) for at in (15, 35))
-    assert [index.select_rows(job, "a", [old, new]) for job in "ab"] == [[new], [old]]
+    assert names.select("a", "a", [old, new]) == [new]
+    assert [(row.key, row.former_name) for row in names.select("b", "a", [old, new])] == [(RunKey("15", "b", 15), "a")]
 
 
 @pytest.mark.parametrize(
