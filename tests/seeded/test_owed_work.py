@@ -320,9 +320,8 @@ class Mornings:
 
     async def edit(self):
         """Rename a job, or move all jobs to a zone in which the nights keep their date."""
-        tasks = [*filter(self.keeps_state_in_rename, self.tasks)]
-        if tasks and self.rng.random() < 0.6:
-            task = self.rng.choice(tasks)
+        if self.rng.random() < 0.6:
+            task = self.rng.choice(self.tasks)
             self.names[task] += "x"
             self.renamed_at[task] = self.fleet.clock.now().wall
         else:
@@ -332,10 +331,6 @@ class Mornings:
         for node in self.nodes:
             await node.reload()
         await anyio.sleep(35)
-
-    def keeps_state_in_rename(self, task):
-        """A rename ends a hold, and makes a tolerated failure count at once."""
-        return not (self.ledger.list_streak(task) and (task.holds or task.after_failures > 1))
 
     async def rerun_old_night(self):
         """Rerun the oldest of a job's failures in a row. The newer ones still count."""
