@@ -91,9 +91,9 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     wait_until(lambda: "found" in shell.run(grep), 60, "a log file")
     assert reader.follow("Pause a job", on=follower).count("confirmed by the leader") == 2
     reader.follow("Rename a job", on=follower)
-    runs = json.loads((tmp_path / "export-history.json").read_text())["runs"]
-    assert [(run["node"], run["outcome"]) for run in runs] == [(leader, "success")] * 3 + [(leader, "failure")] * 3
     roll_out("export-orders", "now exporting")
+    runs = json.loads(shell.run("cronstable runs export-orders --json"))["runs"]
+    assert [(run["node"], run["outcome"]) for run in runs] == [(leader, "success")] * 3 + [(leader, "failure")] * 3
     assert "drained node-a, which is idle" in reader.follow("Drain a node")
 
     reader.install("node-d")

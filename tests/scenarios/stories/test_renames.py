@@ -129,3 +129,13 @@ async def test_garbage_collection_keeps_the_rows_of_a_former_name():
         node = await site.restart(site.running_nodes[0])
         await anyio.sleep(5)
         assert "held by onlyIfLastSucceeded" in (await type_in(node, "status")).text
+
+
+@pytest.mark.parametrize(("command", "warns"), [("post-entries", False), ("post-entries --eu", True)])
+@virtual
+async def test_diff_names_a_hold_that_an_edit_ends(tmp_path, command, warns):
+    async with OneMachine(make_ledger("old")).running() as site:
+        await start_failing(site)
+        (tmp_path / "new.yaml").write_text(json.dumps({"jobs": [{**make_ledger("new"), "command": command}]}))
+        said = (await type_in(site.running_nodes[0], f"diff {tmp_path}/new.yaml")).text
+        assert ("old: onlyIfLastSucceeded holds it" in said, "hides its history" in said) == (warns, warns)
