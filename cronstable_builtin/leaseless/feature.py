@@ -40,7 +40,6 @@ class LeaselessFeature:
             clock=core.clock,
         )
         self._rollout_starts = RolloutStarts(
-            current=core.current,
             rollout=self._rollout,
             cluster=core.cluster_manager,
             gate=core.gate,

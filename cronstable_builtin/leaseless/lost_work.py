@@ -161,7 +161,7 @@ class LostWork:
 
     def _find_owned(self, name: str) -> Job | None:
         """Return the job if this node reports its losses, or else None. For an ``EveryNode`` job, the leader does."""
-        if (job := self._open.find_present(name)) is None:
+        if (job := self._gate.find_job(name)) is None:
             return None
         led = (
             replace(job, options=replace(job.options, cluster_policy=ClusterPolicy.LEADER))

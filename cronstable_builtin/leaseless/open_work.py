@@ -106,10 +106,6 @@ class OpenWorkList(RunObserver):
         job = self._jobs.get(name)
         return job if job is not None and name in self._due and self._scopes.is_elected(job) else None
 
-    def find_present(self, name: str) -> Job | None:
-        """Return the job for which the runs of ``name`` count. It may have been renamed."""
-        return self._jobs.get(self._current.names.get_present(name))
-
     def _counts_after(self, name: str) -> EpochSeconds:
         """Return since when the cluster has had the job. Earlier occurrences were due only on a minority."""
         index = bisect_left(self._agreed_at, self._due.get_loaded_at(name))
@@ -202,7 +198,7 @@ class OpenWorkList(RunObserver):
     def _is_over(self, orphan: OrphanedRun, rows: Sequence[RunRecord], running: Sequence[RunKey]) -> bool:
         """Return True if an orphan needs no report: its daemon has spoken since, or its result or retry is known."""
         key, update = orphan.key, self._replica.get_last_update(orphan.node)
-        if (self._jobs.get(key.job) if orphan.has_failed else self.find_present(key.job)) is None:
+        if (self._jobs.get(key.job) if orphan.has_failed else self._gate.find_job(key.job)) is None:
             return True
         # A later update no longer lists the work, or makes it an orphan of its own when its daemon falls silent.
         is_outdated = update is not None and update.sender.instance == orphan.instance and update.at > orphan.seen_at
@@ -216,7 +212,9 @@ class OpenWorkList(RunObserver):
 
     def describe(self, name: str, until: EpochSeconds, found_by: float) -> OpenWork | None:
         """Return the job's open times up to ``until``, and its orphans from before the boot time ``found_by``."""
-        if (job := self.find_present(name)) is None or not (job.name in self._open or name in self._departures.orphans):
+        if (job := self._gate.find_job(name)) is None or not (
+            job.name in self._open or name in self._departures.orphans
+        ):
             return None
         times = subtract(intersect(self._open.get(job.name, ()), [TimeRange(0, until)]), self.list_held(job.name))
         found = self._departures.orphans.get(name, {}).items()
@@ -248,7 +246,7 @@ class OpenWorkList(RunObserver):
         return self.tell(question, is_own=False)
 
     def _add(self, work: OpenWork) -> None:
-        if (job := self.find_present(work.job)) is not None and self._cluster.has_peers:
+        if (job := self._gate.find_job(work.job)) is not None and self._cluster.has_peers:
             times = work.times if work.schedule == identify_schedule(job) else keep_single_times(work.times)
             self._set_open(job.name, add_times(self._open.get(job.name, ()), times))
             for orphan in work.orphans:
@@ -262,7 +260,7 @@ class OpenWorkList(RunObserver):
         """
         jobs: dict[str, JobFates] = {}
         for work in question.work:
-            job = self.find_present(work.job)
+            job = self._gate.find_job(work.job)
             # This node may have the same orphan from a later update of its daemon.
             left = {(each.key, each.has_failed) for each in self._departures.orphans.get(work.job, ())}
             held = self.list_held(work.job)

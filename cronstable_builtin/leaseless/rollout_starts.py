@@ -14,7 +14,6 @@ import anyio.lowlevel
 import msgspec
 from attrs import define
 
-from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.occurrences.due import DueQueue
@@ -56,7 +55,6 @@ class _AskedRound(msgspec.Struct, frozen=True):
 class RolloutStarts:
     """Tries the open occurrences again until they are decided or their wait is over."""
 
-    _current: Current
     _rollout: Rollout
     _cluster: ClusterManager
     _gate: Gate
@@ -182,7 +180,7 @@ class RolloutStarts:
         return cache(lambda at: is_accounted_for(at, answers, view.cluster_size))
 
     def _get_job(self, each: OpenOccurrence) -> Job:
-        return self._gate.jobs.get(self._current.names.get_present(each.job.name), each.job)
+        return self._gate.find_job(each.job.name) or each.job
 
     def _is_own(self, each: OpenOccurrence, at: int) -> bool:
         """Return True if this node has owned the occurrence since it was due. It then needs no answer from anyone."""

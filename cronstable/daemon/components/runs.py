@@ -254,7 +254,6 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
         log=parts.log,
     )
     parts.listed_runs = ListedRuns(
-        current=parts.current,
         manual_runs=parts.manual_runs,
         durable_runs=parts.durable_runs,
         launcher=parts.launcher,

@@ -157,6 +157,10 @@ class Gate:
 
     # -- jobs ---------------------------------------------------------------------------------------------------------
 
+    def find_job(self, name: str) -> Job | None:
+        """Act like ``Current.find_job``, for the jobs that may start."""
+        return self.jobs.get(self._current.names.get_present(name))
+
     def find_hold(self, job: Job) -> RunRecord | None:
         """Return the run because of which ``onlyIfLastSucceeded`` skips the job."""
         return judge_job(self.list_rows(job), holds=True).held if job.options.only_if_last_succeeded else None

@@ -8,7 +8,6 @@ from typing import Final
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.run_claims import RunClaims
@@ -44,7 +43,6 @@ class ListedRuns(RunObserver):
     This is a ``Registry``. That protocol documents the methods which have no docstring here.
     """
 
-    _current: Current
     _durable_runs: DurableRuns
     _manual_runs: ManualRuns
     _launcher: Launcher
@@ -89,7 +87,7 @@ class ListedRuns(RunObserver):
                 await self._check_still_own(own)
         done: dict[str, bool] = {}
         for run in orphans:
-            job, run_id = self._gate.jobs.get(self._current.names.get_present(run.key.job)), run.key.run_id
+            job, run_id = self._gate.find_job(run.key.job), run.key.run_id
             if job is None or run.process is not None or not self._runners.is_durable(job):
                 continue
             if run is newest[run_id]:

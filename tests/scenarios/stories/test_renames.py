@@ -134,8 +134,9 @@ async def test_garbage_collection_keeps_the_rows_of_a_former_name():
 @pytest.mark.parametrize(("command", "warns"), [("post-entries", False), ("post-entries --eu", True)])
 @virtual
 async def test_diff_names_a_hold_that_an_edit_ends(tmp_path, command, warns):
-    async with OneMachine(make_ledger("old")).running() as site:
+    old = {**make_ledger("old"), "workingDirectory": "/"}  # The fleet would add this key only for the daemon.
+    async with OneMachine(old).running() as site:
         await start_failing(site)
-        (tmp_path / "new.yaml").write_text(json.dumps({"jobs": [{**make_ledger("new"), "command": command}]}))
+        (tmp_path / "new.yaml").write_text(json.dumps({"jobs": [{**old, "name": "new", "command": command}]}))
         said = (await type_in(site.running_nodes[0], f"diff {tmp_path}/new.yaml")).text
         assert ("old: onlyIfLastSucceeded holds it" in said, "hides its history" in said) == (warns, warns)
