@@ -111,14 +111,11 @@ class JobNames:
         return [*dict.fromkeys((job, *self._former.get(job, ()), *self.lines.list_former_names(job), *removed))]
 
     def owns(self, job: str, name: str, at: float) -> bool:
-        """Return True if the job may show the output that was stored under ``name`` at a wall time.
-
-        Output has no line key, and the nodes get an edit at different times. So a job keeps all that has its name.
-        """
-        if name == job:
-            return True
+        """Return True if the output that was stored under ``name`` at a wall time belongs to the job."""
         if name in self._uses:
-            return self._find_user(name, at) == job
+            return self._find_user(name, at) == self.get_present(job)
+        if name == job:
+            return True  # Output has no line key, and another node may have given the line this name earlier.
         key = self.lines.find_key(name, at)
         return self.lines.find_job(name, key) == job or self._is_removed_line(job, name, key)
 
@@ -147,6 +144,8 @@ class JobNames:
         return groups
 
     def _find_owner(self, row: RunRecord) -> str:
+        if row.key.job in self.in_use and row.key.job not in self._uses:
+            return row.key.job  # No other job has had this name.
         name = row.former_name or row.key.job
         if name in self._uses:
             return self._find_user(name, _find_time(row))

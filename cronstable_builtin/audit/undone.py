@@ -60,12 +60,11 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         self.unread: set[str] = set()
         """The watched jobs whose whole history has not been read yet."""
         self.counted_until: Mapping[str, float] = {}
-        """When each job that was once counted was disabled or lost ``run-all``. It is watched for the times before."""
+        """As in ``JobVersions``. Each of these jobs is watched for the times before."""
         self.incomplete: dict[str, float] = {}
         """The boot time of each job's last read, if a store or a peer did not answer."""
         self.rechecks = RecheckPlan()
         self._overdue: set[str] = set()  # the jobs that are being read because they lack a row
-        self._index: object = None  # the versions from which ``counted_until`` was taken
         self.requested = EventWakeup()
         self._blocking: set[str] = set()  # the ancestors that a counted job requires
         self._with_undone: set[str] = set()  # the jobs that have or may have an undone occurrence
@@ -86,7 +85,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         children = filter(self._has_required_parent, rules.scopes)
         others = [job.name for job in filter(None, map(jobs.get, children)) if job.options.enabled]
         before = {name: self.get_owed_until(name) for name in self.watched}
-        self.counted, self.counted_until = counted, self._find_formerly_counted()
+        self.counted, self.counted_until = counted, self._versions.counted_until
         self.watched = dict.fromkeys([*counted, *self.counted_until, *others])
         self.blockable = set(others) - counted.keys()
         kept = {name for name in self.watched if before.get(name) == self.get_owed_until(name)}
@@ -104,23 +103,6 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def _has_required_parent(self, job: str) -> bool:
         return any(scope.required for scope in self._current.config.rules.scopes.get(job, ()))
-
-    def _find_formerly_counted(self) -> dict[str, float]:
-        index = self._index = self._versions.index
-        removed = (each.job for each in index.list_removed(self._current.jobs))
-        found: dict[str, float] = {}
-        for name in (*self._current.jobs, *removed):
-            for version in index.list_former(name):
-                if version.needs_each and name not in self.counted:
-                    found[name] = version.until or 0
-        return found
-
-    def follow_versions(self) -> None:
-        """Watch the jobs that were once counted. Their former versions are known only some time after a load."""
-        if self._index is not self._versions.index and self._find_formerly_counted() != self.counted_until:
-            self.load()
-            for name in sorted(self.unread):
-                self.request(name, 0)
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -167,7 +149,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         return job in self._with_undone
 
     def list_kept_names(self) -> list[str]:
-        return list(self._with_undone)
+        return [*self._with_undone, *self.unread, *self._found]
 
     def list_for_alert(self, job: str) -> tuple[Series, ...]:
         found = list(self.list_own(job)) if job in self.counted else []
@@ -301,7 +283,6 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def _request_rechecks(self) -> None:
         """Request the reads that only a reader of the list needs."""
-        self.follow_versions()
         now = self._clock.now()
         for name in self.rechecks.list_due(int(now.wall)):
             if name not in self.incomplete and name not in self._overdue:

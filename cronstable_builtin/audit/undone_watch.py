@@ -67,7 +67,6 @@ class UndoneWatch:
 
         A periodic read finds a row whose update this node has missed.
         """
-        self._undone.follow_versions()
         while True:
             self._planned.clear()
             now = self._clock.now()

@@ -179,7 +179,7 @@ def _list_moved(difference: Difference) -> list[str]:
 
 def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]:
     """Yield a warning for each job with work that is not done, if the edit removes or moves the job."""
-    if not (names := {*difference.successors.ended, *difference.successors.renamed, *_list_moved(difference)}):
+    if not (names := {*difference.successors.ended, *difference.successors.doubtful, *_list_moved(difference)}):
         return
     query: Query = [("job", name) for name in sorted(names)] if len(names) <= MAX_NAMES_ASKED else []
     account, counts = fetch_period(node, AuditJson, "/audit", [*query, ("since", AUDITED_SECONDS)]), Counter[str]()

@@ -46,6 +46,7 @@ from cronstable.model.decision import ROLLED_BACK, STUCK, Reason
 from cronstable.model.health import judge_incident
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job, get_alert_policy
+from cronstable.model.job_names import Moves
 from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, select_deciding
 from cronstable.model.output import shorten_output
 from cronstable.model.policies import AlertPolicy
@@ -109,6 +110,7 @@ class Alerts(RunObserver):
         self.open: dict[str, Mapping[str | None, Sequence[Series]]] = {}
         """This node's part of ``HostSnapshot.alerts``."""
         self._listed: dict[str, _Place] = {}  # by incident: its keys in ``open``
+        self._current.names.watchers.append(self._review_names)
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
@@ -358,8 +360,11 @@ class Alerts(RunObserver):
         return send_if_due(incident, policy, self._now()) if runs_here else incident
 
     def _submit(self, name: str, change: Change, record: RunRecord | None = None, job: Job | None = None) -> None:
+        async def change_own(incident: Incident | None) -> Incident | None:
+            return await change(None if incident is None or self._is_of_other_job(incident) else incident)
+
         async def update() -> None:
-            before, after = await self._incidents.update(name, change)
+            before, after = await self._incidents.update(name, change_own)
             self._update_open(name, after)
             if after is not None and after.messages and (before is None or before.transmission != after.transmission):
                 # A reload may have removed the job while it ran.
@@ -368,6 +373,16 @@ class Alerts(RunObserver):
         # A later row of missed runs must not overtake this update.
         self._missed.pop(name, None)
         self._queue.submit(name, update)
+
+    def _is_of_other_job(self, incident: Incident) -> bool:
+        """Return True if the incident's job was renamed, and another job has its name now."""
+        row = decode_run(incident.job, incident.run)
+        return row is not None and not self._current.names.select(incident.job, incident.job, [row])
+
+    def _review_names(self, moves: Moves) -> None:
+        for name, incident in self._incidents.known.items():
+            if incident.job in moves:
+                self._submit(name, _if_present(lambda incident: incident))
 
     def _update_open(self, name: str, incident: Incident | None) -> None:
         """Keep ``open`` in step with an incident. Snapshots share its values, so those are replaced."""

@@ -59,8 +59,10 @@ class JobVersions:
         self.index = VersionIndex((), 0)
         self.counted: Mapping[str, None] = {}
         """The jobs that need each occurrence, also removed ones."""
+        self.counted_until: Mapping[str, EpochSeconds] = {}
+        """When each other job that was once counted was disabled or lost ``run-all``."""
         self.watchers: list[Callable[[], None]] = []
-        """The functions to call when ``counted`` or the names of jobs may have changed."""
+        """The functions to call when those two or the names of jobs may have changed."""
         self._jobs: Mapping[str, Job] = {}  # During a reload, they lag behind ``Current.jobs``.
         self._has_jobs = anyio.Event()
         self._stored = StoredVersions([])
@@ -93,7 +95,8 @@ class JobVersions:
     def _load_names(self) -> None:
         """Apply a reload's renames at once, because a new name may be due before the store answers."""
         jobs, versions = self._jobs, self._indexed
-        if any(each.until is None and each.job not in jobs for each in versions):
+        is_name_gone = any(each.until is None and each.job not in jobs for each in versions)
+        if is_name_gone or any(each.former_name in jobs for each in versions):
             loaded = describe_jobs(jobs, self._current.config.rules, {}, self._current.names.lines.keys)
             versions = apply_edit(versions, loaded, jobs, int(self._clock.now().wall))
         self._current.names.load_uses(list_name_uses(versions), jobs)
@@ -158,9 +161,9 @@ class JobVersions:
             self.index = VersionIndex(self._indexed, now + MAX_SKEW)
             has_renames = self._current.names.load_uses(list_name_uses(self._indexed), jobs)
             is_done = is_known and (record is None or self._write(record))
-        counted = self.counted
+        before = self.counted, self.counted_until
         self._count()
-        if has_renames or self.counted != counted:
+        if has_renames or (self.counted, self.counted_until) != before:
             for watcher in self.watchers:
                 watcher()
         return is_done
@@ -207,6 +210,7 @@ class JobVersions:
         jobs = self._jobs
         removed = (each.job for each in self.index.list_removed(jobs) if each.needs_each)
         self.counted = dict.fromkeys([*list_counted(jobs, self._current.config.rules), *removed])
+        self.counted_until = {job: at for job, at in self.index.find_last_needs().items() if job not in self.counted}
 
     @property
     def _is_common(self) -> bool:

@@ -106,6 +106,18 @@ async def test_a_success_keeps_its_log_through_a_rename_and_a_restart(source, pl
             assert (await nodes["b"].search("well"))[0] == [(row.key.run_id, 1)]
 
 
+@virtual
+async def test_another_job_that_gets_a_former_name_does_not_show_its_logs():
+    async with Cluster(state="local", archiveOutput=True).running() as fleet:
+        node = await fleet.start(wait=1)
+        await node.start(wait=10)
+        (job,) = fleet.jobs
+        await node.reload(job | {"name": "new"})
+        await anyio.sleep(10)
+        await node.reload(*fleet.jobs, job | {"command": "other"})
+        assert ((await node.stream())[0], (await node.search("ERROR"))[0]) == ([], [])
+
+
 @pytest.mark.parametrize("place", ["shared", "own"])
 @virtual
 async def test_a_log_is_found_after_its_row_is_gone(place):

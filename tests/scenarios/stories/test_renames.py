@@ -5,8 +5,8 @@ import json
 import anyio
 import pytest
 
-from tests.daemons import DUE, pass_hours, virtual
-from tests.scenarios.audit.cluster import expect
+from tests.daemons import DUE, REPORT, pass_hours, virtual
+from tests.scenarios.audit.cluster import expect, list_alerts
 from tests.setups import SETUPS, GossipCluster, Guide, OneMachine
 from tests.terminal import type_in
 
@@ -140,3 +140,48 @@ async def test_diff_names_a_hold_that_an_edit_ends(tmp_path, command, warns):
         (tmp_path / "new.yaml").write_text(json.dumps({"jobs": [{**old, "name": "new", "command": command}]}))
         said = (await type_in(site.running_nodes[0], f"diff {tmp_path}/new.yaml")).text
         assert ("old: onlyIfLastSucceeded holds it" in said, "hides its history" in said) == (warns, warns)
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
+@virtual
+async def test_another_job_that_gets_the_old_name_does_not_get_the_alert(setup):
+    old = {"name": "ledger", "command": "post-entries", "schedule": "0 8 * * *", "alert": REPORT}
+    async with setup(old).running() as site:
+        await start_failing(site)
+        await roll_out(site, {**old, "name": "ledger-eu"})
+        await roll_out(site, *site.jobs, {**old, "command": "other", "schedule": "3 8 * * *"})
+        for second in (80, 170, 190):
+            await site.wait_until(second)
+            await expect(site.running_nodes[0], 1)
+        assert (len(site.starts), len(list_alerts(site, "ledger"))) == (2, 1)
+
+
+@virtual
+async def test_a_night_from_the_middle_of_a_rollout_stays_with_its_job_when_the_name_is_reused():
+    old = {"name": "ledger", "command": "post-entries", "schedule": "0 8 * * *", "onMissed": "run-all"}
+    async with GossipCluster(old).running() as site:
+        site.script = fail_first_time
+        *_, early = await site.start_all()
+        await site.wait_until(-10)
+        await early.reload({**old, "name": "ledger-eu"})
+        await site.wait_until(20)
+        await roll_out(site, *site.jobs)
+        await roll_out(site, *site.jobs, {**old, "command": "other"})
+        await site.wait_until(150)
+        for node in site.running_nodes:
+            assert "ledger-eu" in (await expect(node, 1)).commands[0]
+            assert (await list_outcomes(node, "ledger"), await list_outcomes(node, "ledger-eu")) == ([], ["failure"])
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
+@virtual
+async def test_a_failed_night_stays_listed_when_its_job_is_disabled_and_then_removed(setup):
+    job = {"name": "ledger", "command": "post-entries", "schedule": "0 8 * * *", "onMissed": "run-all"}
+    other = {"name": "other", "command": "true", "schedule": "@manual"}
+    async with setup(job, other).running() as site:
+        await start_failing(site)
+        for jobs in ([{**job, "enabled": False}, other], [other], [job, other]):
+            await roll_out(site, *jobs)
+            for node in site.running_nodes:
+                assert "\n1 to repair" in (await type_in(node, "status")).text
+                assert (await type_in(node, "audit --to-repair")).text.endswith("\n1 to repair\n")

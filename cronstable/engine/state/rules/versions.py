@@ -8,6 +8,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, tzinfo
+from itertools import chain
 from types import MappingProxyType
 from typing import Final
 
@@ -182,12 +183,20 @@ def find_renames(gone: Mapping[str, Hashable], added: Mapping[str, Hashable]) ->
     return {name: by_work[work] for name, work in gone.items() if work and work in by_work and counts[work] == 2}
 
 
-def list_name_uses(versions: Iterable[JobVersion]) -> Iterator[NameUse]:
-    """Yield the name that each former version had."""
+def list_name_uses(versions: Sequence[JobVersion]) -> Iterator[NameUse]:
+    """Yield the name that each former version had.
+
+    Each edit reaches the nodes at different times. So a name passes to its next job halfway between the two edits.
+    """
+    starts: dict[str, list[EpochSeconds]] = {each.former_name: [] for each in versions if each.former_name}
+    for each in versions:
+        if each.stored_name in starts:
+            starts[each.stored_name].append(each.since)
     for each in versions:
         if each.until is not None:
             name, line_key = each.line or (each.stored_name, None)
-            yield NameUse(each.job, name, each.until, line_key)
+            reused_at = min((at for at in starts.get(name, ()) if at >= each.until), default=each.until)
+            yield NameUse(each.job, name, (each.until + reused_at) // 2, line_key)
 
 
 def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
@@ -279,6 +288,11 @@ class VersionIndex:
             if each.since < at <= (each.until or math.inf):
                 return each
         return None
+
+    def find_last_needs(self) -> dict[str, EpochSeconds]:
+        """Return the end of each job's last former version that needed each occurrence."""
+        former = chain.from_iterable(self._former.values())
+        return {each.job: each.until or 0 for each in former if each.needs_each}
 
     def list_removed(self, names: Container[str]) -> list[JobVersion]:
         """Return the last version of each job that is not among the configured ``names``."""
