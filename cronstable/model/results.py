@@ -54,6 +54,22 @@ def select_rows(
     return [*filter(matches, timed)]
 
 
+def select_period(rows: Sequence[RunRecord], since: EpochSeconds, until: EpochSeconds | None) -> Sequence[RunRecord]:
+    """Return each row for a time from ``since`` to ``until``, however late it was written. With None, return all.
+
+    The rows for the newest earlier time are included. They show that the job did not begin with the period.
+    """
+    if until is None:
+        return rows
+    begun: list[tuple[EpochSeconds, RunRecord]] = []
+    for row in rows:
+        first = row.key.nominal_time
+        if first is not None and first <= until:
+            begun.append((row.skipped_until or first, row))
+    previous = max((last for last, _ in begun if last < since), default=since)
+    return [row for last, row in begun if last >= previous]
+
+
 def _is_result_for(row: RunRecord, at: EpochSeconds) -> bool:
     first = row.key.nominal_time
     if first is None or not first <= at <= _get_last(row):

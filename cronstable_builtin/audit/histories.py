@@ -30,7 +30,7 @@ from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.model.policies import ConcurrencyPolicy, OnMissed
-from cronstable.model.results import is_done
+from cronstable.model.results import is_done, select_period
 from cronstable.model.runs import RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange
 from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
@@ -55,6 +55,7 @@ class _Reading(Struct):
     ``version`` is that of the run table when the pass began.
     """
 
+    request: AskHistory
     version: int
     members: Mapping[str, Member]
     found: dict[str, dict[str, ReachedRows]]
@@ -110,15 +111,24 @@ class ClusterHistories:
         *,
         only_unsettled: bool = False,
         peer_timeout: Seconds | None = None,
+        until: EpochSeconds | None = None,
     ) -> list[JobHistory]:
-        """A peer that takes longer than ``peer_timeout`` counts as one that cannot be asked."""
+        """A peer that takes longer than ``peer_timeout`` counts as one that cannot be asked.
+
+        With ``until``, the histories can only judge the times from ``since`` to ``until``.
+        """
         await self._versions.wait_current()
         jobs = self._select_unsettled(jobs) if only_unsettled else jobs
         links: list[_Link] = []
-        wanted = await self._read_jobs(jobs, AskHistory((), since, limit), peer_timeout, links)
+        wanted = await self._read_jobs(jobs, AskHistory((), since, limit, until=until), peer_timeout, links)
         if limit >= MAX_HISTORY_ROWS:
-            await self._add_ancestors(links, since, peer_timeout)
+            await self._add_ancestors(links, since, until, peer_timeout)
         return wanted
+
+    def is_per_node(self, name: str) -> bool:
+        """Return True if the job has a history for each node."""
+        job = self._versions.find_job(name)
+        return job is not None and self._is_per_node(job, self._runs.list_members())
 
     def _select_unsettled(self, names: Sequence[str]) -> list[str]:
         may_forget = not self._state.is_lasting or self._runs.get_coverage().source == "peers"
@@ -133,7 +143,9 @@ class ClusterHistories:
 
         return [job.name for job in filter(None, map(self._versions.find_job, names)) if is_unsettled(job)]
 
-    async def _add_ancestors(self, links: list[_Link], since: EpochSeconds, peer_timeout: Seconds | None) -> None:
+    async def _add_ancestors(
+        self, links: list[_Link], since: EpochSeconds, until: EpochSeconds | None, peer_timeout: Seconds | None
+    ) -> None:
         """Fill the lists of parents that a skip or an edit calls for, one generation at a time."""
         read: dict[str, list[JobHistory]] = {}
         reach: dict[str, EpochSeconds] = {}
@@ -143,7 +155,7 @@ class ClusterHistories:
                 for parent in filter(None, map(self._versions.find_job, link.names)):
                     if (start := self._find_reach(parent, first)) < reach.get(parent.name, math.inf):
                         reach[parent.name] = missing[parent.name] = start
-            request = AskHistory((), min(missing.values(), default=0), MAX_HISTORY_ROWS)
+            request = AskHistory((), min(missing.values(), default=0), MAX_HISTORY_ROWS, until=until)
             found = await self._read_jobs(list(missing), request, peer_timeout, links)
             for name in missing:
                 read[name] = [each for each in found if each.job.name == name]
@@ -168,13 +180,13 @@ class ClusterHistories:
         if not (jobs := [*filter(None, map(self._versions.find_job, names))]):
             return []
         members = {each.name: each for each in self._runs.list_members()}
-        reading = _Reading(self._runs.version, members, {job.name: {} for job in jobs})
+        reading = _Reading(request, self._runs.version, members, {job.name: {} for job in jobs})
         if not self._versions.is_read:
             reading.problems.append("the state store does not answer")
         await self._read_own(jobs, request.since, request.limit, reading)
         coverage = self._runs.get_coverage()
         if coverage.source == "peers":
-            await self._ask_peers(jobs, replace(request, jobs=tuple(reading.found)), peer_timeout, reading)
+            await self._ask_peers(jobs, self._make_question(jobs, reading), peer_timeout, reading)
         elif coverage.source == "none":
             reading.problems.append(coverage.note or "")
         else:
@@ -215,13 +227,18 @@ class ClusterHistories:
                 found = reading.found[job.name]
                 found[node] = replace(found[self._replica.node], rows=(), due_after=since)
 
+    def _make_question(self, jobs: Sequence[Job], reading: _Reading) -> AskHistory:
+        former_names = {job.name: [*names] for job in jobs if (names := self._current.names.list_former(job.name))}
+        question = replace(reading.request, jobs=tuple(reading.found), former_names=former_names)
+        if any(self._is_per_node(job, reading.members.values()) for job in jobs):
+            return replace(question, until=None)  # A node's later rows tell for how long the job was due there.
+        return question
+
     async def _ask_peers(
         self, jobs: Sequence[Job], request: AskHistory, timeout: Seconds | None, reading: _Reading
     ) -> None:
         exchange, view = self._exchange(), self._own.get_view()
         reached = () if exchange is None else exchange.list_peers()
-        former_names = {job.name: [*names] for job in jobs if (names := self._current.names.list_former(job.name))}
-        request = replace(request, former_names=former_names)
 
         async def ask(node: str) -> None:
             try:
@@ -283,7 +300,7 @@ class ClusterHistories:
 
     def _combine(self, job: Job, node: str | None, share: NodeShare, reading: _Reading) -> JobHistory:
         found = reading.found[job.name]
-        own = merge_rows(len(share.rows), share.rows)
+        own = merge_rows(len(share.rows), select_period(share.rows, reading.request.since, reading.request.until))
         sources = [each for name, each in sorted(found.items()) if node in (None, name)]
         if not sources and self._state.shared:
             sources = [replace(found[self._replica.node], due_after=None)]
@@ -293,7 +310,7 @@ class ClusterHistories:
         if first is None and node is not None and job.options.on_nodes and job.options.enabled:
             # The node has left, and may not have seen the last edit.
             due_after = max(share.after, self._versions.index.get_start(job.name) or math.inf)
-        active = dict(self._list_active(job, node, reading, {row.key.run_id for row in own}))
+        active = dict(self._list_active(job, node, reading, {row.key.run_id for row in share.rows}))
         added_at, joined_at = self._versions.index.find_beginnings(job.name)
         complete_after = max((each.complete_after for each in sources), default=math.inf)
         now = self._clock.now().wall

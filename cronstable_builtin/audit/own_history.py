@@ -26,6 +26,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, Json
+from cronstable.model.results import select_period
 from cronstable.model.runs import RowKind, RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
@@ -217,7 +218,8 @@ class OwnHistory:
         if (job := self._find_asked(name, request)) is None:
             return HistoryPart(), False
         found = await self.read(job, request.since, max(1, min(request.limit, MAX_HISTORY_ROWS)))
-        wanted = (row for row in found.rows if max(row.finished_at, row.key.nominal_time or 0) >= request.since)
+        period = select_period(found.rows, request.since, request.until)
+        wanted = (row for row in period if max(row.finished_at, row.key.nominal_time or 0) >= request.since)
         newest = sorted(wanted, key=lambda row: -row.order)[skip:]
         rows, more = take_page((dict(encode_run(row, self._replica.node)) for row in newest), room)
         complete_after = (

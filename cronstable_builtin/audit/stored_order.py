@@ -59,7 +59,8 @@ class StoredOrder(RunObserver, ReplicaObserver):
         for at in (*(row.finished_at for row in rows), self._clock.now().wall):
             if at < latest - TOLERANCE:
                 overtaken = max(overtaken, latest)
-            latest = max(latest, at)
+            elif at > latest:
+                latest = at
         self._by_name.pop(name, None)
         if overtaken > -math.inf:
             self._by_name[name] = overtaken

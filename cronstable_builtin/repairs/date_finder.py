@@ -108,7 +108,7 @@ class DateFinder(DateAdviser):
                     return found
                 if self._has_one_zone(step, at):
                     continue
-                history = (await self._standings.read([step.name], at)).get(step.name)
+                history = (await self._standings.read([step.name], at, until=at)).get(step.name)
                 if history is not None and (found := find_recorded_date(history.rows, at)):
                     return found
         return None

@@ -81,7 +81,7 @@ class Endings:
     ) -> list[OccurrenceEnd] | None:
         """Return how each occurrence has ended, or None if the state store does not answer."""
         was_open = {at for at in times if self.is_in_progress(job, at) or await self._occurrences.is_listed(job, at)}
-        if (rows := await self._occurrences.read_rows(job, min(times), is_thorough=True)) is None:
+        if (rows := await self._occurrences.read_rows(job, min(times), is_thorough=True, until=max(times))) is None:
             return None
         endings, rows = [], [*rows, *peer_rows]
         for at in times:

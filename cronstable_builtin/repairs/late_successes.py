@@ -149,10 +149,14 @@ class LateSuccesses(RunObserver):
             return {}
         names = {parent, *(name for name in rules.list_blocked(parent) if name in jobs and self._may_run(jobs[name]))}
         children, results = list_descendants(jobs, rules, parent), {}
-        histories = {parent: JobHistory(jobs[parent], ()), **await self._standings.read(list(children), at)}
+        histories = {
+            parent: JobHistory(jobs[parent], ()),
+            **await self._standings.read_chain(jobs, children, (parent, at)),
+        }
         for name, time in list_occurrences(histories, children, (parent, at), int(self._claims.wall)):
             if name in names:
-                if (rows := await self._occurrences.read_rows(jobs[name], time, is_thorough=True)) is None:
+                rows = await self._occurrences.read_rows(jobs[name], time, is_thorough=True, until=time)
+                if rows is None:
                     return None
                 if (row := find_result(rows, time)) is not None:
                     results[name, time] = row

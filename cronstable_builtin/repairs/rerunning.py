@@ -51,6 +51,7 @@ from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rules.reruns import (
     MAX_RERUNS,
     explain_pending,
+    fill_histories,
     find_series,
     list_descendants,
     list_occurrences,
@@ -161,7 +162,7 @@ class Rerunning:
         await self._repairs.refresh(job.name)
         if isinstance(at := await self._choose_time(job, request.scheduled_at, now), RerunPlan):
             return at
-        histories = await self._read(jobs, list(children), at)
+        histories = fill_histories(jobs, children, await self._standings.read_chain(jobs, children, (job.name, at)))
         if len(found := list_occurrences(histories, children, (job.name, at), now)) > MAX_RERUNS:
             return RerunPlan(refusal=_TOO_MANY)
         wanted = [(name, time) for name, time in found if self._claims.needs_claim(jobs[name]) == is_claimed]
@@ -183,16 +184,16 @@ class Rerunning:
                 return RerunPlan(plan.reruns, refusal, spared=plan.spared)
         return plan
 
-    async def _read(self, jobs: Mapping[str, Job], names: Sequence[str], since: EpochSeconds) -> dict[str, JobHistory]:
-        found = await self._standings.read(names, since)
-        return {name: found.get(name) or JobHistory(jobs[name], ()) for name in names}
+    async def _read(self, job: Job, since: EpochSeconds, until: EpochSeconds | None = None) -> JobHistory:
+        found = await self._standings.read([job.name], since, until)
+        return found.get(job.name) or JobHistory(job, ())
 
     async def _choose_time(self, job: Job, wanted: EpochSeconds | None, now: int) -> EpochSeconds | RerunPlan:
         """Return the occurrence to repeat, by default the newest, or a refusal if ``wanted`` is no past occurrence."""
         at = _find_newest(job, until := now if wanted is None else min(now, wanted))
         if at is not None and wanted == at:
             return at
-        history = (await self._read({job.name: job}, [job.name], until))[job.name]
+        history = await self._read(job, until)
         if wanted is not None and wanted <= now and await self._was_due(job, history, wanted):
             return wanted
         if (former := history.former) is not None and (at or 0) <= former.in_force_until:
@@ -293,8 +294,11 @@ class Rerunning:
     async def _find_result(self, parent: Job, child_time: EpochSeconds) -> RunRecord | None:
         """Return the run that decides the occurrence for which a child waits, under the parent's present name."""
         at = _find_newest(parent, child_time) or child_time
-        history = (await self._read({parent.name: parent}, [parent.name], at))[parent.name]
-        series = find_series(history, _find_newest(history.get_version(child_time).job, child_time) or at)
+        history = await self._read(parent, at, child_time)
+        due = _find_newest(history.get_version(child_time).job, child_time) or at
+        if due < at:  # The parent had another schedule then.
+            history = await self._read(parent, due, child_time)
+        series = find_series(history, due)
         if series is None or series.row is None or not series.row.key.run_id:
             return None
         return replace(series.row, key=replace(series.row.key, job=parent.name))

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.model.account import JobHistory, Series, Standing
+from cronstable.model.admission import ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.job import Job
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.audit.rules.undone import recall
 from cronstable_builtin.audit.undone import UndoneList
-from cronstable_builtin.repairs.rules.reruns import find_series
+from cronstable_builtin.repairs.rules.reruns import estimate_chain_end, fill_histories, find_series, has_chain_ended
 
 PEER_TIMEOUT: Final[Seconds] = 2.0
 
@@ -28,14 +30,28 @@ class Standings:
     _undone: UndoneList
     _clock: Clock
 
-    async def read(self, names: Sequence[str], since: EpochSeconds) -> dict[str, JobHistory]:
+    async def read(
+        self, names: Sequence[str], since: EpochSeconds, until: EpochSeconds | None = None
+    ) -> dict[str, JobHistory]:
         """Return for each job the history that a start on this node for the time ``since`` would add to."""
         found: dict[str, list[JobHistory]] = {}
-        for history in await self._histories.read(names, since, peer_timeout=PEER_TIMEOUT):
+        for history in await self._histories.read(names, since, until=until, peer_timeout=PEER_TIMEOUT):
             # A job with ``onNodes`` may have had another node at that time.
             if history.node in (None, self._current.node) or history.job.options.on_nodes:
                 found.setdefault(history.job.name, []).append(history)
         return {name: self._choose(histories, since) for name, histories in found.items()}
+
+    async def read_chain(
+        self, jobs: Mapping[str, Job], children: Mapping[str, Sequence[str]], root: ParentOccurrence
+    ) -> dict[str, JobHistory]:
+        """Like ``read``, for histories that need only judge ``root`` and the occurrences that depend on it."""
+        _, at = root
+        until = estimate_chain_end(jobs, children, at)
+        if until < self._clock.now().wall:
+            found = await self.read(list(children), at, until)
+            if has_chain_ended(fill_histories(jobs, children, found), children, root, until):
+                return found
+        return await self.read(list(children), at)
 
     async def judge(self, name: str, at: EpochSeconds) -> Series | None:
         """Return what has become of an occurrence, or None if the history does not know it."""
@@ -44,6 +60,8 @@ class Standings:
 
     async def list_failed_nodes(self, name: str, at: EpochSeconds) -> list[str]:
         """Return the nodes on which an occurrence is not done or awaits a retry, if each runs the job for itself."""
+        if not self._histories.is_per_node(name):
+            return []
         return [
             history.node
             for history in await self._histories.read([name], at, peer_timeout=PEER_TIMEOUT)

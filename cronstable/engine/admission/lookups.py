@@ -44,8 +44,10 @@ class OccurrenceReader(Protocol):
     def was_due(self, job: Job, at: EpochSeconds) -> bool:
         """Return False if the job's schedule lacks the time, or has only had it since a later edit."""
 
-    async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
-        """Return the job's rows back to ``at``, or None if the state store did not answer."""
+    async def read_rows(
+        self, job: Job, at: EpochSeconds, *, is_thorough: bool, until: EpochSeconds | None = None
+    ) -> Sequence[RunRecord] | None:
+        """Return the job's rows back to ``at``, or None if the state store did not answer. See ``select_period``."""
 
     async def is_listed(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if another daemon's run list may have an unresolved run of the occurrence."""

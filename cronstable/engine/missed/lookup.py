@@ -19,6 +19,7 @@ from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
+from cronstable.model.results import select_period
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 
@@ -59,7 +60,9 @@ class OccurrenceLookup:
             edited_at = max(edited_at, log.edited_at)
         return job.schedule.next_after(at - 1) == at and (at > edited_at or not job.options.enabled)
 
-    async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
+    async def read_rows(
+        self, job: Job, at: EpochSeconds, *, is_thorough: bool, until: EpochSeconds | None = None
+    ) -> Sequence[RunRecord] | None:
         stored: Sequence[RunRecord] | None = ()
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS, MAX_HISTORY_ROWS) if self._state.configured else ():
             stored = await self._history.read_stored(job.name, limit)
@@ -68,7 +71,7 @@ class OccurrenceLookup:
         if stored is None:
             return None
         rows = (*stored, *self._journal.recent.combine(job.name, (), HISTORY_LENGTH))
-        return [row for row in rows if self._history_reader.is_own(job, row)]
+        return [row for row in select_period(rows, at, until) if self._history_reader.is_own(job, row)]
 
     async def is_listed(self, job: Job, at: EpochSeconds) -> bool:
         if self._claims.needs_claim(job) or not self._state.configured:

@@ -95,7 +95,7 @@ def _fits_schedule(history: Past, gap: Gap) -> bool:
     """Return False for a row that was written under another schedule."""
     if gap.first > history.due_after:
         return True
-    return find_span(history.job.schedule, gap.first, gap.last) == Span(gap.first, gap.last, gap.row.occurrences)
+    return history._index.find_gap_span(gap) == Span(gap.first, gap.last, gap.row.occurrences)
 
 
 def _decide(history: Past, rows: Sequence[RunRecord], at: EpochSeconds) -> Series | None:

@@ -63,6 +63,8 @@ class RowIndex:
 
     def __init__(self, job: Job, rows: Sequence[RunRecord], active: Iterable[EpochSeconds]) -> None:
         self._rows = rows
+        self._schedule = job.schedule
+        self._spans: dict[tuple[EpochSeconds, EpochSeconds], Span] = {}
         self.defaults: Params = tuple(sorted(job.options.fill_params(()).items()))
         self.gaps: list[Gap] = []
         by_time: dict[EpochSeconds, list[RunRecord]] = {at: [] for at in active}
@@ -81,6 +83,13 @@ class RowIndex:
     def list_covering(self, at: EpochSeconds) -> list[Gap]:
         """Return the gaps that include a time."""
         return [gap for gap in self.gaps if gap.first <= at <= gap.last]
+
+    def find_gap_span(self, gap: Gap) -> Span:
+        """Return the schedule's times in a gap. They are counted once, however many rows divide the gap."""
+        ends = gap.first, gap.last
+        if ends not in self._spans:
+            self._spans[ends] = find_span(self._schedule, *ends)
+        return self._spans[ends]
 
     def find_newest(self, until: EpochSeconds) -> EpochSeconds:
         """Return the newest of the ``times`` up to ``until``, or 0."""

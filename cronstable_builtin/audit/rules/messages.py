@@ -13,7 +13,8 @@ class AskHistory(Struct, frozen=True, tag="history"):
     """A request for a ``HistoryPage`` with the rows of ``jobs`` back to ``since``.
 
     ``limit``: the most stored rows to read per job. ``skip``: the rows of the first job that the caller already has.
-    ``former_names``: by job, for a node that lacks a rename. Nodes before 2.8 neither send nor read them.
+    ``former_names``: by job, for a node that lacks a rename. ``until``: see ``select_period``.
+    Nodes before 2.8 neither send nor read these two.
     """
 
     jobs: tuple[str, ...]
@@ -21,6 +22,7 @@ class AskHistory(Struct, frozen=True, tag="history"):
     limit: int
     skip: int = 0
     former_names: dict[str, list[str]] = {}
+    until: EpochSeconds | None = None
 
 
 class HistoryPart(Struct, frozen=True, omit_defaults=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
@@ -31,6 +31,33 @@ def list_descendants(jobs: Mapping[str, Job], rules: JobRules, name: str) -> dic
         queue += (new := [child for child in found[parent] if child not in found])
         found |= {child: children.get(child, []) for child in new}
     return found
+
+
+def fill_histories(
+    jobs: Mapping[str, Job], names: Iterable[str], found: Mapping[str, JobHistory]
+) -> dict[str, JobHistory]:
+    """Return a history for each name. It is empty if none was ``found``."""
+    return {name: found.get(name) or JobHistory(jobs[name], ()) for name in names}
+
+
+def estimate_chain_end(
+    jobs: Mapping[str, Job], children: Mapping[str, Sequence[str]], at: EpochSeconds
+) -> EpochSeconds:
+    """Return up to which time ``list_occurrences`` needs rows, if the jobs had their present schedules at ``at``."""
+    for parent in filter(children.get, children):
+        at = jobs[parent].schedule.next_after(at) or at
+    return at
+
+
+def has_chain_ended(
+    histories: Mapping[str, JobHistory],
+    children: Mapping[str, Sequence[str]],
+    root: ParentOccurrence,
+    until: EpochSeconds,
+) -> bool:
+    """Return True if each parent has its next occurrence by ``until``, so that no later time depends on ``root``."""
+    found = list_occurrences(histories, children, root, until)
+    return all(histories[name].judge_each(at + 1, until, 1) for name, at in found if children[name])
 
 
 def list_occurrences(

@@ -30,6 +30,8 @@ def is_fresh(row: RunRecord, now: float) -> bool:
 def order_stored(rows: Sequence[RunRecord], now: float, marked: Container[int] = ()) -> list[RunRecord]:
     """Return ``rows``, which are in stored order, with their ``order`` corrected. ``marked`` holds indexes."""
     ordered = list(rows)
+    if not marked and all(row.order <= now for row in rows):
+        return ordered
     following = now
     for index in reversed(range(len(ordered))):
         row = ordered[index]

@@ -57,6 +57,18 @@ def test_only_new_rows_are_fetched_and_parsed():
     play(scenario, store=CountingStore)
 
 
+@pytest.mark.parametrize(("keep", "nights"), [(3, [*range(1, 51), 7, 8]), (1, [8])])
+def test_late_rows_are_seen_and_a_trim_leaves_no_failure_without_its_repair(keep, nights):
+    async def scenario(world):
+        await fill(world)
+        for night in (7, 8):
+            await world.store.append(STREAM, make_row(world, night))
+        await world.store.trim(STREAM, keep)
+        assert await read_nights(world) == nights
+
+    play(scenario, store=CountingStore)
+
+
 @pytest.mark.parametrize("name", ["00000046", "00000050", "00000051"])
 def test_a_restored_store_is_read_anew(name):
     async def scenario(world):
