@@ -19,6 +19,7 @@ from cronstable.model.cluster_facts import ClusterFacts
 from cronstable.model.cluster_runs import Member
 from cronstable.model.cluster_view import hrw_owner
 from cronstable.model.job import Job
+from cronstable.model.run_date import compute_date
 
 MAX_BACKFILL: Final = 1000
 """The most occurrences in a suggested backfill. The next audit suggests the rest."""
@@ -91,7 +92,8 @@ class RepairAdvisor:
 
     def advise(self, history: JobHistory, series: Series) -> RepairEntry:
         """Return a series with its repair. For a skipped child, that is the repair of the ancestor."""
-        return RepairEntry(history.job, history.node, series, series.text, self._choose(history, series))
+        text = series.text + _note_dates(history, series)
+        return RepairEntry(history.job, history.node, series, text, self._choose(history, series))
 
     def advise_untimed(self, action: str, job: Job, node: str | None, note: str) -> Repair:
         """Return ``logs``, or the ``dismiss`` that closes the job's incident on ``node``."""
@@ -316,6 +318,18 @@ def _judge_parent(parent: JobHistory, child_time: int) -> Series | None:
     first = parent.job.schedule.prev_before(child_time + 1) if child_time <= parent.added_at else None
     found = parent.judge(first or 0, child_time)
     return found[-1] if found else None
+
+
+def _note_dates(history: JobHistory, series: Series) -> str:
+    """Name the dates of a series if its times show other dates, as after an edit of the zone."""
+    ends = series.first, series.last
+    shown = {at: compute_date(history.job.schedule, at).day for at in ends}
+    dates = {at: compute_date(history.get_version(at).job.schedule, at).day for at in ends}
+    if series.row is not None and series.row.key.scheduled_date:
+        dates[series.last] = series.row.key.scheduled_date
+    if dates == shown:
+        return ""
+    return f"; the scheduled date is {' to '.join(dict.fromkeys(dates.values()))}"
 
 
 def _format_local(job: Job, at: int) -> str:

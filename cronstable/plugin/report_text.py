@@ -156,7 +156,10 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
 def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
     record, zone = report.record, report.job.schedule.zone
     yield "job", report.job.name
-    yield "scheduled for", _format_time(record.key.nominal_time, zone)
+    time, date = _format_time(record.key.nominal_time, zone), record.key.scheduled_date
+    yield "scheduled for", time
+    if date and not time.startswith(date):  # The job has got another zone since.
+        yield "scheduled date", date
     if report.alert is not None and record.key.nominal_time is None:
         yield "started", _format_time(record.started_at, zone)
     if report.alert is not None and (record.missed or is_dropped(record)):

@@ -33,6 +33,7 @@ from cronstable.model.policies import read_retry_policy
 from cronstable.model.results import is_done, name_occurrence
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Rerun
+from cronstable_builtin.answers.other_schedules import explain_moved
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.repairs.date_finder import DateFinder
@@ -170,6 +171,8 @@ class Rerunning:
             return RerunPlan(refusal="nothing is rerun, because the state store does not answer", is_temporary=True)
         if is_claimed and self._claims.open_log is None:
             raise OSError("the leader has changed")
+        if not request.force and (refusal := _explain_never_due(planned[0], histories[job.name])):
+            return RerunPlan(refusal=refusal)
         planned = [mark_if_newer(each, histories[each.job.name], histories[job.name]) for each in planned]
         repeated, spared = split_spared(planned, found, self._current.config.rules, force=request.force)
         plan = self._check(repeated, spared, force=request.force)
@@ -342,6 +345,14 @@ class Rerunning:
                 return
             await self._clock.sleep(CHECK_INTERVAL)
         raise OSError("the claim log has not taken it")
+
+
+def _explain_never_due(root: PlannedRerun, history: JobHistory) -> str | None:
+    """Return the refusal for a time whose date had another time. Force would do that date's work twice."""
+    if root.series is not None or root.rerun.status is not OccurrenceStatus.UNKNOWN:
+        return None
+    moved = explain_moved(history, root.rerun.scheduled_at)
+    return moved and f"{root.label} was never due: {moved}; name that time"
 
 
 def _find_newest(job: Job, until: EpochSeconds) -> EpochSeconds | None:

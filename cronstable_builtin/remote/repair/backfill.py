@@ -148,7 +148,7 @@ def _fill(
         raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None, zone))
     due = len(times) - len(left.covered) - len(left.before_joining)
     _note(f"{job}: {_count(due)} in the range, {left.succeeded} succeeded, {left.count} left")
-    _explain_left_out(left, zone, can_force=not options.force)
+    _explain_left_out(left, times, zone, can_force=not options.force)
     code = FAILED if left.count > len(todo) and not options.dry_run else OK
     if not todo:
         return code
@@ -177,11 +177,11 @@ def _fill(
     return _execute(job, Backfill(node, plan, evidence, timer), todo, zone) or code
 
 
-def _explain_left_out(left: Left, zone: tzinfo | None, *, can_force: bool) -> None:
+def _explain_left_out(left: Left, judged: Times, zone: tzinfo | None, *, can_force: bool) -> None:
     if left.covered:
         _warn(
-            f"{_name_times(left.covered, zone)} left out, because the job was due at other times then, "
-            "under an earlier schedule or zone; --force runs them"
+            f"{_name_times(left.covered, zone)} left out, because {sanitize(judged[left.covered[0]].text)}; "
+            "`cronstable audit` lists what is not done"
         )
     if left.before_joining:
         _warn(

@@ -216,3 +216,17 @@ async def test_the_alert_of_a_child_waits_for_the_missed_times_of_its_parent():
         await fleet.wait_until(4000)
         await fleet.start("a", wait=5)
         assert f"to repair: cronstable rerun bill --scheduled-at {FIRST}" in read(fleet.messages[0])
+
+
+@virtual
+async def test_a_reminder_names_the_date_after_a_new_zone():
+    pay = job("pay", "0 8 * * *", alert=EACH["alert"])
+    async with running("alone", pay) as (fleet, node):
+        fleet.script = fail
+        await fleet.wait_until(20)
+        await node.reload(pay | {"timezone": "Pacific/Honolulu"})
+        await fleet.wait_until(200)
+        assert read(fleet.messages[1])[2:4] == [
+            "scheduled for: 2027-01-14T22:00:00-10:00",
+            "scheduled date: 2027-01-15",
+        ]

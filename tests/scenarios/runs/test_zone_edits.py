@@ -203,6 +203,41 @@ async def test_an_unknown_zone_needs_force(forced):
         assert list_dates(site) == [IN_UTC, IN_HAWAII]
 
 
+@pytest.mark.parametrize("setup", [OneMachine, Guide])
+@pytest.mark.parametrize("edit", [{"timezone": "Asia/Tokyo"}, {"schedule": "0 7 * * *"}])
+@virtual
+async def test_a_date_that_had_another_time_is_not_run_again(setup, edit):
+    async with setup(job("charge", DAILY)).running() as site:
+        await site.start_all()
+        await site.wait_until(10)
+        await deploy(site, job("charge", DAILY) | edit)
+        await anyio.sleep(5)
+        for command, expected in [
+            ("backfill charge --from 2027-01-15 --to 2027-01-15", 0),
+            ("rerun charge --scheduled-at 2027-01-15 --dry-run", 1),
+            ("rerun charge --scheduled-at 2027-01-15", 1),
+        ]:
+            code, text = await type_in(site.nodes[-1], command)
+            assert "an earlier schedule or zone then, and its time for 2027-01-15 was 2027-01-15T08:00:00+00" in text
+            assert (code, "force" in text) == (expected, False), text
+        assert list_dates(site) == [IN_UTC]
+        _, text = await type_in(site.nodes[-1], "rerun charge --scheduled-at 2027-01-14")
+        assert "has no known result" in text  # The job did not exist on that date.
+
+
+@pytest.mark.parametrize(("zone", "notes"), [(HAWAII, 2), ("Asia/Tokyo", 0)])
+@virtual
+async def test_the_lists_name_a_date_that_the_time_does_not_show(zone, notes):
+    async with OneMachine(job("charge", DAILY, onMissed="run-all"), child("mail", "charge")).running() as site:
+        await fail_the_night(site)
+        set_zone(site, zone)
+        await deploy(site)
+        await anyio.sleep(5)
+        for command in ("audit", "audit --to-repair", "rerun --to-repair --dry-run"):
+            _, text = await type_in(site.nodes[0], command)
+            assert text.count("the scheduled date is 2027-01-15") == notes, text
+
+
 @pytest.mark.parametrize(
     ("edit", "is_told"),
     [

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from cronstable.api import JobHistory, Series, Standing
 from cronstable_builtin.answers.audit import AuditOccurrenceJson
+from cronstable_builtin.answers.other_schedules import explain_moved
 from cronstable_builtin.web.documents.encoding import format_time
 
 
@@ -34,10 +35,12 @@ def explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[
     scheduled = [at for row in history.rows if (at := row.key.scheduled_at) is not None] if times else []
     beginning, has_moved = min(scheduled, default=0), any(schedule.next_after(at - 1) != at for at in scheduled)
     for at in times:
-        if at < beginning:
+        if moved := explain_moved(history, at):
+            cause, text = "other-schedule", moved
+        elif at < beginning:
             cause, text = "no-history", "the history does not reach back that far"
         elif has_moved and at <= history.due_after:
-            cause, text = "other-schedule", "the job had another schedule then"
+            cause, text = "other-schedule", "the job had an earlier schedule or zone then"
         else:
             cause, text = "not-due", "no run yet"
         entry: AuditOccurrenceJson = {
