@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import gzip
 import json
+import re
 import threading
+from base64 import b64decode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import Enum
@@ -17,6 +19,14 @@ from cronstable.testing._messages import FORGED
 LONGEST_SILENCE: float = 20.0
 """Real seconds after which a silent receiver gives up. Only a notifier that hangs waits so long."""
 SECRET: Final = "5ec2e70f7b3c4a1d9e8f6a5b4c3d2e1f"
+
+
+def has_secret(text: str) -> bool:
+    """Return True if the text has the secret, as it is or in the credentials of HTTP Basic authentication."""
+    for login in re.findall(r"Basic ([\w+/=]+)", text):
+        with suppress(ValueError):  # The word may be ordinary text.
+            text += b64decode(login).decode()
+    return SECRET in text
 
 
 class Mode(Enum):

@@ -32,8 +32,13 @@ class WatchedPlugin:
 
     def __init__(self, name: str) -> None:
         plugins = load_plugins({})
-        usable = (each for each in plugins.health if each.ok)
+        usable = [each for each in plugins.health if each.ok]
         names = [each.plugin.name for each in usable if ARGUMENT_BY_HOOK.keys() & set(each.hooks)]
+        if any(each.plugin.name == name for each in usable):
+            assert name in names, (
+                f"The plugin {name!r} is loaded, but implements neither {' nor '.join(ARGUMENT_BY_HOOK)}. Check the "
+                "function's name and its `@hookimpl`. With `optionalhook=True`, the host ignores a misspelled name."
+            )
         assert name in names, explain_missing("validator with the entry point", name, names, plugins)
         self.calls: list[Call] = []
         self.rule = Validator(compose(plugins)).rule

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import AsyncIterator, Collection
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
 
 import anyio
 
@@ -11,9 +12,11 @@ from cronstable.api import ClosesIncidents, HasReceivers, Message, NotDelivered,
 from cronstable.engine.reporting.descriptions import describe_error
 from cronstable.model.redaction import find_secret_sources
 from cronstable.testing._messages import EVALUATED, list_events, list_hostile, make_failure
-from cronstable.testing._receiver import SECRET, Mode, Receiver, serve_http
+from cronstable.testing._receiver import SECRET, Mode, Receiver, has_secret, serve_http
 from cronstable.testing._sender import JOB_SECRET, Attempt, Sender, open_sender
 from cronstable.testing.kit import AsyncContractKit
+
+_PROMPT_MODES = (Mode.ACCEPTING, Mode.DROPPING, Mode.REFUSING, Mode.BUSY)
 
 
 class NotifierHarness:
@@ -24,6 +27,7 @@ class NotifierHarness:
     ``answer``: the status and the body with which that server accepts a request.
     ``ignores``: the events that the notifier leaves out on purpose, such as ``onSuccess`` or ``leader_change``.
     ``has_statuses``: False if the receiver, such as a file or a command, cannot say whether a failure is temporary.
+    ``sends_secret``: False if the receiver never sees the secret, as when the notifier only signs with it.
     """
 
     def __init__(
@@ -34,12 +38,14 @@ class NotifierHarness:
         answer: tuple[int, bytes] = (200, b"{}"),
         ignores: Collection[str] = (),
         has_statuses: bool = True,
+        sends_secret: bool = True,
     ) -> None:
         self._name = name
         self._section = section
         self._answer = answer
         self._ignores = ignores
         self._has_statuses = has_statuses
+        self._sends_secret = sends_secret
         self._receiver = Receiver()
 
     def receive(self, text: str) -> int:
@@ -160,8 +166,39 @@ class NotifierContract(AsyncContractKit, suite=True):
             section = sender.job.options.raw["onFailure"]
             if list(find_secret_sources(section)):
                 assert SECRET in str(section), 'Write the secret in the harness\'s section as {value: "${SECRET}"}.'
-            for mode in (Mode.ACCEPTING, Mode.DROPPING, Mode.REFUSING, Mode.BUSY):
+            for mode in _PROMPT_MODES:
                 _check_secrets(sender, await sender.send(make_failure(sender.job), mode))
+
+    async def test_the_secret_is_not_printed(self, harness: NotifierHarness) -> None:
+        """The daemon's standard output and standard error go to its log."""
+        with redirect_stdout(io.StringIO()) as printed, redirect_stderr(printed):
+            async with _open(harness) as sender:
+                for mode in _PROMPT_MODES:
+                    await sender.send(make_failure(sender.job), mode)
+        for line in printed.getvalue().splitlines():
+            assert not has_secret(line), (
+                f"The secret is in the daemon's output: {line.replace(SECRET, '${SECRET}'):.300}\nRemove the `print`."
+            )
+
+    async def test_the_secret_reaches_the_receiver(self, harness: NotifierHarness) -> None:
+        """The kit's receiver accepts a message without credentials, but a real one does not."""
+        if harness._sends_secret and "${SECRET}" in harness._section:
+            async with _open(harness) as sender:
+                await _deliver_first(harness, sender)
+                assert any(map(has_secret, sender.receiver.texts)), (
+                    "The secret has not reached the receiver. Send the result of `await secret.reveal(host)`, and "
+                    "check the `f` of an f-string. Your own test server must include the credentials in its call of "
+                    "`receive`. If the notifier only signs with the secret, give the harness `sends_secret=False`."
+                )
+
+    async def test_the_schema_requires_no_key(self, harness: NotifierHarness) -> None:
+        """The host checks a job's section against the schema before it adds the keys of ``defaults``."""
+        async with _open(harness) as sender:
+            required = (sender.backend.schema or {}).get("required")
+            assert not required, (
+                f"The schema requires {required}, so a job cannot override only one key of `defaults`. "
+                "Remove `required`, and raise InvalidSettings in `parse`, which receives the merged section."
+            )
 
     async def test_a_temporary_failure_can_be_retried(self, harness: NotifierHarness) -> None:
         """The host sends a message again only after ``OSError`` or ``NotDelivered(retry=True)``."""

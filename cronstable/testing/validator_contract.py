@@ -59,6 +59,7 @@ def _compare_with_marks(plugin: WatchedPlugin, files: Mapping[str, str]) -> None
             assert finding.severity is not Severity.ERROR, (
                 f"The host refuses the harness's configuration. Correct it:\n{format_findings([finding])}"
             )
+    _check_paths(plugin)  # A wrong path is the cause of a finding in the wrong line.
     marks, listing = _read_marks(files), f"The findings are:\n{format_findings(own) or 'none'}"
     first_line = f"{next(iter(files))}:1"
     found = [(f"{each.file}:{each.line}" if each.line else first_line, each.message) for each in own]
@@ -101,7 +102,7 @@ def _check_paths(plugin: WatchedPlugin) -> None:
             dead_end = _find_dead_end(problem.path, call.before, plugin.rule)
             assert not dead_end, (
                 f"The path {problem.path} leads nowhere, because there is no {format_key_path(dead_end)}. "
-                "Start at the top, with keys as in YAML and positions as numbers, such as ('jobs', 0, 'command')."
+                "Start at the top, with keys as in YAML and positions as numbers: ('jobs', 0, 'executionTimeout')."
             )
 
 

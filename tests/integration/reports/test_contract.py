@@ -48,8 +48,9 @@ class Mailbox:
     async def handle_DATA(self, server, session, envelope):
         mail = message_from_bytes(envelope.content, policy=policy.default)
         assert "forged" not in mail
+        text = f"{self.password}\n{mail['Subject']}\n{mail.get_content()}"
         try:
-            status = await asyncio.to_thread(self.harness.receive, f"{mail['Subject']}\n{mail.get_content()}")
+            status = await asyncio.to_thread(self.harness.receive, text)
         except ConnectionError:
             server.transport.abort()
             return "421 closing"

@@ -2,14 +2,18 @@
 
 from pathlib import Path
 
+import anyio
 import pytest
 
+from cronstable.config import format_findings
+from cronstable.plugin.manager import load_plugins
 from cronstable.testing import _receiver
+from cronstable.testing._loading import load_texts
 from cronstable.testing.notifier_contract import NotifierContract, NotifierHarness
 from tests.unit.testing.planted_plugins import find_check, install, list_cases, read_failure
 
 EXAMPLE = Path(__file__).parents[3] / "example/plugin-notifier/src/cronstable_chat"
-SOURCE = "import anyio, asyncio, contextlib, httpx, jinja2, logging\n" + "".join(
+SOURCE = "import anyio, asyncio, base64, contextlib, hmac, httpx, jinja2, logging, sys\n" + "".join(
     (EXAMPLE / name).read_text().replace("cronstable_chat.notifier", "planted")
     for name in ("__init__.py", "notifier.py")
 )
@@ -45,7 +49,7 @@ FAULTS = [
     ("every_event", before(JUDGE, "return answer"), "Return a short text"),
     ("every_event", before(JUDGE, "json.loads(answer.content)['ok']"), "set the harness's `answer`"),
     ("every_event", before("self._host = host", "asyncio.get_running_loop()"), "connect in `send`"),
-    ("every_event", {"schema=SCHEMA": "schema=SCHEMA, parse=lambda _: None"}, "Give the section a recipient"),
+    ("every_event", {"parse=parse": "parse=lambda _: None"}, "Give the section a recipient"),
     ("every_event", {'name="chat"': 'name="talk"'}, "Correct the name in the harness"),
     ("every_event", {"https?": "https"}, "Correct the harness's section"),
     ("hostile", {BODY: """('{"a": "%s"}' % " ".join(text.split())).encode()"""}, "not valid JSON"),
@@ -62,6 +66,12 @@ FAULTS = [
     ("no_secret", before(POST, "logging.getLogger('sdk').debug(token)"), "The secret is in the log: sdk"),
     ("no_secret", before(JUDGE, "return token"), "The secret is in a result"),
     ("no_secret", add_receivers("[self._token.value]"), "The secret is in a result"),
+    ("printed", before(POST, "print(headers)"), "Remove the `print`"),
+    ("printed", catch("OSError", "print(token, file=sys.stderr); raise"), "Remove the `print`"),
+    ("reaches", {'f"Bearer': '"Bearer'}, "the `f` of an f-string"),
+    ("reaches", {"await self._token.reveal(self._host)": "self._token"}, "secret.reveal(host)"),
+    ("reaches", {"await self._token": "self._token"} | before(POST, "token.close()"), "await secret"),
+    ("schema", {'"examples"': '"required": ["room"], "examples"'}, "Remove `required`"),
     ("temporary", before(JUDGE, "return"), "counts as delivered"),
     ("temporary", catch("OSError", "return"), "drops the connection, send returns"),
     ("temporary", before(JUDGE, "raise api.NotDelivered('no')"), "does not retry"),
@@ -113,6 +123,28 @@ def test_a_planted_fault_is_caught(monkeypatch, check, changes, remedy):
 
 def test_each_check_has_a_planted_fault():
     assert {find_check(NotifierContract, fault[0]) for fault in FAULTS} == set(NotifierContract.kit_tests())
+
+
+@pytest.mark.parametrize(
+    ("header", "sends_secret"),
+    [
+        ("Basic {base64.b64encode(b'me:' + token.encode()).decode()}", True),
+        ("{hmac.new(token.encode(), body, 'sha256').hexdigest()}", False),
+    ],
+)
+def test_a_secret_may_be_encoded_or_only_sign(monkeypatch, header, sends_secret):
+    plant(monkeypatch, {"Bearer {token}": header})
+    harness = NotifierHarness("chat", SECTION, sends_secret=sends_secret)
+    anyio.run(NotifierContract().test_the_secret_reaches_the_receiver, harness)
+
+
+def test_the_example_takes_a_missing_key_from_the_defaults(monkeypatch):
+    plant(monkeypatch, {})
+    jobs = "jobs: [{name: a, command: x, schedule: '@daily', alert: {report: {chat: {room: 'https://example.org'}}}}]\n"
+    defaults = "defaults: {alert: {report: {chat: {token: {value: sesame}}}}}"
+    assert "`token` is missing" in format_findings(load_texts(jobs, load_plugins({}), {}).findings)
+    result = load_texts(jobs + defaults, load_plugins({}), {})
+    assert result.config, format_findings(result.findings)
 
 
 def test_a_harness_must_use_the_secret_of_the_kit(monkeypatch):

@@ -33,6 +33,7 @@ jobs:
 FAULTS = [
     ("marked", "continue", "cronstable.yaml:5 is marked, but has no finding"),
     ("marked", "path = ('jobs', i, 'schedule')", "cronstable.yaml:4:"),
+    ("marked", "path = ('jobs', i, 'execution_timeout')", "there is no jobs[0].execution_timeout"),
     ("marked", "message = 'other'", "has no finding with 'no reboot'"),
     ("marked", "yield Problem(('jobs', i, 'name'), 'other')", "cronstable.yaml:3 has a finding"),
     ("marked", "yield 'no reboot'", "not a Problem"),
@@ -73,6 +74,12 @@ class TestWithoutFault(ValidatorContract):
 def test_a_planted_fault_is_caught(monkeypatch, hook, check, fault, remedy):
     plant(monkeypatch, hook, fault)
     assert remedy in read_failure(ValidatorContract, check, ValidatorHarness("planted", CONFIG))
+
+
+def test_a_misspelled_optional_hook_is_explained(monkeypatch):
+    source = SOURCE.format(hook="job", fault="pass", **HOOKS["jobs"])
+    install(monkeypatch, source.replace("@hookimpl", "@hookimpl(optionalhook=True)"))
+    assert "a misspelled name" in read_failure(ValidatorContract, "marked", ValidatorHarness("planted", CONFIG))
 
 
 def test_each_check_has_a_planted_fault():

@@ -7,10 +7,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from cronstable.api import (
     CliCommand,
     ConfigFragment,
+    InvalidSettings,
     Job,
     Json,
     NotifierBackend,
     Problem,
+    Section,
     ServiceProvider,
     Severity,
     hookimpl,
@@ -78,11 +80,17 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:
         "$id": f"{ID}/journal",
         "type": "object",
         "additionalProperties": False,
-        "required": ["file"],
         "properties": {"file": FILE},
         "examples": [{"file": "/var/log/cronstable.journal"}],
     }
-    yield NotifierBackend(name="journal", factory="cronstable_extras.journal:make", schema=schema)
+    yield NotifierBackend(name="journal", factory="cronstable_extras.journal:make", schema=schema, parse=parse_journal)
+
+
+def parse_journal(section: Section) -> Section:
+    """Require the file. The schema cannot, because it sees a job's section without the keys of ``defaults``."""
+    if "file" not in section:
+        raise InvalidSettings([Problem((), "`file` is missing", hint="add it here or in `defaults`")])
+    return section
 
 
 @hookimpl

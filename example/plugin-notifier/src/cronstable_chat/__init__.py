@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from cronstable.api import NotifierBackend, hookimpl
+from cronstable.api import InvalidSettings, NotifierBackend, Problem, Section, hookimpl
 
 # The host recognizes a secret by these three keys. It checks that the secret can be read, and masks it in output.
 SECRET = {
@@ -14,7 +14,6 @@ SCHEMA = {
     "$id": "https://example.org/cronstable-chat/report.chat.json",
     "type": "object",
     "additionalProperties": False,
-    "required": ["room", "token"],
     "properties": {
         "room": {"type": "string", "pattern": "^https?://", "description": "The URL of the chat room."},
         "token": {**SECRET, "description": "The token that may post there."},
@@ -23,7 +22,17 @@ SCHEMA = {
 }
 
 
+def parse(section: Section) -> Section:
+    """Require both keys. The schema cannot, because it sees a job's section without the keys of ``defaults``."""
+    missing = [key for key in ("room", "token") if key not in section]
+    if missing:
+        raise InvalidSettings(
+            [Problem((), f"`{key}` is missing", hint="add it here or in `defaults`") for key in missing]
+        )
+    return section
+
+
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Register ``chat`` as a key of each ``report`` section."""
-    yield NotifierBackend(name="chat", factory="cronstable_chat.notifier:Chat", schema=SCHEMA)
+    yield NotifierBackend(name="chat", factory="cronstable_chat.notifier:Chat", schema=SCHEMA, parse=parse)
