@@ -14,6 +14,8 @@ def describe_plugin_failure(path: KeyPath, plugin: PluginInfo, error: BaseExcept
     hint = f"report it to the authors of {plugin.distribution}"
     if library is not None:
         hint = f"install the dependencies of {plugin.distribution} into cronstable's environment"
+    elif isinstance(error.__cause__ or error, ImportError):
+        hint = f"check the versions of its dependencies, or {hint}"
     match error:
         case InvalidSettings():
             problems = prefix_paths(path, error.problems)
@@ -33,12 +35,14 @@ def describe_plugin_failure(path: KeyPath, plugin: PluginInfo, error: BaseExcept
 
 
 def _name_missing_library(plugin: PluginInfo, error: BaseException) -> str | None:
-    """Return None unless the import of a library has failed. The plugin's own modules fail on every machine."""
+    """Return None unless a library is absent. The plugin's own modules fail on every machine."""
     cause = error if isinstance(error, ImportError) else error.__cause__
     if not isinstance(cause, ImportError):
         return None
     if cause.name is None:
         return "a library"  # For example, psycopg gives no name if libpq is missing.
+    if not isinstance(cause, ModuleNotFoundError):
+        return None  # The library is installed, but lacks a name or does not work.
     own = ["cronstable", plugin.module]
     if isinstance(error, FactoryError):
         own.append(error.target)

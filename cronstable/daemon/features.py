@@ -48,6 +48,7 @@ class SnapshotFields(Struct, kw_only=True):
     unread_jobs: frozenset[str] = frozenset()
     different_jobs: tuple[JobDifference, ...] = ()
     output_faults: Mapping[str, str] = {}
+    peer_faults: Mapping[str, str] = {}
     run_logs: RunLogs | None = None
     actions: Actions | None = None
 

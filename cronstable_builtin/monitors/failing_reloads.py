@@ -7,11 +7,8 @@ from typing import Final
 
 from cronstable.config.current import Current
 from cronstable.daemon.reload import Reloader
-from cronstable_builtin.cluster_view.rules.node_status import NodeStatus
+from cronstable_builtin.cluster_view.rules.node_status import NodeStatus, shorten_error
 from cronstable_builtin.monitors.rules.problems import DeploymentFault, Problem, Verdict
-
-MAX_ERROR_LENGTH: Final = 300
-"""The error travels in a node status, which must stay small."""
 
 
 class FailingReloads:
@@ -26,7 +23,7 @@ class FailingReloads:
         self._fault = DeploymentFault()
 
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
-        own = (self._reloader.health.error or "").partition("\n")[0][:MAX_ERROR_LENGTH]
+        own = shorten_error(self._reloader.health.error or "")
         errors = {each.node: each.symptoms.get(self.topic, "") for each in others} | {self._current.node: own}
         failing = sorted(node for node, error in errors.items() if error)
         self._fault.record(now, failing, errors.keys() - failing, is_in_contact=is_in_contact)

@@ -16,6 +16,7 @@ from cronstable_builtin.monitors.failing_reloads import FailingReloads
 from cronstable_builtin.monitors.lateness import LatenessWatch
 from cronstable_builtin.monitors.node_count import NodeCount
 from cronstable_builtin.monitors.notices import Notices, Watch
+from cronstable_builtin.monitors.peer_faults import PeerFaults
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
 from cronstable_builtin.monitors.silent_nodes import SilentNodes
 from cronstable_builtin.monitors.store_events import StoreEvents
@@ -79,6 +80,7 @@ class MonitorsFeature:
             )
             for make_watch in watches
         ]
+        self._peer_faults = PeerFaults(deps.plugin_importer, core.reports, view.status_exchange)
         self._store_events = StoreEvents(
             current=core.current,
             state=core.state_client,
@@ -123,5 +125,6 @@ class MonitorsFeature:
     @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.late = self._lateness_watch.late
+        fields.peer_faults = self._peer_faults.describe()
         fields.next_fires = self.pinned_jobs.add_next_times(fields.next_fires)
         fields.output_faults = {**fields.output_faults, **self._stream_watch.describe()}

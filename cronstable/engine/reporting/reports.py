@@ -50,7 +50,7 @@ from cronstable.plugin.contract.notifier import (
     Report,
 )
 from cronstable.plugin.descriptors import NotifierBackend
-from cronstable.plugin.errors import InvalidSettings, NotDelivered
+from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
 from cronstable.plugin.report_text import is_silent
 from cronstable.plugin.secret import SecretSource
@@ -102,7 +102,7 @@ class _QueuedMessage(Struct, eq=False):
     queued_at: float
     is_delivered: bool = False  # to some recipients at least
     may_overtake: bool = False  # the job's oldest report in the backlog was tried first, in vain
-    met_limit: bool = False  # a try has failed at a limit of processes, threads, files or memory
+    met_local_fault: bool = False  # a try has failed at an import, or at a limit of processes, threads, files or memory
     is_closing: bool = False  # it only closes the job's incident in a paging service
     rest: Notifier | None = None  # sends it to only the recipients who still lack it
     copies: _Copies = field(default_factory=_Copies)
@@ -116,7 +116,7 @@ class _QueuedMessage(Struct, eq=False):
         """Whether it moves to the backlog after a temporary error."""
         # ``Alerts`` resends an alert only until its first receiver has it.
         is_owed = self.is_closing or self.rest is not None or (self.chain[2] is not None and self.is_alert)
-        return is_owed or self.met_limit or _as_failure_report(self.message) is not None
+        return is_owed or self.met_local_fault or _as_failure_report(self.message) is not None
 
     @property
     def backlog_key(self) -> str:
@@ -482,9 +482,9 @@ class Reports(RunObserver):
             notifier = await self._create_notifier(target)
             deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
         except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
-            is_limit = isinstance(error, TimeoutError) or is_resource_limit(error)
-            entry.met_limit |= is_limit
-            return await self._mask(entry.message, describe_error(error)), is_limit
+            is_temporary = isinstance(error, FactoryError | ImportError | TimeoutError) or is_resource_limit(error)
+            entry.met_local_fault |= is_temporary
+            return await self._mask(entry.message, describe_error(error)), is_temporary
         attempt, is_copied = 1, isinstance(notifier, HasReceivers) and target.receiver is None
         while True:
             reason, pause = await self._send_once(
@@ -554,7 +554,7 @@ class Reports(RunObserver):
         """Record what a failed try has shown. Return the delay before the next one, or None if there is none."""
         refusal = error if isinstance(error, NotDelivered) else NotDelivered("", retry=isinstance(error, OSError))
         is_limit = is_resource_limit(error) or (refusal.retry and is_out_of_files(self._host.fs))
-        entry.met_limit |= is_limit
+        entry.met_local_fault |= is_limit
         entry.rest = refusal.rest or entry.rest
         if refusal.partial:
             entry.is_delivered = True

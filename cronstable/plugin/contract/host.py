@@ -189,6 +189,8 @@ class HostSnapshot:
     """Like ``undone``, for the alerts that this node knows as open: the latest row, and the newest failed time or 0."""
     unread_jobs: frozenset[str] = frozenset()
     """The jobs whose history this node has not read far enough to know what is to repair."""
+    peer_faults: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    """The messages about other nodes' broken plugins and undelivered reports, by the reason of their condition."""
 
 
 class Host(Protocol):

@@ -23,6 +23,7 @@ ANNOUNCE_FOR: Final[Seconds] = 2 * POLL_INTERVAL + 1
 VALID_FOR: Final[Seconds] = 3 * POLL_INTERVAL + 1
 """How long a status counts after its last change."""
 MAX_LISTED: Final = 64
+MAX_ERROR_LENGTH: Final = 300
 MAX_ALERTS: Final = 16
 """The most alerts in a status. Each has a row, and a status must stay small."""
 DIFFERENT_JOBS: Final = "different-jobs"
@@ -69,6 +70,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     notices: dict[str, Notice] = {}  # about the other topics
     symptoms: dict[str, str] = {}  # by topic: what this node sees now of a problem
     alerts: tuple[SharedAlert, ...] = ()  # the open ones that other nodes cannot derive from the rows
+    faults: dict[str, str] = {}  # by reason: the conditions of this node that the others show
 
     def get_notice(self, topic: str) -> Notice | None:
         """Return the last notice that this node knows, or None if it sends no messages about the topic."""
@@ -101,6 +103,11 @@ def record(
         is_same = old is not None and old.status.count == status.count
         after[status.token] = old if old and is_same else ReceivedStatus(status, boot, loaded_at, old is not None)
     return after
+
+
+def shorten_error(error: str) -> str:
+    """Return the start of an error's first line, because a status must stay small."""
+    return error.partition("\n")[0][:MAX_ERROR_LENGTH]
 
 
 def compute_pause_digest(pause_set: PauseSet) -> str:

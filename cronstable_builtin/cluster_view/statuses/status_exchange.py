@@ -80,6 +80,7 @@ class StatusExchange:
         self._asks: dict[str, None] = {}
         self._retries: dict[str, PendingRetry] = {}
         self._alerts: tuple[SharedAlert, ...] = ()
+        self._faults: dict[str, str] = {}
         self._notices: dict[str, Notice | None] = {}
         self._symptoms: dict[str, str] = {}
         self._known_peers: frozenset[str] = frozenset()
@@ -163,6 +164,12 @@ class StatusExchange:
         """Put these alerts into this node's status."""
         if alerts != self._alerts:
             self._alerts = alerts
+            self.wake()
+
+    def share_faults(self, faults: dict[str, str]) -> None:
+        """Put these faults into this node's status."""
+        if faults != self._faults:
+            self._faults = faults
             self.wake()
 
     def share_notice(self, topic: str, notice: Notice | None, symptom: str) -> None:
@@ -310,6 +317,7 @@ class StatusExchange:
             answers=dict(self.answers),
             retries=self._retries,
             alerts=self._alerts,
+            faults=self._faults,
             notice=self._notices.get(DIFFERENT_JOBS),
             notices={topic: each for topic, each in self._notices.items() if each and topic != DIFFERENT_JOBS},
             symptoms={topic: each for topic, each in self._symptoms.items() if each},
@@ -322,7 +330,8 @@ class StatusExchange:
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
         has_problem = any(each.has_problem for each in (status, *self.list_statuses()))
-        return has_details or announces or has_problem or bool(status.heard or status.retries or status.alerts)
+        has_items = any((status.heard, status.retries, status.alerts, status.faults))
+        return has_details or announces or has_problem or has_items
 
     def _encode(self, status: NodeStatus) -> Json:
         self._count += 1

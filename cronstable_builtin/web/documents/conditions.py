@@ -48,8 +48,9 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJ
     messages |= snapshot.output_faults
     if reports := snapshot.undelivered:
         more = f"; and {len(reports) - NAMED_REPORTS} more" if len(reports) > NAMED_REPORTS else ""
-        messages["report-undelivered"] = "; ".join(map(_format_report, reports[:NAMED_REPORTS])) + more
+        messages["report-undelivered"] = "; ".join(report.describe() for report in reports[:NAMED_REPORTS]) + more
         details["report-undelivered"] = {"reports": [_describe_report(report) for report in reports[:LISTED_REPORTS]]}
+    messages |= snapshot.peer_faults
     rows = [
         ConditionJson(reason=key, message=text, **details.get(key, ConditionDetailsJson()))
         for key, text in messages.items()
@@ -110,12 +111,6 @@ def describe_stopping(snapshot: HostSnapshot) -> str | None:
         return None
     count = sum(map(len, snapshot.live.values()))
     return f"stopping, waiting for {count} run{'' if count == 1 else 's'}" if count else "stopping"
-
-
-def _format_report(report: UndeliveredReport) -> str:
-    subject = f"the {report.event} report{f' of job {report.job}' if report.job else ''}"
-    again = " and is still being tried" if report.is_retrying else ""
-    return f"{subject} could not be delivered by {report.reporter}{again}: {report.error}"
 
 
 def _describe_report(report: UndeliveredReport) -> UndeliveredReportJson:

@@ -20,7 +20,7 @@ import { JobsView } from "./table.js";
 const THEMES = ["auto", "light", "dark"];
 const VIEW_KEYS = { j: "jobs", i: "incidents", t: "timeline", r: "runs", c: "cluster", f: "fleet", s: "schedule" };
 const JOB_KEYS = { r: "run", c: "cancel", p: "togglePause" };
-const MILD_CONDITIONS = /-warning$|^drained$|^different-jobs$|^report-undelivered$/;
+const MILD_CONDITIONS = /-warning$|^drained$|^different-jobs$|^(peer-)?report-undelivered$/;
 const getElement = (id) => document.getElementById(id);
 
 const api = new Api();

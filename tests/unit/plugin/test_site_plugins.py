@@ -124,6 +124,7 @@ def test_offline_validation_skips_the_sdk_of_sentry(monkeypatch):
         ("print('noise')", "no attribute 'make'"),
         ("make = 1", "is not callable"),
         ("def make(:", "SyntaxError"),
+        ("from yaml import Absent", "cannot import name 'Absent' from 'yaml'"),
         ("raise SystemExit(0)", "SystemExit"),
         ("from cronstable.api import Absent", "cannot import name 'Absent'"),
     ],

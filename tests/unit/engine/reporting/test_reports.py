@@ -37,7 +37,7 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import LeaderChange, Message, Notifier, QuorumLoss, Report
 from cronstable.plugin.descriptors import NotifierBackend, Section
-from cronstable.plugin.errors import InvalidSettings, NotDelivered
+from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.plugin.manager import PluginInfo, Provided
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles
@@ -122,6 +122,8 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
         def make(provided: Provided[NotifierBackend], settings: object, host: Host) -> Notifier:
             if settings == "unmade":
                 raise ImportError("no module named sesame")
+            if settings == "faulty":
+                raise ValueError
             return FakeNotifier(created, str(settings))
 
         tasks = anyio.create_task_group()
@@ -601,6 +603,22 @@ MESSAGES = {
 }
 
 
+@pytest.mark.parametrize("kind", MESSAGES)
+@pytest.mark.parametrize("error", [FactoryError("post", "m:f", "did not load"), ModuleNotFoundError()])
+def test_a_message_is_sent_when_its_notifier_can_be_imported(kind: str, error: Exception) -> None:
+    async def body(world: World) -> None:
+        world.reload({"report": to("ops")})
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(FakeNotifier, "__init__", Mock(side_effect=error))
+            MESSAGES[kind](world)
+            await world.host.clock.sleep(600)
+            assert [entry.is_retrying for entry in world.reports.undelivered] == [True]
+        await world.host.clock.sleep(2 * backlog.MAX_DELAY)
+        assert (len(world.reported), world.reports.undelivered) == (1, ())
+
+    world(body)
+
+
 @pytest.mark.parametrize(
     ("kind", "error"), [*((kind, NO_FILES) for kind in MESSAGES), *(("failure", error) for error in LIMITS[1:])]
 )
@@ -642,7 +660,7 @@ def test_a_limit_of_files_is_noticed_though_the_notifier_hides_it() -> None:
 
 def test_a_notifier_that_cannot_be_created_is_not_tried_again() -> None:
     async def body(world: World) -> None:
-        over(world, job(onFailure=to("unmade")))
+        over(world, job(onFailure=to("faulty")))
         await world.host.clock.sleep(600)
         assert [entry.is_retrying for entry in world.reports.undelivered] == [False]
 
