@@ -133,6 +133,8 @@ class Outcomes(RunObserver):
     def _publish(
         self, job: Job, record: RunRecord, events: Sequence[JobEvent], *, has_just_ended: bool = False
     ) -> None:
+        if job.name not in self._current.jobs:  # After a rename, commands know only the present name.
+            job = self._current.find_job(job.name) or job
         reports = [Report(event, job, record, self._current.hostname) for event in events]
         recipients = {(report.event, name) for report in reports for name in self._list_recipients(report)}
         is_in_doubt = False

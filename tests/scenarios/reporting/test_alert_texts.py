@@ -230,3 +230,21 @@ async def test_a_reminder_names_the_date_after_a_new_zone():
             "scheduled for: 2027-01-14T22:00:00-10:00",
             "scheduled date: 2027-01-15",
         ]
+
+
+@virtual
+async def test_a_run_that_fails_after_a_rename_alerts_under_the_present_name():
+    def fail_at_first(process):
+        process.lasts, process.exit_code = 20, 0 if process.attempt else 3
+
+    old = job("old", "0 8 * * *", alert=EACH["alert"])
+    async with running("alone", old) as (fleet, node):
+        fleet.script = fail_at_first
+        await fleet.wait_until(5)
+        await node.reload(old | {"name": "pay"})
+        await fleet.wait_until(30)
+        command = f"rerun pay --scheduled-at {FIRST}"
+        assert f"to repair: cronstable {command}" in read(fleet.messages[0])
+        await type_in(node, command)
+        await fleet.wait_until(200)
+        assert [each.alert.kind for each in fleet.messages] == ["failing", "recovered"]
