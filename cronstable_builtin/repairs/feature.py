@@ -14,6 +14,7 @@ from cronstable_builtin.repairs.date_finder import DateFinder
 from cronstable_builtin.repairs.dismiss_commands import DismissCommands
 from cronstable_builtin.repairs.endings import Endings
 from cronstable_builtin.repairs.late_successes import LateSuccesses
+from cronstable_builtin.repairs.renamed_waits import RenamedWaits
 from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rerun_commands import RerunCommands
 from cronstable_builtin.repairs.rerunning import Rerunning
@@ -109,6 +110,19 @@ class RepairsFeature:
             clock=core.clock,
             log=core.log,
         )
+        self._renamed_waits = RenamedWaits(
+            tasks=core.tasks,
+            gate=core.gate,
+            scopes=core.job_scopes,
+            versions=core.job_versions,
+            admissions=core.admissions,
+            endings=endings,
+            rerunning=self.rerunning,
+            dispatcher=core.dispatcher,
+            journal=core.journal,
+            clock=core.clock,
+            log=core.log,
+        )
         confirming = Confirming(
             current=core.current,
             dismissing=audit.dismissing,
@@ -132,11 +146,11 @@ class RepairsFeature:
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self.repairs, self._late_successes]
+        return [self.repairs, self._late_successes, self._renamed_waits]
 
     @feature_hook
     def list_phases(self) -> Phases:
-        return Phases(flush_steps=[self.repairs.finish])
+        return Phases(flush_steps=[self._renamed_waits.finish, self.repairs.finish])
 
     @feature_hook
     def list_advisers(self) -> list[Adviser]:

@@ -262,5 +262,7 @@ class LoggedWaits:
 
     def _skip(self, start: Start, decision: Decision) -> None:
         if self._log is not None and self._log.waits.has(start.job, start.at):
+            if decision.reason is Reason.DISABLED and start.job not in self._daemon.jobs:
+                self._queue.dropped.add((start.job, start.at))
             self._log.waits.skip(Skip(start.job, start.at, decision.reason, get_detail(decision)))
             self._claims.wake()

@@ -113,6 +113,11 @@ class SavedWaits:
             await self._clock.sleep(RETRY_DELAY)
         rows[name] = () if job is None else [row for row in found or () if self._history_reader.is_own(job, row)]
 
+    def _note_dropped(self, wait: StoredWait, forgot_until: EpochSeconds, refusal: Decision | None) -> None:
+        """Note a wait whose job is gone, unless another daemon may have started it."""
+        if refusal is None and wait.at > forgot_until and wait.job not in self._gate.jobs:
+            self._admissions.queue.dropped.add((wait.job, wait.at))
+
     def _resume(self, wait: StoredWait, rows: Sequence[RunRecord], forgot_until: EpochSeconds) -> None:
         """Dispatch a waiting attempt again, or drop it if it has a row.
 
@@ -126,9 +131,9 @@ class SavedWaits:
             drop()
             return
         if job is None or self._claims.needs_claim(job):
-            key = RunKey("", wait.job, wait.at)
+            key = RunKey("", wait.job, wait.at, wait.attempt)
             self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
-            drop()
+            self._stored.take(wait.key, partial(self._note_dropped, wait, forgot_until))
             return
         self._due.mark(job.name, TimeRange.of(wait.at))
         if wait.at <= forgot_until:

@@ -27,6 +27,7 @@ from cronstable.model.admission import (
     Admission,
     AdmissionRequest,
     AppliedRule,
+    ParentOccurrence,
     PoolUse,
     WaitingAttempt,
 )
@@ -75,6 +76,8 @@ class AdmissionQueue:
         self.jobs: Mapping[str, Job] = {}
         self.former_parents: dict[str, Job] = {}
         """The removed jobs that an attempt waits for. Each has the settings of that attempt's job."""
+        self.dropped: set[ParentOccurrence] = set()
+        """The occurrences whose wait has ended because no job has their name. A backlog's times are not among them."""
         self.version = 0
         """Grows whenever what ``list_waiting`` or ``describe_pools`` return may have changed."""
         self._find_hold = find_hold
@@ -111,10 +114,26 @@ class AdmissionQueue:
         for waiter in tuple(self._waiters.values()):
             job = jobs.get(waiter.key.job)
             if job is None or not job.options.enabled:
+                self._note_dropped(waiter)
                 self.dismiss(waiter, Decision(Verdict.SKIP, Reason.DISABLED))
             else:
                 waiter.request = replace(waiter.request, job=job)
                 self._mark(waiter)
+
+    def _note_dropped(self, waiter: Waiter) -> None:
+        if waiter.is_backlog or waiter.request.trigger is Trigger.RETRY:
+            return
+        if waiter.key.job not in self.jobs and waiter.key.scheduled_at is not None:
+            self.dropped.add((waiter.key.job, waiter.key.scheduled_at))
+
+    def rename_parent(self, old: str, new: str, at: EpochSeconds) -> None:
+        """Have the attempts that wait for an occurrence look for it under another name."""
+        for waiter in tuple(self._readers.get((old, at), ())):
+            waiter.awaited = tuple((new, at) if each[0] == old else each for each in waiter.awaited)
+            self._mark(waiter)
+            if waiter.wait is not None:
+                # The answer has the wait stored again, for the next leader or daemon.
+                waiter.on_answer(waiter, _explain(Verdict.DEFER, Reason.WAITING, waiter.wait.reason))
 
     def _note_former_parents(self, waiter: Waiter) -> None:
         for name, _ in waiter.awaited:

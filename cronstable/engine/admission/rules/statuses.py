@@ -33,10 +33,14 @@ class Statuses:
         """The wanted times that no row has, and that the job's schedule did not have either when they passed."""
         self.stored_times: dict[ParentOccurrence, set[EpochSeconds]] = {}
         """The scheduled times in the rows that the lookup of an occurrence has read."""
+        self.held: set[ParentOccurrence] = set()
+        """The skipped occurrences that count as pending, because a further attempt may be about to follow."""
         self._final: dict[ParentOccurrence, OccurrenceStatus] = {}
 
     def find(self, job: str, at: EpochSeconds) -> OccurrenceStatus:
         """Return the status of an occurrence that has no waiting or active attempt."""
+        if (job, at) in self.held:
+            return OccurrenceStatus.PENDING
         result = self.results.get(job, at)
         if result is not None and result.outcome is Outcome.SUCCESS:
             return OccurrenceStatus.SUCCESS
