@@ -127,9 +127,8 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     else:
         difference = compare(running, config.jobs, configured, node.token, config.calendars, config.gaps)
     locator = KeyLocator(config.section_files)
-    losses = (
-        [*_list_losses(difference, node.get_rows(JobJson, "/jobs"))] if difference.removed or difference.changed else []
-    )
+    entries = node.get_rows(JobJson, "/jobs") if difference.removed or difference.changed else []
+    losses = [*_list_losses(difference, entries), *_list_renamed_waits(difference.successors.renamed, entries)]
     losses += _list_left_behind(node, difference)
     losses += _list_moves(node, running, config, difference)
     losses += _list_unreported(difference.added, config.jobs)
@@ -170,6 +169,14 @@ def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator
         is_held = "onlyIfLastSucceeded" in entry.get("health_note", "")
         if is_held and (name in successors.ended or name in successors.reused):
             yield f"{name}: onlyIfLastSucceeded holds it, but not another job that gets its work; repair it first"
+
+
+def _list_renamed_waits(renamed: Mapping[str, str], entries: Iterable[JobJson]) -> Iterator[str]:
+    """Yield a warning for each renamed job that has a waiting attempt."""
+    for entry in entries:
+        if (name := str(entry.get("name"))) in renamed and entry.get("waiting"):
+            effect = f"the rename turns that into a rerun of {renamed[name]} if it can, or else into a missed run"
+            yield f"{name}: it waits to start; {effect}; to be sure, rename it after the run"
 
 
 def _list_moved(difference: Difference) -> list[str]:

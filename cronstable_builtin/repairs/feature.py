@@ -150,7 +150,7 @@ class RepairsFeature:
 
     @feature_hook
     def list_phases(self) -> Phases:
-        return Phases(flush_steps=[self._renamed_waits.finish, self.repairs.finish])
+        return Phases(stop_steps=[self._renamed_waits.finish], flush_steps=[self.repairs.finish])
 
     @feature_hook
     def list_advisers(self) -> list[Adviser]:

@@ -111,11 +111,12 @@ class RenamedWaits(RunObserver):
             skip.tries += 1
             if skip.tries > MAX_TRIES:
                 self._end(skip, _NOT_TAKEN)
-            elif skip in self._skips and (job := self._find_job(skip)) is not None:
+            elif (job := self._find_job(skip)) is not None:
                 await self._try(skip, job)
 
     async def _try(self, skip: _Skip, job: Job) -> None:
-        if (endings := await self._endings.read(job, [skip.at])) is None:
+        endings = await self._endings.read(job, [skip.at])
+        if endings is None or skip not in self._skips:  # The stop may have ended it meanwhile.
             return
         (ending,) = endings
         has_run = ending.status not in (OccurrenceStatus.SKIPPED, OccurrenceStatus.UNKNOWN, OccurrenceStatus.PENDING)

@@ -57,6 +57,7 @@ def list_alerts(site):
     return [template_variables(each)["subject"] for each in site.messages]
 
 
+@pytest.mark.rotate("how")
 @pytest.mark.parametrize("setup", [OneMachine, Guide])
 @pytest.mark.parametrize("how", ["reload", "restart"])
 @pytest.mark.parametrize("names", ["invoice charge2 receipt", "invoice2 charge2 receipt2"])
@@ -101,6 +102,7 @@ async def test_an_occurrence_goes_on_waiting_for_its_pool(setup):
         await expect_runs(site, "dump2")
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide])
 @pytest.mark.parametrize("keys", [{"onlyIfLastSucceeded": True}, {"startingDeadlineSeconds": 600}])
 @virtual
@@ -111,7 +113,7 @@ async def test_a_wait_that_cannot_go_on_is_told(setup, keys):
         await site.wait_until(200)
         assert len(site.starts) == 1
         assert len([each for each in list_alerts(site) if "'charge2'" in each]) == 1, list_alerts(site)
-        assert "renamed from charge while it waited" in (await expect(site.running_nodes[-1], 1)).text
+        assert "renamed from charge while it waited" in (await expect(site.running_nodes[-1], 2)).text
 
 
 @pytest.mark.parametrize("setup", [OneMachine, Guide])
