@@ -83,7 +83,8 @@ class RenamedWaits(RunObserver):
     def _hold_children(self, skip: _Skip) -> None:
         if (job := self._find_job(skip)) is not None:
             skip.held.add(job.name)
-        self._queue.statuses.held.update((name, skip.at) for name in skip.held)
+        for name in skip.held:
+            self._queue.statuses.hold(name, skip.at)
 
     def _find_job(self, skip: _Skip) -> Job | None:
         job = self._gate.find_job(skip.name)
@@ -157,9 +158,9 @@ class RenamedWaits(RunObserver):
             self._queue.rename_parent(skip.name, job.name, skip.at)
             if obstacle is not None:
                 self._record_miss(skip, job, obstacle)
-        self._queue.dropped.discard((skip.name, skip.at))
+        self._queue.forget_dropped(skip.name, skip.at)
         for name in skip.held:
-            self._queue.statuses.held.discard((name, skip.at))
+            self._queue.statuses.release(name, skip.at)
             self._admissions.touch(name, skip.at)
 
     def _record_miss(self, skip: _Skip, job: Job, obstacle: str) -> None:

@@ -126,6 +126,10 @@ class AdmissionQueue:
         if waiter.key.job not in self.jobs and waiter.key.scheduled_at is not None:
             self.dropped.add((waiter.key.job, waiter.key.scheduled_at))
 
+    def forget_dropped(self, job: str, at: EpochSeconds) -> None:
+        """Take an occurrence out of ``dropped``."""
+        self.dropped.discard((job, at))
+
     def rename_parent(self, old: str, new: str, at: EpochSeconds) -> None:
         """Have the attempts that wait for an occurrence look for it under another name."""
         for waiter in tuple(self._readers.get((old, at), ())):

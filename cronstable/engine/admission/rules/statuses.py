@@ -33,13 +33,12 @@ class Statuses:
         """The wanted times that no row has, and that the job's schedule did not have either when they passed."""
         self.stored_times: dict[ParentOccurrence, set[EpochSeconds]] = {}
         """The scheduled times in the rows that the lookup of an occurrence has read."""
-        self.held: set[ParentOccurrence] = set()
-        """The skipped occurrences that count as pending, because a further attempt may be about to follow."""
+        self._held: set[ParentOccurrence] = set()
         self._final: dict[ParentOccurrence, OccurrenceStatus] = {}
 
     def find(self, job: str, at: EpochSeconds) -> OccurrenceStatus:
         """Return the status of an occurrence that has no waiting or active attempt."""
-        if (job, at) in self.held:
+        if (job, at) in self._held:
             return OccurrenceStatus.PENDING
         result = self.results.get(job, at)
         if result is not None and result.outcome is Outcome.SUCCESS:
@@ -47,6 +46,14 @@ class Statuses:
         if (job, at) not in self._final:
             self.wanted[job, at] = None
         return self._final.get((job, at), OccurrenceStatus.PENDING)
+
+    def hold(self, job: str, at: EpochSeconds) -> None:
+        """Have a skipped occurrence count as pending, because a further attempt may be about to follow."""
+        self._held.add((job, at))
+
+    def release(self, job: str, at: EpochSeconds) -> None:
+        """Undo ``hold``."""
+        self._held.discard((job, at))
 
     def list_times(self, job: str, wanted: EpochSeconds) -> Iterable[EpochSeconds]:
         """Return the job's times that have a result in memory, or in the rows that were read for ``wanted``."""
