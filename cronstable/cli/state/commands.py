@@ -6,7 +6,7 @@ import json
 import logging
 import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Final, TypeAlias
@@ -19,8 +19,8 @@ from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.state import archive, copy_mark
 from cronstable.cli.state import copy as copying
 from cronstable.cli.state.check import find_damage
-from cronstable.cli.state.items import list_items
-from cronstable.cli.state.repeats import find_newest_times, list_repeated_jobs
+from cronstable.cli.state.items import Item, list_items
+from cronstable.cli.state.repeats import advise_on_repeats, find_newest_times, list_repeated_jobs
 from cronstable.configured_store import ConfiguredStore
 from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
 from cronstable.engine.state.rules.retention import Retention, find_former_nodes
@@ -212,29 +212,27 @@ def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
             others = await copying.find_conflicts(items, store)
             if others:
                 raise click.ClickException(
-                    f"the store is not empty: {_format_names(others)}; --force replaces what differs"
+                    f"the store is not empty: {_format_names(others)}; --force replaces what differs, "
+                    "but first stop all nodes that use the store"
                 )
         copied = copying.CopyResult()
         with _show_progress("restoring", 2 * len(items)) as advance:
             await copying.copy_all(items, store, copied, advance, replace=force)
             mismatches = await copying.verify(copied, store, advance)
-        _warn_of_repeats(config, await find_newest_times(items))
-        _report_copy(copied, mismatches, as_json)
+        await _warn_of_repeats(config, items)
+        remedy = "; stop all nodes that use the store, and restore again with --force"
+        _report_copy(copied, mismatches, as_json, remedy=remedy)
 
     _run_on_store(config, work)
 
 
-def _warn_of_repeats(path: str, newest: Mapping[str, float]) -> None:
+async def _warn_of_repeats(path: str, items: Sequence[Item]) -> None:
+    newest = await find_newest_times(items)
     loaded = load_once(path, offline=True).config
     names = None if loaded is None else list_repeated_jobs(newest, loaded.jobs, SystemClock().now().wall)
     if names is None or names:
         jobs = "any job with `onMissed`" if names is None else _format_names(names)
-        click.echo(
-            f"cronstable: warning: `onMissed` will start the occurrences of {jobs} since the backup, even if they "
-            "have run, unless a cluster's nodes notice the restore; "
-            "to prevent that, set `onMissed: skip` until a daemon has recorded them as missed",
-            err=True,
-        )
+        click.echo(f"cronstable: {await advise_on_repeats(items, jobs)}", err=True)
 
 
 @state_command.command("migrate")
@@ -271,7 +269,7 @@ _SCOPES: Final = {
 }
 
 
-def _report_copy(copied: copying.CopyResult, mismatches: list[str], as_json: bool) -> None:
+def _report_copy(copied: copying.CopyResult, mismatches: list[str], as_json: bool, *, remedy: str = "") -> None:
     if as_json:
         counts = {"written": copied.written, "existing": copied.existing}
         click.echo(json.dumps({**counts, "conflicts": copied.conflicts, "mismatches": mismatches}))
@@ -279,10 +277,10 @@ def _report_copy(copied: copying.CopyResult, mismatches: list[str], as_json: boo
         click.echo(f"{format_count(copied.written, 'record')} written, {copied.existing} were there")
     if copied.conflicts:
         raise click.ClickException(
-            f"not copied, because the target has different content: {_format_names(copied.conflicts)}"
+            f"not copied, because the target has different content: {_format_names(copied.conflicts)}{remedy}"
         )
     if mismatches:
-        raise click.ClickException(f"verification failed: {_format_names(mismatches)}")
+        raise click.ClickException(f"verification failed: {_format_names(mismatches)}{remedy}")
     if not as_json:
         click.echo("read back and verified")
 

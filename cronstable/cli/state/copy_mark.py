@@ -22,14 +22,22 @@ _LEADER: Final = ("document", last_leader.DOCUMENT)
 
 async def add_mark(items: Sequence[Item]) -> Sequence[Item]:
     """Return the items with the mark, unless their last leader has stopped in order."""
-    if await _has_leader_stopped(items):
-        return items
-    return _set_mark(items, is_copy=True)
+    return _set_mark(items, is_copy=True) if await needs_mark(items) else items
 
 
 def remove_mark(items: Sequence[Item]) -> Sequence[Item]:
     """Return the items without the mark, so that the backup of a restored store equals the first backup."""
     return _set_mark(items, is_copy=False)
+
+
+async def needs_mark(items: Sequence[Item]) -> bool:
+    """Return True if the items have a stamp, and their last leader has not stopped in order."""
+    return any(item.key == _STAMP for item in items) and not await _has_leader_stopped(items)
+
+
+def has_leader(items: Sequence[Item]) -> bool:
+    """Return True if the items come from a cluster with a claim log."""
+    return any(item.key == _LEADER for item in items)
 
 
 async def _has_leader_stopped(items: Sequence[Item]) -> bool:

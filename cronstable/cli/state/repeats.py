@@ -1,14 +1,35 @@
-"""Finds the jobs that a restored backup may make run a second time."""
+"""Finds the jobs that a restored backup may make run a second time, and says how to prevent that."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
+from cronstable.cli.state import copy_mark
 from cronstable.cli.state.items import Item
 from cronstable.engine.state.rules.records import decode, make_stream_name
 from cronstable.engine.state.rules.retention import find_latest_time
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
+
+
+async def advise_on_repeats(items: Sequence[Item], jobs: str) -> str:
+    """Return what a person must know before the first start. ``jobs`` names the jobs that have been due."""
+    if await copy_mark.needs_mark(items):
+        return (
+            f"note: the backup is from a running cluster, so its next leader holds back the occurrences of {jobs} "
+            "that may have run since; after the start, check `cronstable audit --to-repair`"
+        )
+    if copy_mark.has_leader(items):
+        remedy = (
+            "start a node first that was up at the loss and has kept its disk or volume, "
+            "or else set `enabled: false` on each job that must not run twice"
+        )
+    else:
+        remedy = "remove `onMissed` for the first start"
+    return (
+        f"warning: `onMissed` will catch up the occurrences of {jobs} since the backup. If no daemon has run since "
+        f"the backup, change nothing. Otherwise they can run twice: {remedy}"
+    )
 
 
 def list_repeated_jobs(newest: Mapping[str, float], jobs: Iterable[Job], now: float) -> list[str]:

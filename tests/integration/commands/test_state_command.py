@@ -300,6 +300,22 @@ def test_restore_into_a_nonempty_store_needs_force(
     assert other.contents() == {**place.contents(), ("s", "runs/mine"): [b"mine"]}
 
 
+def test_a_restore_that_a_node_disturbs_says_to_stop_the_nodes(
+    place: StoreDirectory, other: StoreDirectory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    verify = command.copying.verify
+
+    async def trim_and_verify(copied, store, step):
+        await store.trim("runs/Job 1", 0)
+        return await verify(copied, store, step)
+
+    place.fill()
+    run("backup", "-c", place.config, tmp_path / "b.jsonl")
+    monkeypatch.setattr(command.copying, "verify", trim_and_verify)
+    result = run("restore", "--force", "-c", other.config, tmp_path / "b.jsonl")
+    assert (result.exit_code, "'runs/Job 1'; stop all nodes" in result.output) == (1, True)
+
+
 def test_migrate_resumes_and_keeps_conflicting_items(place: StoreDirectory, other: StoreDirectory) -> None:
     place.fill()
     other.do(lambda store: store.append("runs/Job 0", encode({"n": 0, "finishedAt": 5.0})))
