@@ -38,7 +38,8 @@ class Alert:
     ``undone``: the occurrences that keep the incident open although the job has succeeded since, oldest first. The
     ``event`` of such a message is ``onFailure``, and its ``record`` is the row of the first.
     ``to_repair``: those occurrences with their repairs. A reminder also has them if the job has not succeeded since.
-    ``repair``: that of the ``record``, if it is a skip. ``retries``: how many runs of the ``streak`` were retries.
+    ``repair``: that of the ``record``, if it is a skip, or a failure whose retry may have run.
+    ``retries``: how many runs of the ``streak`` were retries.
     """
 
     kind: Literal["failing", "reminder", "recovered"]

@@ -426,7 +426,7 @@ class Alerts(RunObserver):
             incident.last_success_at,
             undone,
             to_repair=self._advise(listed),
-            repair=await self._advise_skip(job, record) if incident.is_failing else None,
+            repair=await self._advise_row(job, record) if incident.is_failing else None,
             retries=incident.retries,
         )
         self._reports.send_alert(
@@ -451,6 +451,16 @@ class Alerts(RunObserver):
         judge, jobs = make_judge(self._host.snapshot()), self._gate.configured
         known = ((jobs[each.job], each) for each in listed if each.job in jobs)
         return tuple(judge.advise(job, self._current.node if is_every_node(job) else None, each) for job, each in known)
+
+    async def _advise_row(self, job: Job, row: RunRecord) -> Repair | None:
+        """Return the repair of a row, if the row alone does not show it."""
+        if row.outcome is not Outcome.FAILURE:
+            return await self._advise_skip(job, row)
+        # After a restore, the failure's retry may have run.
+        unknown = (each for each in self._gate.list_rows(job) if each.skip_reason == Reason.FATE_UNKNOWN)
+        retry = (row.key.scheduled_at, row.key.attempt + 1)
+        series = [judge_row(each) for each in unknown if (each.key.scheduled_at, each.key.attempt) == retry]
+        return next((each.repair for each in self._advise(series)), None)
 
     async def _advise_skip(self, job: Job, row: RunRecord) -> Repair | None:
         """Return the repair of times that have not started. It may be that of an ancestor."""
