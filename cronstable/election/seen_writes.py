@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Protocol, runtime_checkable
 
 from cronstable.election.rules.rollback import RollbackWatch, Version
-from cronstable.election.rules.seen_write import SeenWrite, choose_file, may_replace
+from cronstable.election.rules.seen_write import SeenWrite, choose_file, find_last_seen, leaves_group, may_replace
 from cronstable.election.seen_write_file import SeenWriteFile
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.job import Json
@@ -28,6 +28,7 @@ class SeenWrites:
         self._backend = ""
         self._store = ""
         self._node = ""
+        self._group = ""
         self._found: Mapping[str, SeenWrite] = {}  # the files to choose from, until the store has answered
         self._newest: SeenWrite | None = None
         self._watch = RollbackWatch()
@@ -63,21 +64,25 @@ class SeenWrites:
         self._store, self._node = _hash(context.cluster.get(context.backend)), _hash(context.node_name)
         if context.backend != self._backend:
             self._backend, self._newest = context.backend, None
+            self._group = _hash([self._store, self._node, self._clock.now().wall])
             self._found = await self.file.read_unused(context.backend, context.node_name)
         self._choose_file(fence=None)
 
     def recall(self, fence: int | None) -> Version | None:
         """Return the newest write that an earlier election has seen. ``fence`` is from the store's first answer."""
-        key = self._choose_file(fence)
-        if key is not None and may_replace(self._found[key], store=self._store, fence=fence):
-            self.file.prefer(key)
+        if (key := self._choose_file(fence)) is not None:
+            chosen = self._found[key]
+            if may_replace(chosen, store=self._store, fence=fence):
+                self.file.prefer(key)
+            if not leaves_group(self._found, chosen, fence=fence):
+                self._group = chosen.group
         self._found = {}
         return None if self._newest is None else self._newest.version
 
     def _choose_file(self, fence: int | None) -> str | None:
         key = choose_file(self._found, store=self._store, node=self._node, fence=fence)
         if key is not None:
-            self._newest = self._found[key]
+            self._newest = find_last_seen(self._found, self._found[key], fence=fence)
         seen_at = 0 if self._newest is None else self._newest.at
         self.has_moved = self._newest is not None and self._newest.store != self._store
         # A time in the future comes from a wrong clock.
@@ -92,7 +97,7 @@ class SeenWrites:
             self._rolled_back.set()
         self._watch = watch
         if watch.newest is not None and watch.is_settled:
-            self._keep(SeenWrite(watch.newest, now, self._store, self._node))
+            self._keep(SeenWrite(watch.newest, now, self._store, self._node, self._group))
 
     def _keep(self, seen: SeenWrite) -> None:
         if (before := self._newest) is not None:

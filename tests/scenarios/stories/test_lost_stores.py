@@ -13,6 +13,7 @@ from cronstable.builtin.memory_state import MemoryStateStore
 from cronstable.cli.state.copy import CopyResult, copy_all
 from cronstable.cli.state.copy_mark import add_mark
 from cronstable.cli.state.items import list_items
+from cronstable.plugin.report_text import format_short_message
 from tests.daemons import DUE, REPORT, virtual
 from tests.expiry import DictStore
 from tests.scenarios.audit.cluster import expect
@@ -365,6 +366,61 @@ async def test_state_restore_of_a_complete_backup_catches_up(setup, nodes):
         await bring_back(site)
         await anyio.sleep(50)
     assert (list_starts(site, "receipts"), site.messages) == ([0, NIGHT], [])
+
+
+@pytest.mark.parametrize("is_old", [True, False], ids=["restore", "move"])
+@virtual
+async def test_state_restore_at_an_earlier_address_charges_each_night_once(is_old):
+    async with make_site(Guide).running() as site:
+        server = site.state_server
+        empty, first_url = server.dump(), server.settings["url"]
+
+        async def stop_and_back_up(at):
+            await site.wait_until(at)
+            await lose(site, [], "stopped")
+            return deepcopy(server.contents)
+
+        async def start_at(url, backup):
+            server.settings["url"] = url
+            server.restore(empty)
+            await restore_by_command(site, backup)
+            await site.start_all()
+
+        await site.start_all()
+        await start_at("postgresql:///second", await stop_and_back_up(20))
+        old = await stop_and_back_up(80)
+        await site.start_all()
+        complete = await stop_and_back_up(NIGHT + 20)
+        await start_at(first_url, old if is_old else complete)
+        await site.wait_until(2 * NIGHT + 20)
+    assert list_starts(site, "charge") == [0, NIGHT, 2 * NIGHT]
+    assert len(list_notices(site)) == is_old
+
+
+@virtual
+async def test_the_abandoned_retry_of_a_backup_needs_force():
+    alert = ALERT | {"onMissed": False}  # The alert is then about the failure, and not about the retry.
+    charge = job("charge", NIGHTS, onMissed="run-all", onFailure=INVOICE["onFailure"], alert=alert)
+    async with make_site(Guide, charge).running() as site:
+        empty = site.state_server.dump()
+        site.failing.add("charge")
+        await site.start_all()
+        await site.wait_until(15)
+        site.failing.clear()
+        backup = deepcopy(site.state_server.contents)
+        await site.wait_until(NIGHT + 20)
+        await lose(site, site.servers, "stopped")
+        site.state_server.restore(empty)
+        await restore_by_command(site, backup)
+        await bring_back(site)
+        await anyio.sleep(90)
+        for node in site.running_nodes:
+            said = await type_in(node, "rerun charge --scheduled-at 2027-01-15T08:00:00Z")
+            assert (said.code, "--force" in said.text) == (1, True), said.text
+    assert list_starts(site, "charge") == [0, 0, NIGHT]
+    failure = next(each for each in site.messages if each.event == "onFailure")
+    assert failure.record.exit_code == 1
+    assert "it may have run" in format_short_message(failure, "", None, None)
 
 
 EMPTIED = [(setup, nodes) for setup in WITH_SERVERS for nodes in ("running", "restarted")]

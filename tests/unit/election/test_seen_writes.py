@@ -17,7 +17,7 @@ from tests.daemons import virtual
 
 class Machine:
     def __init__(self, folder):
-        self.folder, self.clock = folder, VirtualClock()
+        self.folder, self.clock = folder, VirtualClock.of_loop()
 
     @asynccontextmanager
     async def running(self, url, finds, writes, name="a"):
@@ -66,3 +66,39 @@ async def test_clusters_that_run_side_by_side_keep_their_own_files(tmp_path, sta
     assert await machine.run("production", 10, 30) == 10
     assert await machine.run(staging, 20, 40) == 20
     assert await machine.run("moved", 30, 50) == 30
+
+
+@pytest.mark.parametrize("finds", [None, 20, 30], ids=["state-restore", "older-dump", "dump-of-the-last-term"])
+@pytest.mark.parametrize("between", ["b", "bc", "bab", "bcb"])
+@virtual
+async def test_a_cluster_that_returns_to_an_address_recalls_its_last_store(tmp_path, between, finds):
+    machine = Machine(tmp_path)
+    for fence, url in enumerate("a" + between, 10):
+        await machine.run(url, None, fence)
+    await machine.run(url, fence, 30)
+    assert await machine.run("a", finds, 40) == 30
+    assert await machine.run("b", None, 50) == 40
+
+
+@virtual
+async def test_a_file_of_2_7_counts_until_the_cluster_has_moved(tmp_path):
+    machine = Machine(tmp_path)
+    files = StateDirectoryFiles({"STATE_DIRECTORY": str(tmp_path)}, "/etc/cronstable.d")
+    files.write("postgres a", b'{"version": {"fence": 10, "token": "token", "count": 1}, "at": 1}')
+    files.unlock()
+    assert await machine.run("db2", None, 20) == 10
+    assert await machine.run("db3", None, 30) == 20
+
+
+@pytest.mark.parametrize("began", ["side-by-side", "in-turns"])
+@virtual
+async def test_an_empty_store_does_not_recall_a_second_cluster(tmp_path, began):
+    machine = Machine(tmp_path)
+    async with machine.running("production", None, 10):
+        if began == "side-by-side":
+            await machine.run("staging", None, 20)
+    if began == "in-turns":
+        await machine.run("staging", None, 20)
+    await machine.run("production", 10, 30)
+    await machine.run("staging", 20, 40)
+    assert await machine.run("production", None, 50) == 30
