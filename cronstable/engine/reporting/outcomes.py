@@ -295,7 +295,7 @@ class Outcomes(RunObserver):
                 rows = await self._history.read_latest(name)
         if before is not None:
             await before.wait()
-        job = self._current.jobs.get(name)
+        job = self._current.find_job(name)
         if job is None and not is_reported:
             self._log.warning(
                 "job %s: the failure of run %s is not reported: no such job",

@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from cronstable.api import Pause, StartRun, template_variables
-from cronstable_builtin.audit.own_history import OwnHistory
+from cronstable_builtin.audit.own_history import LongRowReader
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.audit.cluster import deploy, running
 from tests.terminal import type_in
@@ -338,17 +338,17 @@ async def test_the_audit_says_where_the_history_of_a_new_job_begins(setup):
 
 @virtual
 async def test_an_audit_after_a_new_schedule_does_not_read_the_whole_history(monkeypatch):
-    read, counts = OwnHistory._read_newest, []
+    read, counts = LongRowReader._read_stream, []
 
-    async def count_rows(self, name, count):
+    async def count_rows(self, name, count, **keys):
         counts.append(count)
-        return await read(self, name, count)
+        return await read(self, name, count, **keys)
 
     async with running("alone", step("invoice", "30 * * * * * *")) as (fleet, node):
         await fleet.wait_until(1240)
         await deploy(fleet, [step("invoice", "10 * * * * * *")])
         await fleet.wait_until(1320)
-        monkeypatch.setattr(OwnHistory, "_read_newest", count_rows)
+        monkeypatch.setattr(LongRowReader, "_read_stream", count_rows)
         assert " 2 done" in (await type_in(node, "audit --since 2m --until 1s")).text
         assert max(counts) < 20
 
