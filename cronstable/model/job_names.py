@@ -36,14 +36,17 @@ class JobNames:
         self.lines = CrontabLines()
         self.in_use: Collection[str] = ()
         """The names of the jobs in force."""
-        self.watchers: list[Callable[[Moves], None]] = []
-        """The functions to call when rows in memory must be grouped again."""
+        self._watchers: list[Callable[[Moves], None]] = []
         self._uses: dict[str, list[NameUse]] = {}  # by name, oldest first; only if another job has had the name
         self._removed_lines: dict[str, list[NameUse]] = {}  # by job
         self._present: dict[str, str] = {}  # by each former name that no job has now
         self._former: dict[str, list[str]] = {}  # by job, newest first
 
     # -- changes ------------------------------------------------------------------------------------------------------
+
+    def watch(self, *watchers: Callable[[Moves], None]) -> None:
+        """Have these functions called when rows in memory must be grouped again."""
+        self._watchers += watchers
 
     def load_lines(self, jobs: Mapping[str, Job], now: float) -> None:
         """Put the lines of a configuration's crontabs into force."""
@@ -58,7 +61,7 @@ class JobNames:
         after = self._list_owners()
         changed = [name for name in before | after if before.get(name) != after.get(name)]
         owners = [owner for name in changed for owner in (*before.get(name, ()), *after.get(name, ()))]
-        self._notify({name: self.get_present(name) for name in (*changed, *owners)})
+        self._notify({name: self.get_present(name) for name in (*changed, *sorted(owners))})
         return bool(changed)
 
     def _index(self, uses: Sequence[NameUse]) -> None:
@@ -80,7 +83,7 @@ class JobNames:
 
     def _notify(self, moves: Moves) -> None:
         if moves:
-            for watcher in self.watchers:
+            for watcher in self._watchers:
                 watcher(moves)
 
     # -- work that has begun ------------------------------------------------------------------------------------------

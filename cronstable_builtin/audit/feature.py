@@ -50,7 +50,7 @@ class AuditFeature:
             pauses=core.pauses, statuses=view.status_exchange, undone=self.undone_list, clock=core.clock
         )
         view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order, self._rollbacks]
-        self._versions.watchers += (self.undone_list.load, self._undone_watch.load)
+        self._versions.watch(self.undone_list.load, self._undone_watch.load)
         self._drops = DroppedOccurrences(
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
         )

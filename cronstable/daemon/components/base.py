@@ -116,7 +116,7 @@ def _build_run_history(parts: Components) -> None:
         clock=parts.clock,
         log=parts.log,
     )
-    names.watchers += (parts.recent_runs.move, parts.run_history.read_again, lambda _: parts.active_runs.regroup())
+    names.watch(parts.recent_runs.move, parts.run_history.read_again, lambda _: parts.active_runs.regroup())
 
 
 def build_history(parts: Components, deps: Dependencies) -> None:

@@ -110,7 +110,7 @@ class Alerts(RunObserver):
         self.open: dict[str, Mapping[str | None, Sequence[Series]]] = {}
         """This node's part of ``HostSnapshot.alerts``."""
         self._listed: dict[str, _Place] = {}  # by incident: its keys in ``open``
-        self._current.names.watchers.append(self._review_names)
+        self._current.names.watch(self._review_names)
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""

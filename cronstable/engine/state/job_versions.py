@@ -61,8 +61,7 @@ class JobVersions:
         """The jobs that need each occurrence, also removed ones."""
         self.counted_until: Mapping[str, EpochSeconds] = {}
         """When each other job that was once counted was disabled or lost ``run-all``."""
-        self.watchers: list[Callable[[], None]] = []
-        """The functions to call when those two or the names of jobs may have changed."""
+        self._watchers: list[Callable[[], None]] = []
         self._jobs: Mapping[str, Job] = {}  # During a reload, they lag behind ``Current.jobs``.
         self._has_jobs = anyio.Event()
         self._stored = StoredVersions([])
@@ -81,6 +80,10 @@ class JobVersions:
     def is_read(self) -> bool:
         """False until the state store has answered for the first time."""
         return self._generation is not None or not self._state.configured
+
+    def watch(self, *watchers: Callable[[], None]) -> None:
+        """Have these functions called when a ``refresh`` changes the counted jobs or their former names."""
+        self._watchers += watchers
 
     def load(self) -> None:
         """Follow a new configuration."""
@@ -164,7 +167,7 @@ class JobVersions:
         before = self.counted, self.counted_until
         self._count()
         if has_renames or (self.counted, self.counted_until) != before:
-            for watcher in self.watchers:
+            for watcher in self._watchers:
                 watcher()
         return is_done
 

@@ -79,7 +79,7 @@ class Replica:
         self._started_at = self._clock.now()
         self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
         self._future_rows: dict[str, list[RunRecord]] = {}  # by job: the latest rows, if they were dated in the future
-        self._current.names.watchers.append(self._move)
+        self._current.names.watch(self._move)
 
     @property
     def node(self) -> str:
