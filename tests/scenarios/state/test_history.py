@@ -129,7 +129,7 @@ def test_the_last_run_outlives_any_number_of_skips_and_a_restart():
         await node.do(Resume("job"))
         await fleet.wait_until(83.5)
         assert not node.snapshot().last_runs["job"].failing
-        await node.reload(job("other"))
+        await node.reload(job("other", command="other work"))  # The same command would make it a rename.
         assert not node.snapshot().last_runs
 
     Histories(job(schedule="*/2 * * * * * *"), at=DUE - 1).play(scenario)
