@@ -49,7 +49,7 @@ class AuditFeature:
         self._pause_watch = PauseWatch(
             pauses=core.pauses, statuses=view.status_exchange, undone=self.undone_list, clock=core.clock
         )
-        view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order, self._rollbacks]
+        view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order, self.rollbacks]
         self._versions.watch(self.undone_list.load, self._undone_watch.load)
         self._drops = DroppedOccurrences(
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
@@ -68,7 +68,7 @@ class AuditFeature:
         )
 
     def _build_rollbacks(self, core: Components, view: ClusterViewFeature) -> None:
-        self._rollbacks = Rollbacks(
+        self.rollbacks = Rollbacks(
             current=core.current,
             state=core.state_client,
             history=core.run_history,
@@ -140,7 +140,7 @@ class AuditFeature:
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self.undone_list, self._drops, self._rollbacks, self._stored_order]
+        return [self.undone_list, self._drops, self.rollbacks, self._stored_order]
 
     @feature_hook
     def list_phases(self) -> Phases:

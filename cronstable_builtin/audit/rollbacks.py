@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+import anyio
 from attrs import define
 
 from cronstable.config.current import Current
@@ -20,16 +21,18 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
-from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.printable import format_names
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.notifier import HealthChange
 from cronstable.plugin.report_text import NAMED_JOBS
 from cronstable.system.background_tasks import BackgroundTasks
-from cronstable_builtin.audit.rules.rollbacks import list_lost_rows, make_doubts
+from cronstable_builtin.audit.rules.rollbacks import find_backup_end, list_lost_rows, make_doubts
 from cronstable_builtin.cluster_view.runs.replica import Replica, ReplicaObserver
 
+MAX_WAIT: Final[Seconds] = 2.0
+POLL_INTERVAL: Final[Seconds] = 0.1
 TEXT: Final = (
     "The store has forgotten what happened {}, as after a restore. The work of that time may have run, "
     "and does not start by itself. Check each entry of `cronstable audit --to-repair` before you repair it. "
@@ -61,6 +64,16 @@ class Rollbacks(RunObserver, ReplicaObserver):
     _clock: Clock
     _log: logging.Logger
 
+    def __attrs_post_init__(self) -> None:
+        self._corrections = 0  # that are under way
+
+    async def wait_corrected(self) -> bool:
+        """Wait briefly while this leader's history may show a failure whose repair was lost. Return False if it may."""
+        with anyio.move_on_after(MAX_WAIT) as wait:
+            while self._corrections or self._log_gaps.may_have_unrecorded_loss():
+                await self._clock.sleep(POLL_INTERVAL)
+        return not wait.cancelled_caught
+
     def on_shared_row(self, row: RunRecord) -> None:
         self._log_gaps.note_work()  # A restore can also lose the run of a follower.
 
@@ -70,6 +83,7 @@ class Rollbacks(RunObserver, ReplicaObserver):
         message = HealthChange("store_rollback", current.node, self._clock.now().wall, text, current.hostname)
         self._reports.announce(message)
         if self._state.shared:
+            self._corrections += 1
             self._background.start(partial(self._correct, after, until))
 
     def _describe(self, after: EpochSeconds, until: EpochSeconds) -> str:
@@ -83,15 +97,27 @@ class Rollbacks(RunObserver, ReplicaObserver):
         return text
 
     async def _correct(self, after: EpochSeconds, until: EpochSeconds) -> None:
-        """Mark the old failures that may have been repaired. Then store the lost rows that this node still has."""
+        try:
+            await self._add_doubts(after, until)
+        finally:
+            self._corrections -= 1
+        await self._store_lost_rows(after, until)
+
+    async def _add_doubts(self, after: EpochSeconds, until: EpochSeconds) -> None:
+        """Mark the old failures that may have been repaired."""
         doubts: list[RunRecord] = []
         for name in dict.fromkeys([*self._versions.counted, *self._current.jobs]):
+            stored = await self._history.read_stored(name, MAX_SEARCHED_ROWS)
+            end = until if stored is None else find_backup_end(stored, after, until)
             with suppress(TimeoutError):
                 for history in await self._histories.read([name], 0):
-                    doubts += make_doubts(history, after, self._clock.now().wall)
+                    doubts += make_doubts(history, end, self._clock.now().wall)
         for row in doubts:
             await self._missed.wait_for_capacity()
             self._journal.add_row(row)
+
+    async def _store_lost_rows(self, after: EpochSeconds, until: EpochSeconds) -> None:
+        """Store the lost rows that this node still has."""
         own = self._journal.recent.get_history()
         for name in tuple(self._current.jobs):
             rows = (*self._replica.table.list_rows(name), *own.get(name, ()))

@@ -78,6 +78,7 @@ class RepairsFeature:
             dates=self._dates,
             history=core.run_history,
             undone=audit.undone_list,
+            rollbacks=audit.rollbacks,
             dispatcher=core.dispatcher,
             calls=view.leader_calls,
             clock=core.clock,

@@ -34,6 +34,7 @@ from cronstable.model.results import is_done, name_occurrence
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.answers.other_schedules import explain_moved
+from cronstable_builtin.audit.rollbacks import Rollbacks
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.repairs.date_finder import DateFinder
@@ -114,6 +115,7 @@ class Rerunning:
     _dates: DateFinder
     _history: RunHistory
     _undone: UndoneList
+    _rollbacks: Rollbacks
     _dispatcher: Dispatcher
     _calls: LeaderCalls
     _clock: Clock
@@ -160,6 +162,8 @@ class Rerunning:
         )
         if len(children) > MAX_RERUNS:
             return RerunPlan(refusal=_TOO_MANY)
+        if not request.force and not await self._rollbacks.wait_corrected():
+            return RerunPlan(refusal=_TOO_EARLY, is_temporary=True)
         await self._repairs.refresh(job.name)
         if isinstance(at := await self._choose_time(job, request.scheduled_at, now), RerunPlan):
             return at

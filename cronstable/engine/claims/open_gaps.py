@@ -26,6 +26,12 @@ class OpenGaps:
         self._claims = claims
 
     @property
+    def unsettled(self) -> tuple[Gap, ...]:
+        """All open gaps, also those that are not ``ready`` yet."""
+        log = self._claims.open_log
+        return () if log is None else tuple(log.session.gaps.open)
+
+    @property
     def ready(self) -> tuple[Gap, ...]:
         """The gaps that this leader has to settle now. The log is not trimmed while a gap is open.
 

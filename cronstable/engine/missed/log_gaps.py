@@ -123,6 +123,14 @@ class LogGaps(RunObserver):
             self._loss_detector.needs_stamp = True
             self.wake()
 
+    def may_have_unrecorded_loss(self) -> bool:
+        """Return True while this leader has yet to compare its stores, or to tell the observers of a rollback."""
+        if (log := self._claims.open_log) is None or not (self._state.shared and self._state.is_open):
+            return False
+        if self._term is None or not self._term.log.has_same_term(log) or not self._loss_detector.is_checked:
+            return True
+        return log.has_open_loss or any(is_rolled_back(gap, log) for gap in self._open_gaps.unsettled)
+
     async def run(self) -> None:
         """Decide gaps until cancelled."""
         while True:

@@ -5,10 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from cronstable.model.account import JobHistory, Series, Standing
+from cronstable.model.account import JobHistory, Series, Standing, judge_row
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import ROLLED_BACK, Reason
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.runs import Outcome, RowKind, RunKey, RunRecord
+
+
+def find_backup_end(stored: Sequence[RunRecord], after: EpochSeconds, until: EpochSeconds) -> EpochSeconds:
+    """Return a job's last time that the backup may have a result for. The forgotten period is ``after`` to ``until``.
+
+    The stamp follows the rows by some seconds, so a backup can have rows from within that period.
+    """
+    results = (row for row in stored if row.kind is not RowKind.NOT_HERE and row.finished_at <= until)
+    return max([after, *(judge_row(row).last for row in results)])
 
 
 def make_doubts(history: JobHistory, until: EpochSeconds, now: float) -> list[RunRecord]:

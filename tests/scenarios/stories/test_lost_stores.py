@@ -147,6 +147,32 @@ async def test_a_night_that_a_separate_state_store_shows_as_failed_may_have_run(
     assert "as after a restore" in notice
 
 
+@pytest.mark.parametrize("case", ["the stamp is older than the failure", "the repair is typed at once"])
+@virtual
+async def test_a_failure_in_the_dump_is_not_repeated_when(case):
+    async with make_site(Split).running() as site:
+        site.failing.add("charge")
+        await site.start_all()
+        await site.wait_until(-2)
+        stamp = site.state_server.dump()[1].documents["roster/stamp"]
+        await site.wait_until(15)
+        site.failing.clear()
+        state = site.state_server.dump()
+        if "stamp" in case:
+            state[1].documents["roster/stamp"] = stamp
+        await repair_blindly(site)
+        await site.wait_until(2 * NIGHT + 100)  # The claim log no longer has the repair's result.
+        await lose(site, [], "stopped")
+        site.state_server.restore(state)
+        node = await site.start("a", wait=30 if "stamp" in case else 0.01)
+        for _ in range(10):
+            said = await type_in(node, "rerun charge --scheduled-at 2027-01-15T08:00:00Z")
+            await anyio.sleep(0.3)
+        await anyio.sleep(20)
+    assert list_starts(site, "charge") == [0, 0, NIGHT, 2 * NIGHT]
+    assert "--force" in said.text
+
+
 @pytest.mark.parametrize("nodes", ["running", "restarted"])
 @pytest.mark.parametrize("setup", [Guide, Split])
 @virtual
