@@ -39,7 +39,8 @@ class Site:
         self._count += 1
         daemon, name = self.daemon, f"night-{self._count}"
         job = {"name": name, "schedule": "@manual", "failsWhen": {"producesStderr": False}, **keys}
-        job["environment"] = [{"key": key, "value": value} for key, value in self.variables.items()]
+        variables = {**self.variables, "NIGHT": name}  # An equal job would count as renamed, and have the earlier runs.
+        job["environment"] = [{"key": key, "value": value} for key, value in variables.items()]
         daemon.reload({"jobs": [job | self._make_work(command)]})
         daemon.wait_until(lambda: daemon.request("POST", f"/jobs/{name}/start")[0] < 300, "the start")
         if cancel_when is not None:
