@@ -6,7 +6,7 @@ from itertools import pairwise
 from tests.seeded import excuses
 from tests.seeded.evidence import AMNESIA, STATE_FAULTS, UNCERTAIN, show_time
 from tests.seeded.judges.flow.truth import describe_end, find_verdict, is_lost, list_configs
-from tests.seeded.plan import get_parents
+from tests.seeded.plan import RENAMED, get_parents
 
 ENOUGH = {
     "success": {"success"},
@@ -133,11 +133,21 @@ def _judge_skip(evidence, track, row):
     present = row.life.get_configs(row.made, row.made)[-1]
     if any(row.at < _find_load(row.life, parent.job.name) for parent, _, _ in named):
         named += sorted((each for each in parents if each[0].job.name not in present), key=_order_parent)
+    named += [*_list_before_rename(evidence, named, row.life)]
     said = {end for word, end in WORDS.items() if word in words}
     lies = [_find_lie(evidence, row, said, *each) for each in named]
     if named and all(lies):
         kind, truth, excuse = max(lies, key=lambda lie: bool(lie[2]))
         yield kind, f"{row}: {detail!r}, but {truth}", excuse
+
+
+def _list_before_rename(evidence, parents, life):
+    """Yield each parent's occurrence that has run only under its former name. The new name keeps that result."""
+    for track, at, when in parents:
+        if track.job.name.endswith(RENAMED) and not track.was_attempted(at):
+            former = evidence.get_track(track.job.name.removesuffix(RENAMED), life)
+            if former.was_attempted(at):
+                yield former, at, when
 
 
 def _find_load(life, name):
