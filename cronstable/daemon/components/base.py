@@ -204,6 +204,7 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         current=parts.current,
         state=parts.state_client,
         versions=parts.job_versions,
+        history=parts.run_history,
         advisers=parts.advisers,
         clock=parts.clock,
     )

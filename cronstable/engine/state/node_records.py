@@ -11,6 +11,7 @@ import anyio
 from cronstable.config.current import Current
 from cronstable.engine.advisers import Advisers
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.counters import (
     SHARD_COUNT,
@@ -22,6 +23,7 @@ from cronstable.engine.state.rules.counters import (
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest, count_manifests_to_keep
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job_state import judge_job
 from cronstable.model.metrics import JobMetrics
 
 SNAPSHOT_INTERVAL: Final[Seconds] = 15.0
@@ -119,14 +121,22 @@ class Counters:
 class Manifests:
     """Stores this node's job names every six hours, so that garbage collection can recognize removed jobs.
 
-    A removed job stays among them while it has work that is not done. Each job also keeps its former names.
+    The name of a removed or renamed job stays among them while it has work that is not done, or a hold.
     """
 
     def __init__(
-        self, *, state: StateClient, current: Current, versions: JobVersions, advisers: Advisers, clock: Clock
+        self,
+        *,
+        state: StateClient,
+        current: Current,
+        versions: JobVersions,
+        history: RunHistory,
+        advisers: Advisers,
+        clock: Clock,
     ) -> None:
         self._state = state
         self._versions = versions
+        self._history = history
         self._advisers = advisers
         self._clock = clock
         self._current = current
@@ -136,17 +146,29 @@ class Manifests:
         while True:
             await self._state.wait_open()
             await self._versions.wait_current()
+            await self._history.wait_restored()
             self.write()
             await self._clock.sleep(MANIFEST_INTERVAL)
 
     def write(self) -> None:
         """Write one manifest, split into as many records as it needs."""
         config, node, now = self._current.config, self._current.node, self._clock.now().wall
-        jobs = (*self._current.jobs, *self._advisers.undone.list_kept_names())
-        names = sorted({name for job in jobs for name in self._current.names.list_stored(job)})
+        unsettled = (*self._list_unrecovered(), *self._advisers.undone.list_kept_names())
+        kept = (name for job in unsettled for name in self._current.names.list_stored(job))
+        names = sorted({*self._current.jobs, *kept})
         pieces = [names[i : i + NAMES_PER_RECORD] for i in range(0, len(names), NAMES_PER_RECORD)] or [[]]
         policy = self._state.policy
         keep = count_manifests_to_keep(policy.gc_grace if policy is not None else None) * len(pieces)
         for piece in pieces:
             manifest = Manifest(node, config.job_set_id, frozenset(piece), now)
             self._state.write(WriteKind.MANIFEST, make_stream_name("manifests", node), manifest.encode(), keep=keep)
+
+    def _list_unrecovered(self) -> list[str]:
+        """Return the jobs that have not recovered from a failure or a miss under a former name."""
+        found = []
+        for job in self._current.jobs.values():
+            if self._current.names.list_former(job.name):
+                state = judge_job(self._history.list_for_state(job.name), holds=job.options.only_if_last_succeeded)
+                if any(row.former_name for row in (state.failure, state.held, state.missed) if row):
+                    found.append(job.name)
+        return found
