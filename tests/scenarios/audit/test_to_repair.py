@@ -142,6 +142,9 @@ async def test_no_limit_is_advised_for_the_collected_rows_of_a_former_name():
         fleet.state_keys = MappingProxyType({"gcGraceSeconds": 86_400})
         await deploy(fleet, [job("upload", "0 8 * * *")])
         await pass_hours(node, 75)
+        assert not fleet.read_stream("runs/export")
+        await node.stop()  # Its memory still has the row.
+        node = await fleet.start("a", clock=node.clock, wait=10)
         text = (await type_in(node, "audit --since 7d")).text
         assert ("an edit has lost the earlier rows" in text, "maxRunsPerJob" in text) == (True, False), text
 
