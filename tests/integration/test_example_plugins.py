@@ -16,13 +16,14 @@ from tests.nested import run_pytest
 pytestmark = pytest.mark.integration
 
 REPO = Path(__file__).parents[2]
+FOLDERS = ("plugin-lease", "plugin-state", "plugin-notifier", "plugin-extras")
 
 
 @pytest.fixture(scope="module")
 def copies(tmp_path_factory):
     """A directory outside the repository with a copy of each example."""
     directory = tmp_path_factory.mktemp("copies")
-    for name in ("plugin-lease", "plugin-state", "plugin-notifier", "plugin-extras"):
+    for name in FOLDERS:
         shutil.copytree(REPO / "example" / name, directory / name)
     return directory
 
@@ -55,8 +56,9 @@ def cronstable(environ, *arguments):
     )
 
 
-def test_copies_of_the_examples_pass_the_contract_kit(environ, copies):
-    done = run_pytest(copies, environ=environ)
+@pytest.mark.parametrize("folder", FOLDERS)
+def test_copies_of_the_examples_pass_the_contract_kit(environ, copies, folder):
+    done = run_pytest(copies, folder, environ=environ)
     assert done.returncode == 0, done.stdout
     assert " passed" in done.stdout
     assert "skipped" not in done.stdout
