@@ -125,7 +125,9 @@ class LogGaps(RunObserver):
 
     def may_have_unrecorded_loss(self) -> bool:
         """Return True while this leader has yet to compare its stores, or to tell the observers of a rollback."""
-        if (log := self._claims.open_log) is None or not (self._state.shared and self._state.is_open):
+        log = self._claims.open_log
+        can_compare = self._state.shared and self._state.is_open
+        if log is None or not can_compare:
             return False
         if self._term is None or not self._term.log.has_same_term(log) or not self._loss_detector.is_checked:
             return True

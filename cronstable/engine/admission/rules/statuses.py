@@ -48,7 +48,7 @@ class Statuses:
         return self._final.get((job, at), OccurrenceStatus.PENDING)
 
     def hold(self, job: str, at: EpochSeconds) -> None:
-        """Have a skipped occurrence count as pending, because a further attempt may be about to follow."""
+        """Treat a skipped occurrence as pending until ``release``. It may still get another attempt."""
         self._held.add((job, at))
 
     def release(self, job: str, at: EpochSeconds) -> None:
