@@ -85,9 +85,9 @@ class OptionsBuilder(Struct):
     _local: tzinfo | None = None
 
     @property
-    def has_except(self) -> bool:
-        """False if a plugin owns the job key ``except``."""
-        return "jobs[].except" not in self.plugins.overridden
+    def droppable_lists(self) -> list[str]:
+        """The job keys whose inherited list ``[]`` drops. A plugin that owns such a key keeps the usual merge."""
+        return [name for name in ("except", "tags") if f"jobs[].{name}" not in self.plugins.overridden]
 
     def is_used(self, key: str) -> bool:
         """Return True if a job has this key of a plugin, itself or from its defaults."""
@@ -98,9 +98,10 @@ class OptionsBuilder(Struct):
         key = defaults.key + digest(keys)
         if key not in self._cache:
             merged = deep_merge(defaults.merged, keys) if defaults.merged else keys
-            if keys.get("except") == [] and self.has_except:
-                # Other lists add to the inherited one. An empty list can only mean to drop it.
-                merged = {**merged, "except": []}
+            for name in self.droppable_lists:
+                if keys.get(name) == []:
+                    # Other lists add to the inherited one. An empty list can only mean to drop it.
+                    merged = {**merged, name: []}
             self._cache[key] = self._prepare(merged)
         return self._cache[key]
 

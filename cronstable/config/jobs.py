@@ -142,8 +142,9 @@ class JobCollector(Struct):
                 {k: v for k, v in job.items() if k not in invalid_keys} if invalid_keys else job
             )
             own = {key: value for key, value in usable.items() if key not in _IDENTITY}
-            if isinstance(listed := own.get("except"), Seq) and listed.at == UNWRITTEN and self.options.has_except:
-                del own["except"]  # All its lines are commented out. Only `[]` drops the inherited calendars.
+            for key in self.options.droppable_lists:
+                if isinstance(listed := own.get(key), Seq) and listed.at == UNWRITTEN:
+                    del own[key]  # All its lines are commented out. Only `[]` drops the inherited list.
             prepared = self.options.prepare(own, defaults)
             complete = not invalid_keys or not prepared.options.enabled
             problems = [*prepared.problems, *self._add(document, i, usable, prepared, complete=complete)]

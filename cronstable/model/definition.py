@@ -130,6 +130,8 @@ def _define_options(options: JobOptions) -> Definition:
             hidden[key] = dump_canonical(sorted(masked, key=lambda pair: pair[0])).encode()
     if options.calendars:
         keys["except"] = list(options.calendars)
+    if options.tags:
+        keys["tags"] = list(options.tags)
     return Definition(MappingProxyType(keys), MappingProxyType(hidden))
 
 

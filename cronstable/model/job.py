@@ -141,6 +141,11 @@ class JobOptions:
         return str(self._read("description"))
 
     @property
+    def tags(self) -> tuple[str, ...]:
+        """The job's tags without repeats, those of ``defaults`` first."""
+        return tuple(dict.fromkeys(self._read("tags") or ()))
+
+    @property
     def calendars(self) -> tuple[str, ...]:
         """The names in ``except``, sorted and without repeats."""
         return tuple(sorted(set(self._read("except") or ())))

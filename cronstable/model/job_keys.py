@@ -93,6 +93,14 @@ _FAILS_WHEN: Final = (
 FAILS_WHEN_FIELDS: Final[Mapping[str, str]] = MappingProxyType({key: name for key, name, _ in _FAILS_WHEN})
 """The field of ``FailsWhen`` for each key below ``failsWhen``."""
 
+_TAG: Final = {
+    "type": "string",
+    "maxLength": 100,
+    # Python's `$` also matches before a final line break.
+    "pattern": r"^(?!\s)[^,\x00-\x1f\x7f-\x9f]+(?<!\s)$(?!\n)",
+    "description": "A tag has no comma, no control character, and no space at either end.",
+}
+
 _IDENTITY: Final = (
     JobKey("name", InId.SPECIAL, _text("The name of the job, unique in the whole configuration.", "nightly-backup")),
     JobKey(
@@ -144,6 +152,17 @@ _IDENTITY: Final = (
         InId.NEVER,
         _text("What the job is for, as plain text. The dashboard shows it.", "Copies the database to the vault."),
         "",
+        overridable=True,
+    ),
+    JobKey(
+        "tags",
+        InId.NEVER,
+        _define(
+            "array",
+            "Labels by which the dashboard and `--tag` select jobs. They add to those of `defaults`; `[]` drops those.",
+            ["billing", "nightly"],
+            items=_TAG,
+        ),
         overridable=True,
     ),
 )

@@ -130,6 +130,7 @@ class JobExtrasJson(_Except, total=False):
 
     schedule_resolved: str
     description: str
+    tags: list[str]
     params: list[ParamJson]
     runner: str
     priority: str

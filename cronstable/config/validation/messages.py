@@ -60,6 +60,7 @@ _SYNONYMS: Final = {
     "every": "interval period",
     "except": "exclude skip calendar calendars holidays",
     "after": "dependson depends dependencies needs requires parent parents parentjob upstream",
+    "tags": "tag label labels category",
     "user": "runas runasuser uid",
     "enabled: false": "disabled disable suspend paused",
     "concurrencyPolicy: Forbid": "nooverlap singleton",

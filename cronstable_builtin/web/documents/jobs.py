@@ -195,11 +195,13 @@ def _describe_slot(snapshot: HostSnapshot, job: Job) -> SlotJson:
 
 
 def _describe_definition(job: Job) -> JobExtrasJson:
-    """Return the job's description, parameters, and runner or priority, where it has them."""
+    """Return the job's description, tags, parameters, and runner or priority, where it has them."""
     options = job.options
     entry: JobExtrasJson = {}
     if options.description:
         entry["description"] = options.description
+    if options.tags:
+        entry["tags"] = [*options.tags]
     if options.params:
         defaults = options.mask_params(options.fill_params(()).items())
         entry["params"] = [

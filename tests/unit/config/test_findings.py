@@ -143,7 +143,7 @@ def test_a_job_may_not_have_its_identity_from_the_defaults(load_files: Any, erro
     ]
 
 
-@pytest.mark.parametrize(("key", "guess"), [("tags", None), ("cmd", "command"), ("eschedule", "schedule")])
+@pytest.mark.parametrize(("key", "guess"), [("owner", None), ("cmd", "command"), ("eschedule", "schedule")])
 def test_only_a_likely_key_is_guessed(load_files: Any, key: str, guess: str | None) -> None:
     (finding,) = load_files(f"jobs:\n  - {{name: a, command: b, schedule: '@daily', {key}: x}}\n").findings
     assert format_findings([finding]).partition("did you mean `")[2].partition("`")[0] == (guess or "")

@@ -50,7 +50,7 @@ report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule sch
 schedule.dayOfMonth schedule.dayOfWeek schedule.every schedule.from schedule.hour schedule.minute schedule.month
 schedule.second schedule.until schedule.year shell sla.lateAfterSeconds sla.maxRuntimeSeconds
 sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds ssh.command ssh.configFile ssh.deploymentId ssh.hosts ssh.lostAfter
-startingDeadlineSeconds statsd.host statsd.port statsd.prefix streamPrefix successExitCodes timezone user utc
+startingDeadlineSeconds statsd.host statsd.port statsd.prefix streamPrefix successExitCodes tags timezone user utc
 workingDirectory
 """
 HIDDEN: Final = """
