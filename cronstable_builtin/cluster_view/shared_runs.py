@@ -128,7 +128,7 @@ class SharedRuns:
         for each in self._statuses.list_statuses():
             if each.retries and (known := members.get(each.node, Member(each.node, "unknown"))).status == "unknown":
                 members[each.node] = replace(known, status="up", retries=each.retries)
-        return [members[name] for name in sorted(members)]
+        return [members[name] for name in sorted(members) if not self._replica.has_left(name)]
 
     def list_removed(self) -> Sequence[str]:
         self._replica.copy_own_running()

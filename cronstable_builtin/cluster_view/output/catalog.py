@@ -166,7 +166,8 @@ class LogCatalog:
         return [each.name for each in self._list_senders() if each.log_place not in (None, self._stores.place)]
 
     def _list_senders(self) -> list[Sender]:
-        return [update.sender for update in filter(None, map(self._replica.get_last_update, self._replica.members))]
+        nodes = (node for node in self._replica.members if not self._replica.has_left(node))
+        return [update.sender for update in filter(None, map(self._replica.get_last_update, nodes))]
 
     async def _add_next(self, listings: dict[str, _StoreListing]) -> None:
         heads = {node: log for node, listing in listings.items() if (log := await listing.peek()) is not None}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -19,6 +20,7 @@ from cronstable.model.daily_counts import Day, sum_days
 from cronstable.model.job_names import Moves
 from cronstable.model.runs import LiveRun, RunRecord, identify_row
 from cronstable_builtin.cluster_view.rules.messages import Cursor, Sender, Update, take_page
+from cronstable_builtin.cluster_view.rules.peer_list import PeerList
 from cronstable_builtin.cluster_view.rules.table import RETIRED_AFTER, RunTable, decode_change
 from cronstable_builtin.cluster_view.rules.waits import WaitCopy, WaitLog
 
@@ -73,6 +75,7 @@ class Replica:
         self._updates: dict[str, Update] = {}  # each member's latest update, without its changes
         self._waits: dict[str, WaitCopy] = {}
         self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
+        self._peer_list = PeerList()
         self._own_name = ""
         self._copied: object = None  # the result of ``live`` that ``_own_running`` holds
         self._own_running: Mapping[str, Sequence[LiveRun]] = {}
@@ -192,6 +195,8 @@ class Replica:
             return
         if (before := self.get_update(sender.name)) is not None and before.sender.instance != sender.instance:
             self._note_loss(before)
+        if before is None:
+            self._follow_peers()
         for observer in self.observers:
             observer.on_update(update)
         member = Member(sender.name, "up", sender.address, sender.version, now.wall - age, drained=sender.drained)
@@ -284,6 +289,18 @@ class Replica:
             self._future_rows[job] = [row for row in (*future, *new) if row.order > now][-KEPT_FROM_FUTURE:]
         elif future:
             self.add_rows(job, order_stored([*future, *new], now)[: len(future)], share=False)
+
+    def has_left(self, node: str) -> bool:
+        """Return True if a gossip cluster no longer lists ``node``, and that node sends no more updates."""
+        if self.get_update(node) is not None:
+            return False
+        self._follow_peers()
+        return self._peer_list.has_left(node)
+
+    def _follow_peers(self) -> None:
+        with suppress(Exception):  # The gate logs the failure of a plugin's view.
+            if (view := self._cluster.view()) is not None:
+                self._peer_list.follow(view)
 
     def set_silent(self, node: str) -> None:
         """Record that ``node`` is out of contact. Its runs no longer count as active."""
