@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, cast
 
 import click
 
@@ -75,7 +75,8 @@ def audit_command(
     --to-repair lists each occurrence of such a job that is not done, and each other job that has not recovered. --since
     then only says how far back the history of such a job must reach.
 
-    --digest begins with a title such as "3 to repair". It prints nothing if the list is empty and complete.
+    --digest begins with a title such as "3 to repair". It prints nothing if the list is empty and complete. Causes
+    come before the jobs that they block. A list of more than 20 lines is cut, and says what is not shown.
 
     Exit code: 0 if nothing is left to do, 1 if something is not done or the request fails, 2 for wrong usage, 3 if
     some occurrences are unknown because rows are gone or cannot be read.
@@ -106,7 +107,7 @@ def audit_command(
     code = _choose_exit_code(account, allow_short_history=allow_short_history)
     if digest:
         if code != OK:
-            click.echo(format_digest(counts[0] or 0, lines, options))
+            click.echo(format_digest(cast(ToRepairJson, account), options))
         return OK
     if as_json:
         show_json(account)

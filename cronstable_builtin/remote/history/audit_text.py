@@ -20,6 +20,7 @@ from cronstable_builtin.answers.audit import (
     AuditSeriesJson,
     BeginningJson,
     CommandJson,
+    IncidentJson,
     OmittedJson,
     SpanJson,
     ToRepairJson,
@@ -76,26 +77,40 @@ def format_account(account: AuditJson, selection: Sequence[str], reach: Reach, *
 def format_repairs(document: ToRepairJson, reach: Reach) -> Iterator[str]:
     """Yield what needs a person. The owed work and the total come last, because a chat gets only the last lines."""
     for row in to_rows(document.get("incidents")):
-        name, repair = (
-            click.style(_name(row.get("job"), row.get("node")), fg="red", bold=True),
-            to_object(row.get("repair")),
-        )
-        cause = sanitize(f"{row.get('text')}; {repair.get('note')}")
-        yield f"{name}  {format_time(row.get('at'), find_zone(row))}  {cause}"
-        yield format_command(repair.get("command"), repair, reach)
+        yield from format_incident(row, reach)
     undone, owed = to_rows(document.get("undone")), to_object(document.get("owed"))
     last = {str(to_object(row.get("repair")).get("command")) for row in undone if row.get("job") in owed}
     yield from _format_undone(
         sorted(undone, key=lambda row: to_object(row.get("repair")).get("command") in last), reach
     )
+    yield from format_repair_holes(document)
+    yield from format_owed(document)
+    yield click.style(f"{document['to_repair']:,} to repair", bold=True)
+
+
+def format_incident(row: IncidentJson, reach: Reach) -> list[str]:
+    """Return the line of a failure without a scheduled time, and that of its repair."""
+    name = click.style(_name(row.get("job"), row.get("node")), fg="red", bold=True)
+    repair = to_object(row.get("repair"))
+    cause = sanitize(f"{row.get('text')}; {repair.get('note')}")
+    command = format_command(repair.get("command"), repair, reach)
+    return [f"{name}  {format_time(row.get('at'), find_zone(row))}  {cause}", command]
+
+
+def format_repair_holes(document: ToRepairJson) -> Iterator[str]:
+    """Yield what the list lacks."""
     if document.get("truncated"):
         yield "only the newest series of each job are listed; the others follow once those are repaired"
     yield from _format_holes(document)
+
+
+def format_owed(document: ToRepairJson) -> Iterator[str]:
+    """Yield how much of each job is to repair, if some job needs each occurrence."""
+    undone, owed = to_rows(document.get("undone")), to_object(document.get("owed"))
     if owed:
         others = Counter(str(row.get("job")) for row in to_rows(document.get("incidents")))
         others.update(str(row.get("job")) for row in undone if row.get("job") not in owed)
         yield from _format_counts(Counter(owed) + others)
-    yield click.style(f"{document['to_repair']:,} to repair", bold=True)
 
 
 def format_summary(account: AuditJson) -> Iterator[str]:
@@ -167,7 +182,12 @@ def _name(job: str | None, node: str | None) -> str:
 
 
 def _format_undone(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[str]:
-    """Yield each series with its cause, and its repair on a line of its own."""
+    for lines in format_series(undone, reach):
+        yield from lines
+
+
+def format_series(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[list[str]]:
+    """Yield the lines of each series: its cause, and its repair unless an earlier series has the same."""
     names = [_name(row.get("job"), row.get("node")) for row in undone]
     width, printed = min(40, max(map(len, names), default=0)), set[str]()
     for name, row in zip(names, undone, strict=True):
@@ -183,16 +203,17 @@ def _format_undone(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[
             f"the repair of {repair.get('job')} also repairs it" if is_shown else str(repair.get("note") or "")
         )
         cause = sanitize("; ".join(filter(None, facts)))
-        yield f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row)}  {cause}"
+        lines = [f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row)}  {cause}"]
         if not is_shown and repair.get("confirm"):
             subject = "it" if repair.get("job") == row.get("job") else sanitize(repair.get("job"))
-            yield from (
+            lines += (
                 f"  if {subject} has succeeded:",
                 format_command(repair["confirm"], repair, reach),
                 f"  if {subject} has not:",
             )
         if not is_shown:
-            yield command
+            lines.append(command)
+        yield lines
 
 
 def _format_times(row: SpanJson) -> str:
