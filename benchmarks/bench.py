@@ -25,6 +25,7 @@ import memory
 import once
 import psutil
 import reading
+import repair
 import runners
 import setups
 import sustained
@@ -53,6 +54,7 @@ SCENARIOS = (
     "idle",
     "audit",
     "to-repair",
+    "repair",
     *once.STORES,
     *failover.BACKENDS,
     *runners.ENGINES,
@@ -70,7 +72,7 @@ USUAL = {
 SIZES = (1_000, 10_000, 100_000)
 TOOLS = {
     **dict.fromkeys(
-        ("burst-postgres", "sustained", "after", "pool", "audit", "once-postgres", *USUAL),
+        ("burst-postgres", "sustained", "after", "pool", "audit", "repair", "once-postgres", *USUAL),
         ("initdb", "apt-get install postgresql"),
     ),
     **dict.fromkeys(("etcd", "once-etcd"), ("etcd", "apt-get install etcd-server")),
@@ -128,6 +130,8 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
         return Scenario(sustained.COLUMNS, partial(sustained.measure, seconds=options.seconds), (300,))
     if name == "audit":
         return Scenario(audit.COLUMNS, audit.measure, (200, 2000))
+    if name == "repair":
+        return Scenario(repair.COLUMNS, repair.measure, repair.NIGHTS, unit="Nights")
     if name == "after":
         return Scenario(flow.AFTER_COLUMNS, flow.measure_after, (1000,))
     if name == "pool":
