@@ -9,10 +9,10 @@ from typing import Final, TypeVar, cast
 import click
 
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import convert_times, format_duration, format_time, sanitize, show_json
+from cronstable.cli.terminal import format_duration, format_time, sanitize, show_json
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
-from cronstable.system.clock import SystemClock, SystemIds
+from cronstable.system.clock import SystemIds
 from cronstable_builtin.answers.actions import RerunsJson, StartedJson
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
@@ -23,9 +23,8 @@ from cronstable_builtin.remote.overlap import can_ask, start_with_consent
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
 from cronstable_builtin.remote.polling import poll
 from cronstable_builtin.remote.repair.rerun_plans import format_batch, post_batch
-from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
+from cronstable_builtin.remote.run_time import choose_run_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
-from cronstable_builtin.remote.why_not_due import fetch_not_due_reason, format_not_due
 
 POLLS_PER_CHECK: Final = 5
 """How often ``--wait`` reads the history between two checks that the run still exists."""
@@ -69,8 +68,8 @@ def run_command(
     repair a failed occurrence together with its children, use `cronstable rerun`.
 
     T is a time such as 2026-11-30T02:30, or 02:30 for today. Without an offset it is in the job's time zone. The job
-    gets it in CRONSTABLE_SCHEDULED_AT. A future T is refused, and so is one whose run was interrupted. If T has
-    succeeded or the job was not due then, a terminal asks first, and a script gets a warning.
+    gets it in CRONSTABLE_SCHEDULED_AT. A future T is refused, and so is one whose run was interrupted. If T has or
+    may have succeeded, or the job was not due then, a terminal asks first, and a script gets a warning.
 
     \b
     cronstable run nightly-backup --url http://node-a:8080
@@ -98,7 +97,7 @@ def run_command(
         body["params"] = {**params}
     key, started = None, f"started {job}"
     if moment is not None:
-        at = format_rfc3339(_choose_time(node, job, seen, moment, force=force, ask=ask))
+        at = format_rfc3339(choose_run_time(node, job, seen, moment, force=force, ask=ask, has_params=bool(params)))
         # Without a key of its own, a second start for the same time would count as a repeated delivery.
         body["scheduledAt"], key = at, SystemIds().token(16)
         started += f" for {format_time(at, choose_shown_zone(entry))}"
@@ -171,36 +170,6 @@ def _offer_repair(entry: JobJson) -> None:
         click.echo(f"The job has work that is not done. To repair it: {sanitize(repair.get('command'))}", err=True)
         if not click.confirm("Start a new run instead?", err=True):
             raise click.ClickException("not started")
-
-
-def _choose_time(
-    node: NodeClient, job: str, entry: JobJson | None, moment: TimeArgument, *, force: bool, ask: bool
-) -> int:
-    """Return the Unix time that ``moment`` stands for, and warn or refuse if the job was not due then.
-
-    Without an ``entry``, ``moment`` has an offset, and the node is not asked.
-    """
-    if entry is None:
-        now = SystemClock().now().wall
-        at, is_due = moment.get_spans(now, UTC)[0][0], True
-    else:
-        now = read_node_time(node)
-        at, is_due = resolve_moment(node, job, entry, moment, now)
-    if force:
-        return at
-    zone = choose_shown_zone(to_object(entry))
-    shown = format_time(format_rfc3339(at), zone)
-    if at > now:
-        today = f"{moment.text} means today, and " if (moment.instant or moment.on or moment.day) is None else ""
-        raise click.ClickException(
-            f"{today}{shown} is in the future; give a past time, or --force to run it ahead of time"
-        )
-    if not is_due and (reason := fetch_not_due_reason(node, job, at, at + 1)) is not None:
-        first, *details = map(sanitize, format_not_due(job, shown, reason, in_gap=False))
-        click.echo(convert_times("\n".join([f"cronstable: warning: {first}", *details]), zone), err=True)
-        if ask and not click.confirm("Run it for that time?", err=True):
-            raise click.ClickException("not started")
-    return at
 
 
 def _wait_for_run(node: NodeClient, job: str, run_id: str) -> RunRowJson:

@@ -216,6 +216,8 @@ async def test_a_date_that_had_another_time_is_not_run_again(setup, edit):
             ("backfill charge --from 2027-01-15 --to 2027-01-15", 0),
             ("rerun charge --scheduled-at 2027-01-15 --dry-run", 1),
             ("rerun charge --scheduled-at 2027-01-15", 1),
+            ("run charge --scheduled-at 2027-01-15", 1),
+            ("run charge --scheduled-at 2027-01-15 --repair", 1),
         ]:
             code, text = await type_in(site.nodes[-1], command)
             assert "an earlier schedule or zone then, and its time for 2027-01-15 was 2027-01-15T08:00:00+00" in text
@@ -223,6 +225,16 @@ async def test_a_date_that_had_another_time_is_not_run_again(setup, edit):
         assert list_dates(site) == [IN_UTC]
         _, text = await type_in(site.nodes[-1], "rerun charge --scheduled-at 2027-01-14")
         assert "has no known result" in text  # The job did not exist on that date.
+
+
+@virtual
+async def test_a_manual_run_for_a_full_time_of_the_new_schedule_gets_a_warning():
+    async with OneMachine(job("charge", DAILY)).running() as site:
+        await site.start_all()
+        await site.wait_until(10)
+        await deploy(site, job("charge", "0 7 * * *"))
+        code, text = await type_in(site.nodes[0], "run charge --scheduled-at 2027-01-15T07:00:00Z --wait")
+        assert (code, "warning: 2027-01-15T07:00:00Z was never due" in text) == (0, True), text
 
 
 @pytest.mark.parametrize(("zone", "notes"), [(HAWAII, 2), ("Asia/Tokyo", 0)])

@@ -169,8 +169,10 @@ async def test_a_failure_in_the_dump_is_not_repeated_when(case):
             said = await type_in(node, "rerun charge --scheduled-at 2027-01-15T08:00:00Z")
             await anyio.sleep(0.3)
         await anyio.sleep(20)
-    assert list_starts(site, "charge") == [0, 0, NIGHT, 2 * NIGHT]
+        assert list_starts(site, "charge") == [0, 0, NIGHT, 2 * NIGHT]
+        manual = await type_in(node, "run charge --scheduled-at 2027-01-15T08:00:00Z")
     assert "--force" in said.text
+    assert "may have succeeded" in manual.text
 
 
 @pytest.mark.parametrize("nodes", ["running", "restarted"])
