@@ -109,6 +109,7 @@ class Shell:
 
 def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
     """Return the ``CRONSTABLE_*`` variables for the command. Missing values become empty strings."""
+    tags = variables["tags"]
     values = {
         "EVENT": variables["event"],
         "SUBJECT": variables["subject"],
@@ -118,6 +119,8 @@ def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
         "JOB_NAME": variables["name"],
         "JOB_COMMAND": variables["command"],
         "JOB_SCHEDULE": variables["schedule"],
+        "JOB_DESCRIPTION": variables["description"],
+        "JOB_TAGS": ",".join(map(str, tags)) if isinstance(tags, list) else "",
         "RETCODE": variables["exit_code"],
         "HOST": variables["host"],
         "RUN_ID": variables["run_id"],

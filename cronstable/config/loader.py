@@ -141,7 +141,7 @@ class _Loader(Struct):
         rules = self._build_rules(path)
         if not self.findings.has_errors:
             self._check_effects()
-            all_jobs.check_all_jobs(self.job_set, self.plugins, path)
+            all_jobs.check_all_jobs(self.job_set, self.plugins, path, self.sections, self._section_documents)
         all_jobs.warn_of_unseen_crontabs(self.job_set, self.plugins)
         if "state" not in self._section_documents:
             set_up.check_jobs_without_state(self.job_set, self.cluster)

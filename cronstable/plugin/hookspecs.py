@@ -205,12 +205,15 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
 
 
 @hookspec
-def cronstable_check_jobs(jobs: Sequence[Job]) -> Iterable[Problem]:
+def cronstable_check_jobs(jobs: Sequence[Job], sections: Mapping[str, Mapping[str, Json]]) -> Iterable[Problem]:
     """Yield the problems of all jobs together, after includes and defaults, and with the jobs of crontabs.
 
     The host calls it once for each load that has no other error so far. Do not modify the jobs. A problem's path is
     ``("jobs", i, KEY, ...)``, with the index in ``jobs`` and the keys as in YAML. The host finds the file and line: in
     the job, in the ``defaults`` that it inherits, or in its crontab. An error of a disabled job becomes an advisory.
+
+    A plugin may leave out the argument ``sections``. It has the sections of all files by name, such as ``web``. A
+    problem's path may also begin with such a name.
 
     A whole plugin::
 

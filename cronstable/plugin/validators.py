@@ -20,7 +20,7 @@ from cronstable.plugin.errors import PluginError
 from cronstable.plugin.hookspecs import CHECK_CONFIG, CHECK_JOBS, PROJECT, hookimpl
 
 ARGUMENT_BY_HOOK: Final = {CHECK_CONFIG: "config", CHECK_JOBS: "jobs"}
-"""The hooks of validators, each with the name of its only argument."""
+"""The hooks of validators, each with the name of its required argument."""
 
 _Results: TypeAlias = list[list[Problem]]
 """The result of a hook call: one list for each validator."""
@@ -42,11 +42,14 @@ class Validators:
         self._hook = manager.hook.check if validators else None
 
     def run(
-        self, subject: object, on_failure: _OnFailure = lambda plugin, error: None
+        self, subject: object, on_failure: _OnFailure = lambda plugin, error: None, **optional: object
     ) -> Iterator[tuple[PluginInfo, Problem]]:
-        """Yield the problems of a file or of all jobs, each with its plugin. ``on_failure`` gets each exception."""
+        """Yield the problems of a file or of all jobs, each with its plugin. ``on_failure`` gets each exception.
+
+        A validator gets those of the ``optional`` arguments that it declares.
+        """
         owners = _Owners(on_failure)
-        results: _Results = self._hook(subject=subject, owners=owners) if self._hook else []
+        results: _Results = self._hook(subject=subject, optional=optional, owners=owners) if self._hook else []
         problems = [problem for result in results for problem in result]
         # A wrapper cannot remove a failure, because the configuration would go unchecked.
         problems += [failure for failure in owners.failures if failure not in problems]
@@ -96,11 +99,16 @@ class _Owners:
             problems.append(self.failures[-1])
 
 
+def _keep_declared(validator: pluggy.HookImpl, arguments: Mapping[str, object]) -> dict[str, object]:
+    return {name: value for name, value in arguments.items() if name in (*validator.argnames, *validator.kwargnames)}
+
+
 def _guard(plugin: PluginInfo, validator: pluggy.HookImpl, argument: str) -> Callable[..., object]:
-    def check(subject: object, owners: _Owners) -> list[Problem]:
+    def check(subject: object, optional: Mapping[str, object], owners: _Owners) -> list[Problem]:
         problems: list[Problem] = []
         with owners.catch_failure(plugin, problems):
-            for problem in iterate_result(validator.function(**{argument: subject})):
+            arguments = {argument: subject, **_keep_declared(validator, optional)}
+            for problem in iterate_result(validator.function(**arguments)):
                 problems.append(owners.assign(plugin, problem))  # keeps those before a failure
         return problems
 
@@ -108,10 +116,10 @@ def _guard(plugin: PluginInfo, validator: pluggy.HookImpl, argument: str) -> Cal
 
 
 def _guard_wrapper(plugin: PluginInfo, wrapper: pluggy.HookImpl, argument: str) -> Callable[..., object]:
-    def check(subject: object, owners: _Owners) -> Generator[None, _Results, _Results]:
+    def check(subject: object, optional: Mapping[str, object], owners: _Owners) -> Generator[None, _Results, _Results]:
         failure: list[Problem] = []
         with owners.catch_failure(plugin, failure):
-            arguments = {argument: subject} if argument in (*wrapper.argnames, *wrapper.kwargnames) else {}
+            arguments = _keep_declared(wrapper, {argument: subject, **optional})
             steps = cast("Generator[object, object, object]", wrapper.function(**arguments))
             if next(steps, steps) is steps:
                 raise PluginError("its wrapper did not yield")

@@ -67,9 +67,9 @@ class _Recorder:
     name: str
     calls: list[Call]
 
-    def run(self, subject: object) -> Iterator[tuple[PluginInfo, Problem]]:
+    def run(self, subject: object, **optional: object) -> Iterator[tuple[PluginInfo, Problem]]:
         before = _copy_as_document(subject)
-        found = [each for each in self.real.run(subject, self._fail) if each[0].name == self.name]
+        found = [each for each in self.real.run(subject, self._fail, **optional) if each[0].name == self.name]
         problems = [problem for _, problem in found]
         for problem in problems:
             # The loader would fail on these.

@@ -5,7 +5,7 @@ from typing import Annotated, NotRequired, TypedDict
 from msgspec import Meta
 
 from cronstable_builtin.answers.audit import StandingName
-from cronstable_builtin.answers.common import OnlyTrue, Time, one_of
+from cronstable_builtin.answers.common import OnlyTrue, TaggedJson, Time, one_of
 from cronstable_builtin.answers.jobs import PauseStateJson
 from cronstable_builtin.answers.requests import RerunStepJson
 
@@ -160,7 +160,7 @@ class ActionJson(TypedDict):
     tokens: Annotated[list[str], Meta(description="The labels of the tokens that a reload has changed.")]
 
 
-class ActionsJson(TypedDict):
+class ActionsJson(TaggedJson):
     actions: list[ActionJson]
     problems: Annotated[list[str], Meta(description="Why actions may be missing.")]
     truncated: NotRequired[OnlyTrue]

@@ -2,7 +2,7 @@
 
 from typing import Annotated, NotRequired, TypedDict
 
-from cronstable_builtin.answers.common import LimitedJson, OnlyTrue, Time, ZonedJson, one_of
+from cronstable_builtin.answers.common import LimitedJson, OnlyTrue, TaggedJson, Time, ZonedJson, one_of
 from cronstable_builtin.answers.runs import MissedJson
 
 StandingName = Annotated[str, one_of("done", "left_out", "open", "unknown", "not_done")]
@@ -134,7 +134,7 @@ class UndoneWorkJson(LimitedJson):
     owed: NotRequired[dict[str, int]]
 
 
-class UnmatchedJson(TypedDict, total=False):
+class UnmatchedJson(TaggedJson, total=False):
     unmatched: list[str]
 
 
@@ -174,7 +174,7 @@ class UnplannedRepairJson(SpanJson):
     reason: str
 
 
-class PlanJson(TypedDict):
+class PlanJson(TaggedJson):
     to_repair: int
     generated_at: Time
     problems: list[str]

@@ -33,6 +33,10 @@ class LimitedJson(TypedDict):
     truncated: NotRequired[OnlyTrue]
 
 
+class TaggedJson(TypedDict, total=False):
+    tags: Annotated[list[str], Meta(description="The values of `tag`. A node before 2.8 ignores that parameter.")]
+
+
 class ZonedJson(TypedDict):
     """Names a job's time zone. None stands for the node's local time."""
 

@@ -4,7 +4,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from cronstable_builtin.answers.common import JsonObject, LimitedJson, OnlyTrue, Time, ZonedJson, one_of
+from cronstable_builtin.answers.common import JsonObject, LimitedJson, OnlyTrue, TaggedJson, Time, ZonedJson, one_of
 
 OutcomeName = Annotated[str, one_of("success", "failure", "cancelled", "unknown", "skipped")]
 
@@ -125,7 +125,7 @@ class ListedActiveRunJson(ActiveRunJson, ZonedJson):
     usual_duration: float | None
 
 
-class RunListJson(TypedDict):
+class RunListJson(TaggedJson):
     runs: list[ListedRunJson]
     running: list[ListedActiveRunJson]
     next: str | None

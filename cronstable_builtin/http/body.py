@@ -17,7 +17,18 @@ from cronstable.api import InvalidSettings, Problem, Severity, StartRefused, Sta
 from cronstable_builtin.http.charsets import find_charset
 from cronstable_builtin.http.variables import Body, Syntax, check_variables, parse_template
 
-VARIABLES: Final = ("name", "occurrence_id", "scheduled_at", "attempt", "run_id", "environment", "secrets", "params")
+VARIABLES: Final = (
+    "name",
+    "occurrence_id",
+    "scheduled_at",
+    "attempt",
+    "run_id",
+    "environment",
+    "secrets",
+    "params",
+    "description",
+    "tags",
+)
 
 _SECRETS: Final = nodes.Name("secrets", "load")
 _ESCAPED_BYTES: Final = re.compile(r"(%[89A-F][0-9A-F])+")
@@ -79,6 +90,8 @@ def render_body(body: Body, content_type: str, request: StartRequest, secrets: M
             environment=request.variables,
             secrets=secrets,
             params=dict(request.params),
+            description=request.options.description,
+            tags=list(request.options.tags),
         )
         if syntax == "json" and text.strip():
             json.loads(text)

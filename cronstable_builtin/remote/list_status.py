@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from fnmatch import fnmatchcase
 from itertools import accumulate
 from typing import Final
 
@@ -45,7 +44,8 @@ from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunJson
 from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
-from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
+from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.time_of_day import choose_shown_zone
 from cronstable_builtin.remote.waiting import (
     explain_end,
@@ -71,9 +71,12 @@ _STATUS_OPTIONAL: Final = ("TOOK", "EXIT")
 @click.command("list", epilog=EPILOG)
 @click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
 @node_options
+@tag_option
 @ran_on_option
 @click.option("--json", "as_json", is_flag=True, help="Print the entries of GET /jobs as JSON.")
-def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None, as_json: bool) -> None:
+def list_command(
+    patterns: tuple[str, ...], tags: tuple[str, ...], node: NodeClient, ran_on: str | None, as_json: bool
+) -> None:
     """List the jobs of a running node with their schedules and next runs.
 
     Each PATTERN selects jobs by name and may contain * and ?.
@@ -84,7 +87,7 @@ def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None
 
     Exit code: 0 on success, 1 if the request fails, 2 for wrong usage.
     """
-    entries = _fetch_jobs(node, ran_on, patterns)
+    entries = _fetch_jobs(node, ran_on, Selection(patterns, tags))
     if as_json:
         show_json(entries)
         return
@@ -93,7 +96,8 @@ def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None
     headings = ["JOB", "SCHEDULE", "WHEN", "NEXT", "COMMAND"]
     rows = [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries]
     parents, pools = [each.get("parents") for each in entries], [each.get("pools") for each in entries]
-    for heading, names in (("AFTER", parents), ("POOL", pools)) if is_terminal() else ():
+    lists = {"AFTER": parents, "POOL": pools, "TAGS": [each.get("tags") for each in entries]}
+    for heading, names in lists.items() if is_terminal() else ():
         if any(names):
             insert_column(headings, rows, heading, [Cell(sanitize(", ".join(each or ()))) for each in names])
     if _is_cluster(entries):
@@ -101,7 +105,7 @@ def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None
     if any(entry.get("runner") for entry in entries):
         insert_column(headings, rows, "RUNNER", [Cell(sanitize(entry.get("runner", "command"))) for entry in entries])
     optional = ("COMMAND", "RUNNER", "SCHEDULE", "LAST")
-    show_table(headings, rows, stack=(*optional, "WHEN", "AFTER", "POOL"), optional=optional)
+    show_table(headings, rows, stack=(*optional, "WHEN", "AFTER", "POOL", "TAGS"), optional=optional)
     if note := next((entry["runs_note"] for entry in entries if entry.get("runs_note")), None):
         click.echo(f"cronstable: {sanitize(note)}", err=True)
 
@@ -109,6 +113,7 @@ def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None
 @click.command("status", epilog=EPILOG)
 @click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
 @node_options
+@tag_option
 @ran_on_option
 @click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
 @click.option(
@@ -123,6 +128,7 @@ def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None
 def status_command(
     context: click.Context,
     patterns: tuple[str, ...],
+    tags: tuple[str, ...],
     node: NodeClient,
     ran_on: str | None,
     watch: bool,
@@ -137,13 +143,14 @@ def status_command(
 
     Exit code: 0 even if jobs fail or are blocked, 1 if the request fails, 2 for wrong usage, 130 after Ctrl-C.
     """
+    selection = Selection(patterns, tags)
     if watch and not as_json and is_terminal():
-        _watch(context, node, ran_on, patterns, interval)
+        _watch(context, node, ran_on, selection, interval)
         return
     while True:
         summary, entries = (
             node.get(SummaryJson, f"/summary{build_query(node=ran_on)}"),
-            _fetch_jobs(node, ran_on, patterns),
+            _fetch_jobs(node, ran_on, selection),
         )
         if as_json:
             show_json({"summary": summary, "jobs": entries})
@@ -156,9 +163,7 @@ def status_command(
         threading.Event().wait(interval)
 
 
-def _watch(
-    context: click.Context, node: NodeClient, ran_on: str | None, patterns: Sequence[str], interval: float
-) -> None:
+def _watch(context: click.Context, node: NodeClient, ran_on: str | None, selection: Selection, interval: float) -> None:
     """Refresh a full-screen status display that shows as many jobs as fit."""
     from rich.console import Console, Group
     from rich.live import Live
@@ -170,7 +175,7 @@ def _watch(
             try:
                 summary, entries = (
                     node.get(SummaryJson, f"/summary{build_query(node=ran_on)}"),
-                    _fetch_jobs(node, ran_on, patterns),
+                    _fetch_jobs(node, ran_on, selection),
                 )
                 lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
                 headings, rows = _build_status_table(entries, read_clock(context))
@@ -235,16 +240,14 @@ def _get_shown_run(entry: JobJson) -> RunJson:
     return to_object((last or incident) if entry.get("health") == "undone" else (incident or last))
 
 
-def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[JobJson]:
+def _fetch_jobs(node: NodeClient, ran_on: str | None, selection: Selection) -> list[JobJson]:
     entries = node.get_rows(JobJson, f"/jobs{build_query(words='true', node=ran_on)}")
     for entry in entries:
         if "state" not in entry:  # The node is older than 2.8.
             add_states(entry)
-    if not patterns:
-        return entries
-    matches = [e for e in entries if any(fnmatchcase(str(e.get("name")), pattern) for pattern in patterns)]
-    if not matches:
-        raise click.ClickException(f"no job is called {' or '.join(map(repr, patterns))}")
+    matches = selection.filter(entries)
+    if selection.patterns and not matches:
+        raise click.ClickException(f"no job is called {' or '.join(map(repr, selection.patterns))}")
     return matches
 
 

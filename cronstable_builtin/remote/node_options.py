@@ -1,10 +1,10 @@
-"""The options that select a node, and the completion of job names."""
+"""The options that select a node, and the completion of job names and tags."""
 
 from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final, TypeVar, cast
@@ -163,19 +163,37 @@ class JobName(click.types.StringParamType):
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
         """Return the job names that start with ``incomplete``. Errors give an empty list."""
-        given = {key: ctx.params.get(key) for key in ("url", "socket", "config", "token_file")}
-        try:
-            names = [str(row.get("name")) for row in select_node(**given).get_rows(JobJson, "/jobs")]
-        except (click.ClickException, OSError, ValueError):
-            names = _load_job_names(given["config"])
-        return [CompletionItem(name) for name in names if name.startswith(incomplete)]
+        return [CompletionItem(name) for name in _find_tags_by_job(ctx) if name.startswith(incomplete)]
 
 
 JOB: Final = JobName()
 
 
-def _load_job_names(path: str | None) -> list[str]:
+def _complete_tag(context: click.Context, option: click.Parameter, incomplete: str) -> list[str]:
+    tags = {tag for own in _find_tags_by_job(context).values() for tag in own}
+    return sorted(tag for tag in tags if tag.startswith(incomplete))
+
+
+tag_option: Final = click.option(
+    "--tag",
+    "tags",
+    metavar="TAG",
+    multiple=True,
+    shell_complete=_complete_tag,
+    help="Only the jobs with this tag. If repeated, those with any of the tags.",
+)
+
+
+def _find_tags_by_job(context: click.Context) -> dict[str, Sequence[str]]:
+    given = {key: context.params.get(key) for key in ("url", "socket", "config", "token_file")}
+    try:
+        return {str(row.get("name")): row.get("tags", ()) for row in select_node(**given).get_rows(JobJson, "/jobs")}
+    except (click.ClickException, OSError, ValueError):
+        return _load_tags_by_job(given["config"])
+
+
+def _load_tags_by_job(path: str | None) -> dict[str, Sequence[str]]:
     from cronstable.cli.loading import create_loader, load_plugins_and_warn
 
     result = create_loader(path or DEFAULT_CONFIG, load_plugins_and_warn(lambda _: None))()
-    return [] if result.config is None else [job.name for job in result.config.jobs]
+    return {} if result.config is None else {job.name: job.options.tags for job in result.config.jobs}

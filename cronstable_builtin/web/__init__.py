@@ -6,10 +6,11 @@ This module registers the plugin. aiohttp is imported only when the service is c
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from cronstable.api import Json, JsonSchema, Problem, ServiceProvider, Severity, hookimpl
+from cronstable.api import Job, Json, JsonSchema, Problem, ServiceProvider, Severity, hookimpl
+from cronstable_builtin.web.limits.unmatched import check_token_patterns
 from cronstable_builtin.web.settings import parse
 
 
@@ -36,6 +37,12 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
     if web.get("socketMode") is not None and "unix:" not in str(web.get("listen")).lower():
         hint = "add a unix:// address to `listen`; `authTokens` protect the other addresses"
         yield Problem(("web", "socketMode"), "has no effect without a Unix socket", Severity.ADVISORY, hint=hint)
+
+
+@hookimpl
+def cronstable_check_jobs(jobs: Sequence[Job], sections: Mapping[str, Mapping[str, Json]]) -> Iterable[Problem]:
+    """Report a token's pattern that matches no job."""
+    return check_token_patterns(sections.get("web", {}), jobs)
 
 
 def _check_access(web: Mapping[str, Json]) -> Iterable[Problem]:

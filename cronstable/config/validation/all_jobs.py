@@ -2,22 +2,34 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
+from cronstable.config.document import YamlDocument
 from cronstable.config.jobs import JobCollector
 from cronstable.model.finding import Problem, Severity
+from cronstable.model.job import Json
 from cronstable.plugin.hints import FIRST_PARTY
 from cronstable.plugin.hookspecs import CHECK_CONFIG, CHECK_JOBS
 from cronstable.plugin.manager import Plugins
 
 
-def check_all_jobs(job_set: JobCollector, plugins: Plugins, path: str) -> None:
-    """Call ``cronstable_check_jobs``. A problem that points at no job is reported at the configuration's ``path``."""
+def check_all_jobs(
+    job_set: JobCollector,
+    plugins: Plugins,
+    path: str,
+    sections: Mapping[str, Mapping[str, Json]],
+    documents: Mapping[str, YamlDocument],
+) -> None:
+    """Call ``cronstable_check_jobs``. A problem that points at no job or section is reported at ``path``."""
     jobs = tuple(job_set.jobs)
-    for plugin, problem in plugins.job_validators.run(jobs):
+    for plugin, problem in plugins.job_validators.run(jobs, sections=sections):
         match problem.path:
             case ("jobs", int(i), *keys) if 0 <= i < len(jobs):
                 job_set.report_at(jobs[i].name, replace(problem, path=tuple(keys)), plugin.distribution)
+            case (str(section), *_) if section in documents:
+                line, column, _ = documents[section].locate(problem.path)
+                job_set.findings.add_problem(problem, documents[section].file, line, column, plugin.distribution)
             case _:
                 job_set.findings.add_problem(problem, path, 0, 0, plugin.distribution)
 

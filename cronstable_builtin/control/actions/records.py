@@ -63,17 +63,25 @@ def make_filter(
 
     An action's pattern is matched with the configured ``jobs``, and with the selections, which may name a removed job.
     """
+    tests = [_make_name_test(each) for each in selections]
 
     @cache
     def is_selected(job: str) -> bool:
         names = job, get_present(job)
-        return all(any(name == p or fnmatchcase(name, p) for name in names for p in each) for each in selections)
+        return all(any(map(matches, names)) for matches in tests)
 
     @cache
     def reaches(pattern: str) -> bool:
         return any(fnmatchcase(name, pattern) and is_selected(name) for name in chain(jobs, *selections))
 
     return lambda action: not selections or any(map(is_selected, action.jobs)) or any(map(reaches, action.patterns))
+
+
+def _make_name_test(selection: Sequence[str]) -> Callable[[str], bool]:
+    """The selection of a tag can have thousands of names, so only those with a wildcard are tried one by one."""
+    names = set(selection)
+    patterns = [each for each in names if not set(each).isdisjoint("*?[")]
+    return lambda name: name in names or any(fnmatchcase(name, each) for each in patterns)
 
 
 def take_newest(actions: Iterable[Action], limit: int) -> list[Action]:

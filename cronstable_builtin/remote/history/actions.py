@@ -13,7 +13,8 @@ from cronstable_builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
-from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options, tag_option
+from cronstable_builtin.remote.selection import Selection
 
 DEFAULT_COUNT: Final = 20
 COUNT_IN_PERIOD: Final = 1000
@@ -24,11 +25,13 @@ _HEADINGS: Final = ("TIME", "WHO", "ACTION", "JOBS", "NODE", "REASON", "RESULT")
 @click.command("actions", epilog=EPILOG)
 @click.argument("patterns", metavar="[JOB]...", nargs=-1, type=JOB)
 @node_options
+@tag_option
 @period_options
 @click.option("-n", "count", type=click.IntRange(1, 10_000), help="Actions to show: 20, or 1,000 with --since.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /actions as JSON.")
 def actions_command(
     patterns: tuple[str, ...],
+    tags: tuple[str, ...],
     node: NodeClient,
     first: Bound | None,
     last: Bound | None,
@@ -46,7 +49,7 @@ def actions_command(
 
     Exit code: 0 on success, 1 if the request fails, 2 for wrong usage, 3 if some actions may be missing.
     """
-    query = build_period_query(node, patterns, first, last)
+    query = build_period_query(node, Selection(patterns, tags), first, last)
     query.append(("limit", count or (DEFAULT_COUNT if first is None else COUNT_IN_PERIOD)))
     try:
         document = fetch_period(node, ActionsJson, "/actions", query)

@@ -24,7 +24,8 @@ from cronstable_builtin.remote.history.audit_text import (
 )
 from cronstable_builtin.remote.history.digest import format_digest
 from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
-from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options, tag_option
+from cronstable_builtin.remote.selection import Selection
 
 INCOMPLETE: Final = 3
 """The exit code if nothing is known to be undone, but the account has holes."""
@@ -33,6 +34,7 @@ INCOMPLETE: Final = 3
 @click.command("audit", epilog=EPILOG)
 @click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
 @node_options
+@tag_option
 @period_options
 @click.option("--to-repair", is_flag=True, help="List only what needs a person now, however old it is.")
 @click.option("--digest", is_flag=True, help="With --to-repair: print a message for a chat, and exit with 0.")
@@ -51,6 +53,7 @@ INCOMPLETE: Final = 3
 def audit_command(
     context: click.Context,
     patterns: tuple[str, ...],
+    tags: tuple[str, ...],
     node: NodeClient,
     first: Bound | None,
     last: Bound | None,
@@ -85,7 +88,7 @@ def audit_command(
         raise click.UsageError("--to-repair lists what needs a person now, so it takes no --until or --to")
     if digest and (as_json or not to_repair):
         raise click.UsageError("--digest needs --to-repair, and takes no --json")
-    query = build_period_query(node, patterns, first, last)
+    query = build_period_query(node, Selection(patterns, tags), first, last)
     if (caller := os.environ.get("CRONSTABLE_JOB_NAME")) and caller not in patterns:
         # A job that fails by this command's exit code would otherwise fail each later audit too.
         query.append(("without", caller))
@@ -98,7 +101,7 @@ def audit_command(
     else:
         account = fetch_period(node, AuditJson, "/audit", query)
         counts = [account.get(key) for key in COUNTS | RARE_COUNTS]
-        selection = [*(f"--without={name}" for name in without), *(["--", *patterns] if patterns else [])]
+        selection = [*(f"--without={name}" for name in without), *Selection(patterns, tags).to_arguments()]
         lines = format_account(account, selection, options, is_until_now=last is None)
         lines = _add_summary(lines, account) if caller else lines
     if not all(isinstance(count, int) for count in counts):

@@ -6,7 +6,6 @@ import math
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import tzinfo
-from fnmatch import fnmatchcase
 from typing import Final, TypeAlias, TypeVar
 from urllib.parse import urlencode
 
@@ -16,7 +15,8 @@ from cronstable.cron.lengths import parse_seconds
 from cronstable.model.clock import Seconds
 from cronstable_builtin.answers.common import Answer, ZonedJson
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import NodeClient
+from cronstable_builtin.remote.client import NodeClient, NodeError
+from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
 
@@ -56,15 +56,15 @@ def period_options(command: _Command) -> _Command:
     return command
 
 
-def build_period_query(node: NodeClient, patterns: Sequence[str], first: Bound | None, last: Bound | None) -> Query:
+def build_period_query(node: NodeClient, selection: Selection, first: Bound | None, last: Bound | None) -> Query:
     """Return the parameters for these jobs and this period. A time without an offset is in the zone of most jobs."""
-    query: Query = [("job", pattern) for pattern in patterns]
+    query = selection.to_query()
     if isinstance(first, int):
         query.append(("since", first))
     if last is None and not isinstance(first, TimeArgument):
         return query
     is_local = any(isinstance(each, TimeArgument) and each.instant is None for each in (first, last))
-    entries = [each for each in node.get_rows(JobJson, "/jobs") if is_selected(each, patterns)] if is_local else []
+    entries = selection.filter(node.get_rows(JobJson, "/jobs")) if is_local else []
     now, zone = read_node_time(node), find_common_zone(entries)
     if isinstance(first, TimeArgument):
         start = first.get_spans(now, zone)[0][0]
@@ -76,12 +76,6 @@ def build_period_query(node: NodeClient, patterns: Sequence[str], first: Bound |
     return query
 
 
-def is_selected(entry: JobJson, patterns: Sequence[str]) -> bool:
-    """Return True if a name or a pattern selects the job, or if there are none."""
-    name = str(entry.get("name"))
-    return not patterns or name in patterns or any(fnmatchcase(name, pattern) for pattern in patterns)
-
-
 def find_common_zone(entries: Sequence[ZonedJson]) -> tzinfo | None:
     """Return the time zone that most of the jobs have, or None for local time."""
     names = Counter(name if isinstance(name := entry.get("timezone"), str) else None for entry in entries)
@@ -90,4 +84,8 @@ def find_common_zone(entries: Sequence[ZonedJson]) -> tzinfo | None:
 
 def fetch_period(node: NodeClient, kind: type[_Answer], path: str, query: Query) -> _Answer:
     """Fetch a document about a period. The node may take minutes to read it."""
-    return node.get(kind, f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)
+    answer = node.get(kind, f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)
+    if "tag" in dict(query) and "tags" not in answer:
+        # The node has ignored the parameter, so its answer is about other jobs too.
+        raise NodeError(f"{node.label} knows no tags; --tag needs version 2.8")
+    return answer

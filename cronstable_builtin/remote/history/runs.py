@@ -41,7 +41,8 @@ from cronstable_builtin.answers.runs import (
 )
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.history.period import Bound, Query, build_period_query, fetch_period, period_options
-from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
+from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import choose_shown_zone, find_zone
 from cronstable_builtin.remote.waiting import (
@@ -69,6 +70,7 @@ def _parse_outcomes(context: click.Context, option: click.Parameter, texts: Sequ
 @click.command("runs", epilog=EPILOG)
 @click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
 @node_options
+@tag_option
 @ran_on_option
 @period_options
 @click.option(
@@ -85,6 +87,7 @@ def _parse_outcomes(context: click.Context, option: click.Parameter, texts: Sequ
 def runs_command(
     context: click.Context,
     patterns: tuple[str, ...],
+    tags: tuple[str, ...],
     node: NodeClient,
     ran_on: str | None,
     first: Bound | None,
@@ -105,7 +108,7 @@ def runs_command(
     Exit code: 0 on success, 1 if the request fails or the job is unknown, 2 for wrong usage.
     """
     count = count or (DEFAULT_COUNT if first is None else COUNT_IN_PERIOD)
-    is_plain = len(patterns) == 1 and first is None and last is None and not outcomes
+    is_plain = len(patterns) == 1 and first is None and last is None and not (outcomes or tags)
     if is_plain and (history := _fetch_job(node, patterns[0], ran_on, count)) is not None:
         if as_json:
             show_json(history)
@@ -113,7 +116,7 @@ def runs_command(
             entry = node.get(JobJson, build_job_path(patterns[0], "?removed=true"))
             _show_job(history, entry, ran_on, read_clock(context))
         return
-    query = build_period_query(node, patterns, first, last)
+    query = build_period_query(node, Selection(patterns, tags), first, last)
     query += [(name, value) for name, value in (("outcome", ",".join(outcomes)), ("node", ran_on)) if value]
     document = _fetch_all(node, query, count)
     if as_json:

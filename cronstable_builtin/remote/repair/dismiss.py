@@ -20,10 +20,11 @@ from cronstable_builtin.answers.audit import AuditJobJson, AuditJson
 from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
-from cronstable_builtin.remote.history.period import DAY, Query, fetch_period, is_selected
-from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options
+from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
+from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, tag_option
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.confirm_list import confirm_listed
+from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_node_time, read_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment
 
@@ -35,8 +36,9 @@ class _RemovedJob(ZonedJson):
 
 
 @click.command("dismiss", epilog=EPILOG)
-@click.argument("jobs", metavar="JOB...", nargs=-1, required=True, type=JOB)
+@click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
 @node_options
+@tag_option
 @click.option("--scheduled-at", "when", metavar="T", help="Dismiss the occurrence of this time.")
 @click.option("--from", "first", metavar="T", help="The start of a range.")
 @click.option("--to", "last", metavar="T", help="The end of the range, which is included.")
@@ -48,6 +50,7 @@ class _RemovedJob(ZonedJson):
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
 def dismiss_command(
     jobs: tuple[str, ...],
+    tags: tuple[str, ...],
     node: NodeClient,
     when: str | None,
     first: str | None,
@@ -67,7 +70,7 @@ def dismiss_command(
     With --succeeded, one occurrence counts as done instead, and its children start. Use it after you have checked an
     interrupted run, or have finished a failed one by hand.
 
-    --succeeded also takes several jobs, patterns with * and ?, and a range, as after a restore. It then confirms only
+    --succeeded also takes several jobs, patterns, --tag and a range, as after a restore. It then confirms only
     what may have run, oldest first and parents first. It leaves out known failures, and starts no child that may have
     run. The same command goes on after a refusal or Ctrl-C.
 
@@ -88,19 +91,22 @@ def dismiss_command(
     node warns, and otherwise 0.
     """
     period = _read_period(when, first, last)
-    job, asks = jobs[0], not (dry_run or yes) and can_ask()
+    if not (jobs or tags):
+        raise click.UsageError("Missing argument 'JOB...'.")
+    asks = not (dry_run or yes) and can_ask()
     if succeeded:
         if period is None:
             raise click.UsageError("--succeeded needs --scheduled-at, or --from and --to")
-        if when is None or _are_several(node, jobs):
+        if when is None or tags or _are_several(node, jobs):
             if place is not None:
                 raise click.UsageError("--node takes a single job and --scheduled-at; a plan covers all nodes")
-            query = _build_query(node, jobs, period)
+            query = _build_query(node, Selection(jobs, tags), period)
             return confirm_listed(node, query, reason, dry_run=dry_run, asks=asks, as_json=as_json)
-    elif len(jobs) > 1:
+    elif len(jobs) > 1 or tags:
         raise click.UsageError("only --succeeded takes several jobs")
     elif not (reason.strip() or dry_run):
         raise click.UsageError("say with --reason why the work is given up")
+    job = jobs[0]
     body: dict[str, Json] = {"reason": reason, **({} if place is None else {"node": place})}
     if period is None:
         response = _close_incident(node, job, body | {"incident": True, "dryRun": dry_run}, asks=asks)
@@ -136,16 +142,16 @@ def _are_several(node: NodeClient, jobs: Sequence[str]) -> bool:
     return len(jobs) > 1 or is_pattern(node, jobs[0])
 
 
-def _build_query(node: NodeClient, patterns: Sequence[str], period: tuple[str, str]) -> Query:
+def _build_query(node: NodeClient, selection: Selection, period: tuple[str, str]) -> Query:
     """Return the parameters of a plan. A date must mean the same for all jobs, or it could confirm another night."""
     now, zones = read_node_time(node), set[tzinfo | None]()
     if any(parse_moment(each).instant is None for each in period):
-        zones = {get_job_zone(each) for each in node.get_rows(JobJson, "/jobs") if is_selected(each, patterns)}
+        zones = {get_job_zone(each) for each in selection.filter(node.get_rows(JobJson, "/jobs"))}
     ranges = {_parse_range(*period, now, zone) for zone in zones or [UTC]}
     if len(ranges) > 1:
         raise click.UsageError("these jobs have different time zones; give an offset, as in 2026-11-30T02:30:00Z")
     begin, end = ranges.pop()
-    return [*(("job", each) for each in patterns), ("from", max(0, begin)), ("to", max(0, end))]
+    return [*selection.to_query(), ("from", max(0, begin)), ("to", max(0, end))]
 
 
 def _close_occurrences(

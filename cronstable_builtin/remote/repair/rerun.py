@@ -17,7 +17,7 @@ from cronstable_builtin.answers.actions import RerunBatchJson, RerunsJson
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
-from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option
+from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.rerun_list import rerun_listed
 from cronstable_builtin.remote.repair.rerun_plans import (
@@ -33,6 +33,7 @@ from cronstable_builtin.remote.repair.rerun_plans import (
     wait_for_ends,
 )
 from cronstable_builtin.remote.repair.rerun_selection import list_requested, select_jobs
+from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 
@@ -55,6 +56,7 @@ class _Options(Struct, frozen=True):
 @click.command("rerun", epilog=EPILOG)
 @click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
 @node_options
+@tag_option
 @reason_option
 @click.option("--to-repair", is_flag=True, help="Work through what `audit --to-repair` lists, and wait for the end.")
 @click.option("--scheduled-at", "when", metavar="T", help="Rerun the occurrence of this time, not the newest.")
@@ -64,7 +66,9 @@ class _Options(Struct, frozen=True):
 @click.option("--wait", is_flag=True, help="Wait until all have ended, and print how.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the last statuses.")
-def rerun_command(jobs: tuple[str, ...], node: NodeClient, when: str | None, ran_on: str | None, **flags: bool) -> int:
+def rerun_command(
+    jobs: tuple[str, ...], tags: tuple[str, ...], node: NodeClient, when: str | None, ran_on: str | None, **flags: bool
+) -> int:
     """Rerun the newest occurrence of each JOB, and then the jobs that come after it.
 
     The leader starts each as a further attempt of its occurrence, in order and within its pool. If the occurrence has a
@@ -91,17 +95,18 @@ def rerun_command(jobs: tuple[str, ...], node: NodeClient, when: str | None, ran
     is 1 if anything is still to repair at the end, and 3 if the list is empty but incomplete.
     """
     options = _Options(None if when is None else parse_moment(when), ran_on, **flags)
+    selection = Selection(jobs, tags)
     if options.to_repair:
         if options.force or when is not None or ran_on is not None:
             raise click.UsageError("--to-repair follows the list, so it takes no --force, --scheduled-at or --node")
-        return rerun_listed(node, jobs, dry_run=options.dry_run, asks=options.shows_plan, as_json=options.as_json)
-    if not jobs:
-        raise click.UsageError("name a JOB, or give --to-repair")
-    if len(jobs) == 1 and not is_pattern(node, jobs[0]):
+        return rerun_listed(node, selection, dry_run=options.dry_run, asks=options.shows_plan, as_json=options.as_json)
+    if not (jobs or tags):
+        raise click.UsageError("name a JOB, or give --to-repair or --tag")
+    if len(jobs) == 1 and not tags and not is_pattern(node, jobs[0]):
         return _rerun_one(node, jobs[0], options)
     if options.force:
         raise click.UsageError("--force can do work twice, so it takes the name of a single job")
-    return _rerun_several(node, jobs, options)
+    return _rerun_several(node, selection, options)
 
 
 def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
@@ -130,8 +135,8 @@ def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
     return _show_ends(ended, [ended], zone, options)
 
 
-def _rerun_several(node: NodeClient, arguments: Sequence[str], options: _Options) -> int:
-    jobs = select_jobs(node.get_rows(JobJson, "/jobs"), arguments, has_time=options.moment is not None)
+def _rerun_several(node: NodeClient, selection: Selection, options: _Options) -> int:
+    jobs = select_jobs(node.get_rows(JobJson, "/jobs"), selection, has_time=options.moment is not None)
     zones = {choose_shown_zone(entry) for entry in jobs.values()}
     zone = zones.pop() if len(zones) == 1 else UTC
     requested, code = list_requested(node, jobs, options.moment, options.ran_on), OK

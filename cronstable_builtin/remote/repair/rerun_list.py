@@ -26,6 +26,7 @@ from cronstable_builtin.remote.repair.rerun_plans import (
     name_row,
 )
 from cronstable_builtin.remote.repair.rerun_selection import MAX_JOBS
+from cronstable_builtin.remote.selection import Selection
 
 PATH: Final = "/audit/repair-plan"
 QUEUES_AT_ONCE: Final = 20
@@ -34,13 +35,14 @@ _Key: TypeAlias = tuple[str, str, str | None]
 """A job, a time and a node."""
 
 
-def rerun_listed(node: NodeClient, patterns: Sequence[str], *, dry_run: bool, asks: bool, as_json: bool) -> int:
+def rerun_listed(node: NodeClient, selection: Selection, *, dry_run: bool, asks: bool, as_json: bool) -> int:
     """Rerun what is to repair of the jobs that match, or of all. Return the exit code."""
-    plan = _fetch_plan(node, patterns)
+    plan = _fetch_plan(node, selection)
     zone = find_common_zone([*_list_planned(plan), *plan["left_out"]])
     for line in _format_plan(plan, zone, dry_run=dry_run):
         click.echo(line, err=as_json)
-    if patterns and plan["queues"]:
+    selected = sanitize(selection.describe())
+    if selected and plan["queues"]:
         click.echo("the jobs that these reruns unblock run too", err=as_json)
     sender = _PlanSender(node, plan["generated_at"], zone, as_json=as_json)
     if plan["queues"] and not dry_run:
@@ -48,18 +50,18 @@ def rerun_listed(node: NodeClient, patterns: Sequence[str], *, dry_run: bool, as
             raise click.ClickException("nothing was rerun")
         # A repair can bring up another, as for a job with two parents. A long list also takes several plans.
         while sender.carry_out(plan):
-            plan = _fetch_plan(node, patterns)
+            plan = _fetch_plan(node, selection)
     if as_json:
         show_json(plan if dry_run else {**plan, "occurrences": [*sender.ended.values()]})
     else:
         hint = ", see `cronstable audit --to-repair`" if plan["to_repair"] and not dry_run else ""
-        scope = f" in {sanitize(', '.join(patterns))}" if patterns else ""
+        scope = f" in {selected}" if selected else ""
         click.echo(f"{plan['to_repair']:,} to repair{scope}{hint}")
     return OK if dry_run else choose_exit_code(plan)
 
 
-def _fetch_plan(node: NodeClient, patterns: Sequence[str]) -> RepairPlanJson:
-    return fetch_plan(node, RepairPlanJson, PATH, [("job", each) for each in patterns], too_old="older than 2.7")
+def _fetch_plan(node: NodeClient, selection: Selection) -> RepairPlanJson:
+    return fetch_plan(node, RepairPlanJson, PATH, selection.to_query(), too_old="older than 2.7")
 
 
 def _list_planned(plan: RepairPlanJson) -> list[PlannedRepairJson]:

@@ -12,17 +12,20 @@ from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.model.job import Json
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import TimeArgument
 
 MAX_JOBS: Final = 200
 
 
-def select_jobs(entries: Sequence[JobJson], arguments: Sequence[str], *, has_time: bool) -> dict[str, JobJson]:
-    """Return the entries of the jobs by name. Without a time, a pattern skips the jobs that are in order."""
+def select_jobs(entries: Sequence[JobJson], selection: Selection, *, has_time: bool) -> dict[str, JobJson]:
+    """Return the entries of the jobs by name. Without a time, a pattern or a tag skips the jobs that are in order."""
+    if selection.tags:
+        entries = selection.filter(entries)
     jobs = {str(each.get("name")): each for each in entries if not each.get("removed")}
     selected: dict[str, JobJson] = {}
-    for text in arguments:
+    for text in selection.patterns or ["*"]:
         if text in jobs:
             selected[text] = jobs[text]
         elif matches := [name for name in jobs if fnmatchcase(name, text)]:

@@ -53,6 +53,7 @@ MISSED: Final = _counter("job_missed_runs", "Occurrences that should have run an
 LAST_SUCCESS: Final = _gauge("job_last_success_timestamp_seconds", "When a run last succeeded.", "job_name")
 LAST_FAILURE: Final = _gauge("job_last_failure_timestamp_seconds", "When a run last failed.", "job_name")
 JOB_INFO: Final = _gauge("job_info", "Always 1, with details of the job.", "job_name", "schedule", "cluster_policy")
+JOB_TAG: Final = _gauge("job_tag_info", "Always 1, for each tag of the job.", "job_name", "tag")
 ENABLED: Final = _gauge("job_enabled", "1 when the job is enabled.", "job_name")
 HEALTH: Final = _gauge("job_health", "Always 1, with the job's health in the whole cluster.", "job_name", "health")
 UNREAD: Final = _gauge("jobs_unread", "Jobs of which this node has not read enough to know what is to repair.")

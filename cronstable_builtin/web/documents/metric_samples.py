@@ -117,6 +117,8 @@ def collect_job(facts: SampleInputs) -> Iterator[Sample]:
     if counters.last_failure is not None:
         yield f.LAST_FAILURE, name, counters.last_failure
     yield f.JOB_INFO, (job.name, job.schedule.text, job.options.cluster_policy.value), 1
+    for tag in job.options.tags:
+        yield f.JOB_TAG, (job.name, tag), 1
     yield f.ENABLED, name, job.options.enabled
     yield f.HEALTH, (job.name, facts.health), 1
     yield f.TO_REPAIR, name, facts.to_repair

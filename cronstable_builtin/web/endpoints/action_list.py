@@ -10,6 +10,7 @@ from aiohttp import web
 from cronstable.api import Action
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.endpoints.job_tags import echo_tags, resolve_tags
 from cronstable_builtin.web.endpoints.periods import ANY_SINCE, PERIOD, parse_period
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import fail, mark_truncated, parse_limit
@@ -30,14 +31,15 @@ class ActionListEndpoint:
     @get("/actions", "List who has done what, when and why", ActionsJson, 400, 404, query=(*PERIOD, ANY_SINCE, _LIMIT))
     async def _get_actions(self, request: web.Request) -> web.Response:
         first, last = parse_period(request, self._context.wall, None)
-        limit, jobs = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT), request.query.getall("job", [])
+        limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
+        jobs = resolve_tags(request, self._context.host.snapshot())
         if (record := (await self._context.refresh_runs()).actions) is None:
             fail(404, "this host keeps no record of actions")
         # Another node's clock may be ahead, so only `to` leaves out later actions.
         before = last + 1 if "to" in request.query else math.inf
         found, problems = await record.read(first, before, limit + 1, *filter(None, [jobs]))
         response = await self._context.respond_from_thread(
-            lambda: ActionsJson(actions=[*map(_describe, found[:limit])], problems=[*problems])
+            lambda: ActionsJson(actions=[*map(_describe, found[:limit])], problems=[*problems], **echo_tags(request))
         )
         return mark_truncated(response, len(found) > limit)
 

@@ -22,6 +22,7 @@ from cronstable_builtin.web.documents.account.period import AuditDocument, Audit
 from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument, list_reaches
+from cronstable_builtin.web.endpoints.job_tags import TAG, echo_tags, resolve_tags
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
 from cronstable_builtin.web.server.responses import fail, parse_flag, parse_limit, parse_number, parse_time
 from cronstable_builtin.web.server.routes import MAX_NUMBER, Query, allow_numbers, get
@@ -50,8 +51,9 @@ MAX_ERROR_LENGTH: Final = 300
 _TEXT: Final = {"type": "string"}
 _TEXTS: Final[dict[str, Json]] = {"type": "array", "items": {"type": "string"}}
 _SINCE: Final = "Begin so many seconds before now"
+_JOBS: Final = (Query("job", "A job's name or a glob pattern; may be repeated", _TEXTS), TAG)
 PERIOD: Final = (
-    Query("job", "A job's name or a glob pattern; may be repeated", _TEXTS),
+    *_JOBS,
     Query("from", "Begin at this time, in RFC 3339 or Unix seconds", _TEXT),
     Query("to", "End with this time, in RFC 3339 or Unix seconds", _TEXT),
 )
@@ -63,7 +65,7 @@ _OF_AUDIT: Final = (
     Query("parents", "With `each`, judge the parents of each occurrence", {"type": "boolean"}),
 )
 ANY_SINCE: Final = Query("since", _SINCE, allow_numbers())
-_OF_REPAIRS: Final = (ANY_SINCE, *(each for each in (*PERIOD, *_OF_AUDIT) if each.name in ("job", "without", "from")))
+_OF_REPAIRS: Final = (ANY_SINCE, *_JOBS, *(each for each in (*PERIOD, *_OF_AUDIT) if each.name in ("without", "from")))
 _FILTERS: Final = (
     ANY_SINCE,
     Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
@@ -116,16 +118,20 @@ class PeriodEndpoints:
             document.undone.errors = await _read_errors(logs, document.undone.list_failures())
         return await self._context.respond_from_thread(lambda: ToRepairJson(**document.describe(), **unmatched))
 
-    @get("/audit/repair-plan", "Plan the reruns of what is to repair", RepairPlanJson, 400, 404, 504, query=PERIOD[:1])
+    @get("/audit/repair-plan", "Plan the reruns of what is to repair", RepairPlanJson, 400, 404, 504, query=_JOBS)
     async def _get_repair_plan(self, request: web.Request) -> web.Response:
         document, _ = await self._read_to_repair(request, PLANNED_PER_JOB)
-        return await self._context.respond_from_thread(document.describe_plan)
+        return await self._context.respond_from_thread(
+            lambda: RepairPlanJson(**document.describe_plan(), **echo_tags(request))
+        )
 
     @get("/audit/confirm-plan", "Plan to confirm what may have run", ConfirmPlanJson, 400, 404, 504, query=PERIOD)
     async def _get_confirm_plan(self, request: web.Request) -> web.Response:
         period = parse_period(request, self._context.wall, None)
         document, _ = await self._read_to_repair(request, PLANNED_PER_JOB, period)
-        return await self._context.respond_from_thread(document.describe_confirmations)
+        return await self._context.respond_from_thread(
+            lambda: ConfirmPlanJson(**document.describe_confirmations(), **echo_tags(request))
+        )
 
     async def _read_to_repair(
         self, request: web.Request, each: int | None, confirms: tuple[int, int] | None = None
@@ -150,15 +156,18 @@ class PeriodEndpoints:
     async def _select_with_removed(
         self, request: web.Request, snapshot: HostSnapshot
     ) -> tuple[list[str], UnmatchedJson]:
-        """Return the jobs that the request selects, and the field ``unmatched``.
+        """Return the jobs that the request selects, and the fields ``tags`` and ``unmatched``.
 
         The look-up of removed jobs also reads the other nodes' edits.
         """
         removed = () if snapshot.histories is None else await snapshot.histories.list_removed()
         jobs, without = dict.fromkeys((*snapshot.jobs, *removed)), dict.fromkeys(request.query.getall("without", ()))
         unmatched = [name for name in without if name not in jobs]
-        names = [name for name in _select_jobs(request, jobs) if name not in without]
-        return names, {"unmatched": unmatched} if unmatched else {}
+        names = [name for name in _select_jobs(resolve_tags(request, snapshot), jobs) if name not in without]
+        fields = UnmatchedJson(**echo_tags(request))
+        if unmatched:
+            fields["unmatched"] = unmatched
+        return names, fields
 
     @get("/runs", "List the runs and skips of all jobs", RunListJson, 400, 404, 504, query=(*PERIOD, *_FILTERS))
     async def _get_runs(self, request: web.Request) -> web.Response:
@@ -173,7 +182,7 @@ class PeriodEndpoints:
         )
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
         snapshot = await self._context.refresh_runs()
-        names = _select_jobs(request, snapshot.jobs)
+        names = _select_jobs(resolve_tags(request, snapshot), snapshot.jobs)
         with anyio.fail_after(READ_TIMEOUT):
             for since in list_reaches(snapshot, names, wanted, limit):
                 document = RunListDocument(snapshot, wanted, limit, since)
@@ -183,7 +192,7 @@ class PeriodEndpoints:
                 if document.is_full:
                     break
         document.add_running(self._context.host.snapshot(), names)
-        return await self._context.respond_from_thread(document.describe)
+        return await self._context.respond_from_thread(lambda: RunListJson(**document.describe(), **echo_tags(request)))
 
     async def _read(
         self, names: Sequence[str], since: int, limit: int, add: Callable[[Sequence[JobHistory]], None], **keys: bool
@@ -218,10 +227,10 @@ async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str
     return errors
 
 
-def _select_jobs(request: web.Request, jobs: Collection[str]) -> list[str]:
-    """Return those of the ``jobs`` that the request names, in their order, or fail with 404."""
+def _select_jobs(patterns: Sequence[str], jobs: Collection[str]) -> list[str]:
+    """Return those of the ``jobs`` that a name or a pattern selects, in their order, or fail with 404."""
     chosen: set[str] = set()
-    for pattern in (patterns := dict.fromkeys(request.query.getall("job", ()))):
+    for pattern in dict.fromkeys(patterns):
         found = [pattern] if pattern in jobs else [n for n in jobs if fnmatchcase(n, pattern)]
         if not found:
             fail(404, f"no job matches {pattern[:200]!r}")

@@ -1,0 +1,35 @@
+"""The parameter ``tag`` of the routes that select jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from aiohttp import web
+
+from cronstable.api import HostSnapshot
+from cronstable_builtin.answers.common import TaggedJson
+from cronstable_builtin.answers.job_tags import NoMatchError, select_tagged
+from cronstable_builtin.web.server.responses import fail
+from cronstable_builtin.web.server.routes import Query
+
+TAG: Final = Query("tag", "Only jobs with one of these tags", {"type": "array", "items": {"type": "string"}})
+
+
+def find_tagged(snapshot: HostSnapshot, tags: Sequence[str], patterns: Sequence[str]) -> list[str]:
+    """Return the jobs that the tags and the patterns select together, or fail with 404."""
+    try:
+        return select_tagged({name: job.options.tags for name, job in snapshot.jobs.items()}, tags, patterns)
+    except NoMatchError as error:
+        fail(404, str(error))
+
+
+def resolve_tags(request: web.Request, snapshot: HostSnapshot) -> list[str]:
+    """Return the values of ``job``. With ``tag``, return the names of the selected jobs instead, or fail with 404."""
+    patterns, tags = request.query.getall("job", []), request.query.getall("tag", [])
+    return find_tagged(snapshot, tags, patterns) if tags else patterns
+
+
+def echo_tags(request: web.Request) -> TaggedJson:
+    """Return the field by which a client tells this answer from that of a release that ignores ``tag``."""
+    return {"tags": request.query.getall("tag")} if "tag" in request.query else {}
