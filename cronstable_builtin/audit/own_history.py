@@ -16,10 +16,11 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.scope import JobScopes
+from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.row_reader import RowReader
+from cronstable.engine.state.rules.late_rows import LATE_ROWS, reaches_back
 from cronstable.engine.state.rules.records import decode_runs, encode_run
 from cronstable.engine.state.rules.rollouts import ROLLOUT_TIME
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -36,8 +37,6 @@ from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
 from cronstable_builtin.cluster_view.runs.replica import Replica
 
-LATE_ROWS: Final = 3
-"""A row may be stored late, so this many of the first stored rows say how far back a read reaches."""
 ROWS_ON_THE_LOOP: Final = 100
 """More rows are parsed in a thread, so that they do not delay the start of jobs."""
 PARSE_TIMEOUT: Final[Seconds] = 20.0
@@ -155,7 +154,6 @@ class OwnHistory:
         name, now = job.name, self._clock.now().wall
         expected = count_occurrences(job.schedule, since - 1, int(now)) if since and job.schedule.timed else limit
         count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
-        first_due = job.schedule.next_after(max(since - 1, self._versions.index.get_start(name) or 0))
         while (rows := await self._rows.read(name, count, since=since - ROLLOUT_TIME)) is not None:
             # A damaged row is left out, so a read that is a little short may not have reached the first.
             is_whole = len(rows) < count - LATE_ROWS
@@ -164,11 +162,27 @@ class OwnHistory:
                 return rows
             if await self._order.is_in_doubt(name, since):
                 count = limit
-            elif _reaches_back(rows, since, first_due) and not self._lacks_times(job, rows, first_due):
+            elif reaches_back(rows, count, since) and not self._lacks_rows(job, rows, since):
                 return rows
             else:
                 count = min(limit, 4 * count)
         return None
+
+    def _lacks_rows(self, job: Job, stored: Sequence[RunRecord], since: EpochSeconds) -> bool:
+        """Return True if the first rows only look old: a slow clock has dated them, or they are late without a mark.
+
+        Nodes before 2.8 do not mark their late rows.
+        """
+        if self._state.shared and is_every_node(job) and self._lacks_node(job, stored, since):
+            return True
+        first_due = job.schedule.next_after(max(since - 1, self._versions.index.get_start(job.name) or 0))
+        return _begins_too_late(stored, since, first_due) or self._lacks_times(job, stored, first_due)
+
+    def _lacks_node(self, job: Job, stored: Sequence[RunRecord], since: EpochSeconds) -> bool:
+        """Return True if a node has rows from ``since`` on, and the read has not reached an earlier row of it."""
+        known = (*stored, *self._replica.table.list_newest(job.name))
+        reached = {row.node for row in stored if row.order < since}
+        return any(row.node not in reached for row in known if row.order >= since)
 
     def _lacks_times(self, job: Job, stored: Sequence[RunRecord], first_due: EpochSeconds | None) -> bool:
         """Return True if a time from ``first_due`` to the newest known one has neither a row nor an active run.
@@ -238,13 +252,7 @@ def _get_last_time(row: RunRecord) -> float:
     return row.skipped_until or row.key.scheduled_at or math.inf
 
 
-def _reaches_back(rows: Sequence[RunRecord], since: EpochSeconds, first_due: EpochSeconds | None) -> bool:
-    """Return True if these newest rows cover the whole period from ``since``, so that no older ones are needed.
-
-    Rows that were written under a slow clock only look old. So the rows must also reach ``first_due``, the period's
-    first occurrence under the job's present schedule.
-    """
-    if any(row.order >= since for row in rows[:LATE_ROWS]):
-        return False
+def _begins_too_late(rows: Sequence[RunRecord], since: EpochSeconds, first_due: EpochSeconds | None) -> bool:
+    """Return True if the rows of the period begin after ``first_due``, its first occurrence."""
     times = [at for row in rows if (at := row.key.scheduled_at) and (row.skipped_until or at) >= since]
-    return not times or min(times) <= (first_due or math.inf)
+    return min(times, default=0) > (first_due or math.inf)

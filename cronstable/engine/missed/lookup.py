@@ -17,6 +17,7 @@ from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
+from cronstable.engine.state.rules.late_rows import reaches_back
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.results import select_period
@@ -66,7 +67,7 @@ class OccurrenceLookup:
         stored: Sequence[RunRecord] | None = ()
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS, MAX_HISTORY_ROWS) if self._state.configured else ():
             stored = await self._history.read_stored(job.name, limit)
-            if stored is None or len(stored) < limit or not is_thorough or stored[0].finished_at < at:
+            if stored is None or len(stored) < limit or not is_thorough or reaches_back(stored, limit, at):
                 break
         if stored is None:
             return None

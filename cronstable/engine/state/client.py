@@ -22,6 +22,7 @@ from cronstable.engine.state.history_cache import HistoryCache, NamedRows
 from cronstable.engine.state.queue_writer import WORKERS, WRITE_TRIES, NoAnswer, QueueWriter
 from cronstable.engine.state.rate_limit import Operations, Throttle
 from cronstable.engine.state.reserve import Reserve
+from cronstable.engine.state.rules.late_rows import has_newest
 from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, WriteKind, decode, encode
 from cronstable.engine.state.write_queue import BeforeTrim, Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
@@ -252,8 +253,20 @@ class StateClient:
 
         Records that are damaged or have a newer format are quarantined and omitted. A temporarily unreadable record
         fails the whole read, unless ``gaps`` is set and other records are readable.
+
+        A history is read further if late rows may hide newer ones, so it can return more than ``limit`` records.
         """
         self._histories.drop_expired()
+        if not limit or not stream.startswith("runs/"):
+            return await self._read_last(stream, limit, gaps=gaps)
+        depth = limit
+        while (records := await self._read_last(stream, depth, gaps=gaps)) is not None:
+            if len(records) < depth or has_newest(records, limit):
+                return records
+            depth *= 2
+        return None
+
+    async def _read_last(self, stream: str, limit: int | None, *, gaps: bool) -> Sequence[Mapping[str, Json]] | None:
         if stream.startswith("runs/") and limit and not gaps:
             return await self._histories.read(stream, limit)
         found = await self._read_named(stream, limit, "", gaps=gaps)

@@ -19,6 +19,7 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS, RowReader
+from cronstable.engine.state.rules.late_rows import reaches_back
 from cronstable.engine.state.rules.records import (
     IN_ORDER,
     WriteKind,
@@ -153,7 +154,7 @@ class RunHistory:
             if stored is None:
                 return None
             rows = [row for data in stored if (row := decode_run(job, data)) is not None]
-            if len(stored) < limit or any(row.finished_at < since for row in rows):
+            if len(stored) < limit or reaches_back(rows, limit, since):
                 break
         return rows
 

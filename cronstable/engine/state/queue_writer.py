@@ -10,6 +10,7 @@ from typing import Final, Protocol, TypeVar, cast
 
 import anyio
 
+from cronstable.engine.state.rules.late_rows import mark_if_late
 from cronstable.engine.state.write_queue import LIMIT, Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, HasBatches, StateStore, StoredRecord
@@ -87,7 +88,9 @@ class QueueWriter:
     async def _append(self, write: Write) -> None:
         reopens = write.tries % TRIES_PER_REOPEN == 0 or write.tries < WRITE_TRIES
         try:
-            await self._connection.call("append", lambda store: store.append(write.stream, write.data), reopens=reopens)
+            await self._connection.call(
+                "append", lambda store: store.append(write.stream, self._mark(write)), reopens=reopens
+            )
         except NoAnswer:
             write.tries += 1
             if write.tries < WRITE_TRIES:
@@ -105,6 +108,9 @@ class QueueWriter:
             raise
         else:
             self._settle(write)
+
+    def _mark(self, write: Write) -> bytes:
+        return mark_if_late(write.stream, write.data, self._clock.now().wall)
 
     def _is_hopeless(self, stream: str) -> bool:
         stored, since = self._refusals.get(stream, (self._stored, math.inf))
@@ -133,7 +139,7 @@ class QueueWriter:
 
     async def _append_many(self, batch: Sequence[Write]) -> None:
         """Append a batch. What it fails to store is appended singly, so that one bad stream costs no other its try."""
-        records = {write.stream: write.data for write in batch}
+        records = {write.stream: self._mark(write) for write in batch}
         stored: Mapping[str, str] = {}
         try:
             with suppress(NoAnswer):

@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 import anyio
 from attrs import define
 
+from cronstable.engine.state.rules.late_rows import mark_if_late
 from cronstable.engine.state.rules.records import WriteKind
 from cronstable.engine.state.write_queue import Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
@@ -74,8 +75,9 @@ class Reserve:
             self._log.info("state: storing the writes that an earlier daemon left in the reserve: %d", len(lines))
             while lines:
                 name, _, data = lines[0].partition(b"\t")
+                stream = json.loads(name)
                 with anyio.fail_after(RESTORE_CALL_TIMEOUT):
-                    await self._store.append(json.loads(name), data)
+                    await self._store.append(stream, mark_if_late(stream, data, self._clock.now().wall))
                 del lines[0]
         await self.save(lambda write: True)
 

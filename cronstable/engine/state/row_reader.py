@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Final
 from attrs import define
 
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.late_rows import cut_to_newest
 from cronstable.engine.state.rules.records import decode_runs, make_stream_name
 from cronstable.model.clock import Clock
 from cronstable.model.decoding import decode_as
@@ -36,6 +37,7 @@ class RowReader:
     ) -> Sequence[RunRecord] | None:
         """Return a job's newest ``limit`` rows in stored order, or None if the store did not answer.
 
+        Older rows that were stored late among them come in addition.
         ``gaps``: leave out a row that cannot be read. ``since``: the caller needs no row from before this time.
         ``with_results``: also return the older rows that were copied to ``results/<job>``.
         """
@@ -53,7 +55,7 @@ class RowReader:
                 return own
             found.append(own)
         merged = [*heapq.merge(*found, key=lambda row: row.order)]
-        return merged if with_results else merged[-limit:]
+        return merged if with_results else cut_to_newest(merged, limit)
 
     def _is_enough_of_line(self, job: str, rows: Sequence[RunRecord], limit: int) -> bool:
         """Return True if a crontab's line has its newest rows under its own name. It may have had very many others."""
