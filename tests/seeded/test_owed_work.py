@@ -11,6 +11,7 @@ import shlex
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from zoneinfo import ZoneInfo
 
 import anyio
 import pytest
@@ -266,6 +267,7 @@ class Mornings:
         else:
             self.fleet, self.hosts = Fleet(at=DUE - 60, state="local"), "a"
         self.renamed_at = dict.fromkeys(self.tasks, 0)
+        self.dates = {}
         self.write_jobs()
         self.fleet.timing, self.fleet.script = LeaseTiming.for_ttl(15), self.script
         self.ledger = Ledger(self.tasks, [])
@@ -278,6 +280,7 @@ class Mornings:
         process.job = task.name  # The ledger knows a job by its first name.
         assert self.ledger.judge(task, process.at) not in ("done", "unknown", "dismissed"), f"{task.name} is repeated"
         assert not task.parent or self.ledger.judge(task.parent, process.at) == "done"
+        assert process.env["CRONSTABLE_SCHEDULED_DATE"] == self.dates[process.at], f"{task.name} has another date"
         process.lasts, process.exit_code = RUN_TIME, int(self.rng.random() < self.failure_rate * task.after_failures)
         self.ledger.processes.append(process)
 
@@ -303,6 +306,7 @@ class Mornings:
         assert self.fleet.clock.now().wall < DUE + second - 20
         await self.fleet.wait_until(second - 20)
         self.ledger.nights.append(night := DUE + second)
+        self.dates[night] = str(datetime.fromtimestamp(night, ZoneInfo(self.zone)).date())
         if event == "pause":
             task = self.rng.choice([each for each in self.tasks if not each.parent])
             await self.type(f"pause {self.names[task]} --for 40s")
@@ -319,13 +323,13 @@ class Mornings:
         await anyio.sleep(80)
 
     async def edit(self):
-        """Rename a job, or move all jobs to a zone in which the nights keep their date."""
+        """Rename a job, or move all jobs to another zone. The nights have an earlier date in the Pacific."""
         if self.rng.random() < 0.6:
             task = self.rng.choice(self.tasks)
             self.names[task] += "x"
             self.renamed_at[task] = self.fleet.clock.now().wall
         else:
-            self.zone = self.rng.choice(["Europe/Berlin", "Asia/Tokyo", "America/New_York"])
+            self.zone = self.rng.choice(["Pacific/Honolulu", "Asia/Tokyo", "Pacific/Pago_Pago"])
         self.log.append(f"-- deploy {[*self.names.values()]} in {self.zone}")
         self.write_jobs()
         for node in self.nodes:
