@@ -64,6 +64,7 @@ class StoreFeed:
         self._writer = self._share_call(self._write)
         self._loader = self._share_call(self._load_outdated)
         self._answered = True
+        self._has_stopped = False
         self._written = Cursor()
         self._waits_written = 0
         self._resends_waits = False
@@ -136,12 +137,14 @@ class StoreFeed:
 
     def write_last(self) -> None:
         """Queue the last update of a node that stops."""
-        update = structs.replace(self._build_update(), stopped=True)
-        self._state.write(WriteKind.FLEET, STREAM, to_builtins(update), keep=KEPT)
+        self._has_stopped = True
+        self._state.write(WriteKind.FLEET, STREAM, to_builtins(self._build_update()), keep=KEPT)
 
     def _build_update(self) -> Update:
         interval = BUSY_INTERVAL if self._replica.live() else IDLE_INTERVAL
-        return self._replica.build_update(self._written, MISSED_UPDATES * interval, lambda job, _: job in self._ran)
+        update = self._replica.build_update(self._written, MISSED_UPDATES * interval, lambda job, _: job in self._ran)
+        # A write that was requested earlier can follow ``write_last``. It must not show this node as up again.
+        return structs.replace(update, stopped=self._has_stopped)
 
     async def _write(self) -> None:
         await self._deferred_ends.wait_for_release()
