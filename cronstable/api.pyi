@@ -174,6 +174,7 @@ from cronstable.plugin.contract.host import Host as Host
 from cronstable.plugin.contract.host import HostSnapshot as HostSnapshot
 from cronstable.plugin.contract.host import NodeDecisions as NodeDecisions
 from cronstable.plugin.contract.host import OpCount as OpCount
+from cronstable.plugin.contract.host import Reconfigurable as Reconfigurable
 from cronstable.plugin.contract.host import ReloadHealth as ReloadHealth
 from cronstable.plugin.contract.host import Service as Service
 from cronstable.plugin.contract.host import SlotView as SlotView

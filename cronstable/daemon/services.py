@@ -1,4 +1,4 @@
-"""Supervises services such as the web API. Each restarts when its section changes, and fails independently."""
+"""Supervises services such as the web API. Each follows the changes of its section, and fails independently."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
-from cronstable.plugin.contract.host import Host, Service
+from cronstable.plugin.contract.host import Host, Reconfigurable, Service
 from cronstable.plugin.descriptors import ServiceProvider
 from cronstable.plugin.manager import Provided
 
@@ -25,6 +25,7 @@ class _RunningService(Struct, eq=False):
     settings: object
     scope: anyio.CancelScope
     ended: anyio.Event
+    service: Service | None = None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -43,11 +44,26 @@ class Services:
     async def reconcile(self, settings: Mapping[str, object]) -> None:
         """Start, stop and restart services so that they match ``settings`` (section name to parsed settings)."""
         wanted = self._select_enabled(settings)
-        for name in [n for n, r in self._running.items() if n not in wanted or r.settings != wanted[n]]:
-            await self._stop(name)
+        for name, running in tuple(self._running.items()):
+            if name not in wanted or not await self._update(name, running, wanted[name]):
+                await self._stop(name, running)
         for name, value in wanted.items():
             if name not in self._running:
                 await self._start(name, value)
+
+    async def _update(self, name: str, running: _RunningService, settings: object) -> bool:
+        """Offer changed settings to a running service. Return False if it needs a restart."""
+        if running.settings == settings:
+            return True
+        if not isinstance(running.service, Reconfigurable):
+            return False
+        running.settings = settings
+        try:
+            with anyio.fail_after(START_TIMEOUT):
+                return await running.service.reconfigure(settings)
+        except Exception:  # noqa: BLE001 - a service comes from a plugin and never takes the daemon down
+            self._log.exception("service %s has not taken its new settings, and is restarted", name)
+            return False
 
     def _select_enabled(self, settings: Mapping[str, object]) -> dict[str, object]:
         """Return the settings of each service whose section is configured or that needs no section."""
@@ -79,8 +95,8 @@ class Services:
 
         try:
             with running.scope:
-                service = self._make(self._providers[name], running.settings, self._host)
-                await service.run(self._host, task_status=Ready())
+                running.service = self._make(self._providers[name], running.settings, self._host)
+                await running.service.run(self._host, task_status=Ready())
         except Exception:  # noqa: BLE001 - a service comes from a plugin and never takes the daemon down
             self._log.exception("service %s failed; retrying at the next pass", name)
         finally:
@@ -90,8 +106,8 @@ class Services:
             if not ready:
                 task_status.started()
 
-    async def _stop(self, name: str) -> None:
-        running = self._running.pop(name)
+    async def _stop(self, name: str, running: _RunningService) -> None:
+        self._running.pop(name, None)  # It may have failed in the meantime.
         running.scope.cancel()
         with anyio.move_on_after(STOP_TIMEOUT) as late:
             await running.ended.wait()

@@ -7,7 +7,7 @@ from typing import Final, cast
 import anyio
 from aiohttp import web
 
-from cronstable.api import Host, Reloaded, Service, Started
+from cronstable.api import Host, Reconfigurable, Reloaded, Service, Started
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
 from cronstable_builtin.web.server.listeners import Listeners
@@ -26,51 +26,59 @@ def make(settings: object, host: Host) -> Service:
     """Create the web service from the settings that ``parse`` returned."""
     if not isinstance(settings, WebSettings):
         raise TypeError(f"web: settings are {type(settings).__name__}, not WebSettings")
-    return WebService(settings)
+    return WebService(settings, host)
 
 
-class WebService:
+class WebService(Reconfigurable):
     """The HTTP API. It is ready once every listener was tried, even if none could be opened."""
 
-    def __init__(self, settings: WebSettings) -> None:
-        self._settings = settings
+    _listeners: Listeners  # set by ``run``
+
+    def __init__(self, settings: WebSettings, host: Host) -> None:
+        self._host = host
+        self._first_settings = settings
+        self._guard = AccessControl(settings.tokens, settings.anonymous, host.clock, host.log)
+        self._tls_contexts = TlsContexts()
+        self._api = Api(host, settings, self._guard, self._tls_contexts)
+        self._revocation = Revocation(host, self._guard, self._api.streams)
 
     async def run(self, host: Host, *, task_status: Started) -> None:
-        """Serve until cancelled. When a reload changes the settings, the host restarts the service."""
-        settings = self._settings
-        guard = AccessControl(settings.tokens, settings.anonymous, host.clock, host.log)
-        tls_contexts = TlsContexts()
-        api = Api(host, settings, guard, tls_contexts)
+        """Serve until cancelled."""
+        api = self._api
         runner = web.AppRunner(api.create_application(), handle_signals=False, shutdown_timeout=SHUTDOWN_TIMEOUT)
         await runner.setup()
-        listeners = Listeners(settings, cast("web.Server", runner.server), host, tls_contexts)
-        lock, revocation = anyio.Lock(), Revocation(host, settings.tokens, guard, api.streams)
-
-        async def rotate_at_reloads() -> None:
-            async for _ in host.events(Reloaded):
-                await revocation.check()
-                async with lock:
-                    await listeners.rotate_tls()
-
+        self._listeners = Listeners(self._first_settings, cast("web.Server", runner.server), host, self._tls_contexts)
         try:
-            await listeners.open()
+            await self._listeners.refresh()
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(api.events.run)
                 tasks.start_soon(api.events.watch_cluster)
                 tasks.start_soon(api.events.watch_other_nodes)
                 tasks.start_soon(api.load.run)
                 tasks.start_soon(api.leadership.run)
-                tasks.start_soon(revocation.run)
-                tasks.start_soon(rotate_at_reloads)
+                tasks.start_soon(self._revocation.run)
+                tasks.start_soon(self._refresh_at_reloads)
                 task_status.started()
                 while True:
                     # Align with the daemon's other timers, so that an idle daemon wakes up less often.
                     await host.clock.sleep(MAINTENANCE_INTERVAL - host.clock.now().boot % MAINTENANCE_INTERVAL)
-                    async with lock:
-                        await listeners.rotate_tls()
-                        await listeners.open()
+                    await self._listeners.refresh()
         finally:
-            listeners.close()
             with anyio.move_on_after(CLEANUP_TIMEOUT, shield=True):
+                api.streams.end()
+                await self._listeners.close()
                 await runner.cleanup()
-            listeners.remove_sockets()
+            self._listeners.remove_sockets()
+
+    async def reconfigure(self, settings: object) -> bool:
+        """Keep the listeners, and the streams of the callers whose rights stay the same."""
+        assert isinstance(settings, WebSettings), "the host passes the result of parse"
+        self._guard.configure(settings.tokens, settings.anonymous)
+        self._api.configure(settings)
+        self._revocation.end_streams()
+        return await self._listeners.configure(settings)
+
+    async def _refresh_at_reloads(self) -> None:
+        async for _ in self._host.events(Reloaded):
+            await self._revocation.check()
+            await self._listeners.refresh()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -296,3 +297,14 @@ class Service(Protocol):
 
     async def run(self, host: Host, *, task_status: Started) -> None:
         """Serve until cancelled. Call ``task_status.started()`` when ready. Exceptions are logged, not fatal."""
+
+
+class Reconfigurable(ABC):
+    """The base class of a ``Service`` that can take new settings without a restart."""
+
+    @abstractmethod
+    async def reconfigure(self, settings: object) -> bool:
+        """Apply the settings that a reload has changed, and return True.
+
+        The host restarts the service if this returns False, raises an exception, or takes more than 30 seconds.
+        """

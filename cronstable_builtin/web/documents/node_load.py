@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+import anyio
 import psutil
 from msgspec import Struct
 from msgspec.structs import replace
@@ -62,9 +63,24 @@ class NodeLoad:
         self._points: deque[list[float | None]] = deque(maxlen=history.points if history.enabled else 0)
         self._last: LoadSample | None = None
         self._cpu_percent: float | None = None
+        self._sampling: anyio.CancelScope | None = None
+
+    def configure(self, history: NodeHistory) -> None:
+        """Begin a new history if its settings have changed."""
+        if history != self._history:
+            self._history = history
+            self._points = deque(maxlen=history.points if history.enabled else 0)
+            if self._sampling is not None:
+                self._sampling.cancel()
 
     async def run(self) -> None:
-        """Take a sample every ``interval`` seconds until cancelled. Return at once if the history is disabled."""
+        """Take a sample every ``interval`` seconds while the history is enabled, until cancelled."""
+        while True:
+            with anyio.CancelScope() as self._sampling:
+                await self._sample_while_enabled()
+                await anyio.sleep_forever()
+
+    async def _sample_while_enabled(self) -> None:
         while self._history.enabled:
             await self._sample()
             # Align with the daemon's other timers, so that an idle daemon wakes up less often.

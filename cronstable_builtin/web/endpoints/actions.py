@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import Final
 
 import anyio
@@ -14,6 +15,7 @@ from cronstable.api import (
     HostSnapshot,
     Job,
     OccurrenceStatus,
+    Reason,
     Refused,
     Rerun,
     RerunJobs,
@@ -51,12 +53,13 @@ from cronstable_builtin.web.endpoints.start_request import (
     parse_start,
 )
 from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.declining import decline_unless_ready, may_decline
 from cronstable_builtin.web.server.event_log import EventLog
-from cronstable_builtin.web.server.responses import fail, respond_json
+from cronstable_builtin.web.server.responses import ApiError, fail, respond_json
 from cronstable_builtin.web.server.routes import Query, allow_text, post
 
 SLOT_TIMEOUT: Final = 5.0
-"""Seconds that a manual start waits to learn from the state store whether another node runs the job."""
+"""Seconds that a manual start waits for a refusal, as when another node has the job's slot."""
 _KEY: Final = Query(
     KEY_HEADER, "Requests with the same key start one run", allow_text(1, MAX_KEY_LENGTH), location="header"
 )
@@ -81,6 +84,15 @@ class ActionEndpoints:
         query=(_KEY, ON_OVERLAP, ON_REPEAT, FORCE),
     )
     async def _start(self, request: web.Request) -> web.Response:
+        try:
+            return await self._start_here(request)
+        except ApiError as error:
+            # The stop may have begun during the request. After a 504, unlike these two, the run may have started.
+            if error.status in (409, 503):
+                decline_unless_ready(self._context.host, request)
+            raise
+
+    async def _start_here(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
         job = self._context.host.snapshot().jobs.get(name)
         command = await parse_start(request, self._context.settings.scheduled_at_header, job)
@@ -91,20 +103,21 @@ class ActionEndpoints:
             if done.idempotency_scope is not None:
                 started["idempotency_scope"] = done.idempotency_scope
             return respond_json(started if done.duplicate else StartedJson(**started, **_add_warning(warning, done)))
-        if job is None or self._context.host.snapshot().state is None or not _needs_cluster_slot(job):
+        has_state = self._context.host.snapshot().state is not None
+        needs_slot = job is not None and has_state and _needs_cluster_slot(job)
+        # With a slot, start one run of a job at a time, because a refusal event has no run id.
+        async with self._context.starts.locks.setdefault(name, anyio.Lock()) if needs_slot else nullcontext():
+            last_event, refused = self._events.last, None
             done = await self._context.run_command(request, command)
-            return respond_json(StartedJson(started=name, run_id=str(done.detail), **_add_warning(warning, done)))
-        # Start one run of a job at a time, because a refusal event has no run id.
-        async with self._context.starts.locks.setdefault(name, anyio.Lock()):
-            last_event = self._events.last
-            done = await self._context.run_command(request, command)
-            refused = await self._wait_for_refusal(name, done.detail, last_event)
+            # A stop before the spawn drops the run. A balancer can then still give it to another node.
+            if needs_slot or may_decline(request):
+                refused = await self._wait_for_refusal(name, done.detail, last_event, is_only_start=needs_slot)
         if refused is not None:
             fail(409, refused)
         return respond_json(StartedJson(started=name, run_id=str(done.detail), **_add_warning(warning, done)))
 
-    async def _wait_for_refusal(self, job: str, run_id: object, last_event: int) -> str | None:
-        """Return the reason why the run was refused, or None if it started or the wait timed out."""
+    async def _wait_for_refusal(self, job: str, run_id: object, last_event: int, *, is_only_start: bool) -> str | None:
+        """Return the reason why the run was refused, or None if it started, is queued, or the wait timed out."""
         with anyio.move_on_after(SLOT_TIMEOUT):
             async for event in self._events.follow(last_event):
                 if isinstance(event, RunFinished) and event.record.key.run_id == run_id:
@@ -112,8 +125,11 @@ class ActionEndpoints:
                 if not isinstance(event, Decided) or event.record.job != job:
                     continue
                 decision = event.record.decision
-                if decision.verdict is Verdict.RUN and event.record.run_id == run_id:
+                if decision.verdict is not Verdict.SKIP and event.record.run_id == run_id:
                     return None
+                # The refusal may be that of another start. Only a stop refuses all that have not been spawned.
+                if not is_only_start and decision.reason is not Reason.STOPPING:
+                    continue
                 if decision.verdict is Verdict.SKIP and event.record.scheduled_at is None:
                     if holder := decision.evidence.get("holder"):
                         return f"{holder} runs the job, and its concurrencyScope is cluster"

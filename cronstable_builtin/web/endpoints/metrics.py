@@ -49,11 +49,12 @@ class MetricsEndpoint:
         self._pages: dict[str, tuple[float, CachedBody]] = {}
         self._lock = asyncio.Lock()
 
-    def list_routes(self) -> Iterable[Route]:
-        """Yield the /metrics route if metrics are enabled."""
-        settings, media = self._context.settings.metrics, (TEXT, OPEN_METRICS)
-        if settings.enabled:
-            yield Route("GET", "/metrics", self._get, "Get Prometheus metrics", media=media, public=settings.public)
+    def make_route(self) -> Route:
+        """Return the /metrics route, as the present settings describe it."""
+        is_public = self._context.settings.metrics.public
+        return Route(
+            "GET", "/metrics", self._get, "Get Prometheus metrics", media=(TEXT, OPEN_METRICS), public=is_public
+        )
 
     async def _get(self, request: web.Request) -> web.Response:
         media = OPEN_METRICS if accepts(request, OPEN_METRICS) else TEXT

@@ -35,6 +35,7 @@ from cronstable_builtin.web.server.certificates import Certificates
 from cronstable_builtin.web.server.connection import Connection
 from cronstable_builtin.web.server.connection_limit import compute_max_connections
 from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.declining import decline_unless_ready, needs_this_node
 from cronstable_builtin.web.server.event_log import EventLog, EventSource, LimitedEvents
 from cronstable_builtin.web.server.responses import ApiError, fail, respond_error, respond_with_etag
 from cronstable_builtin.web.server.routes import Endpoint, Route, collect_routes, get
@@ -64,17 +65,27 @@ class Api:
     def __init__(self, host: Host, settings: WebSettings, guard: AccessControl, tls_contexts: TlsContexts) -> None:
         self._host = host
         self._tls_contexts = tls_contexts
-        self._settings = settings
         self._guard = guard
         self._context = ApiContext(host, settings, guard)
         self.streams = Streams(host.clock, host.log, tls_contexts, compute_max_connections())
         self.events = EventLog(host)
         self.leadership = LeadershipLog(host)
         self.load = NodeLoad(host, settings.node_history)
-        certificates = Certificates(host, settings.tls)
-        metrics = MetricsEndpoint(self._context, self.streams, certificates).list_routes()
-        self.routes = (*self._list_routes(self._context, self.events), *metrics)
-        self.pages = tuple(Dashboard(self._context).list_routes()) if settings.ui else ()
+        self._certificates = Certificates(host, settings.tls)
+        self._metrics = MetricsEndpoint(self._context, self.streams, self._certificates)
+        self._fixed_routes = tuple(self._list_routes(self._context, self.events))
+        self._all_pages = tuple(Dashboard(self._context).list_routes())
+        self.configure(settings)
+
+    def configure(self, settings: WebSettings) -> None:
+        """Apply ``settings`` to the following requests. The caller configures the guard."""
+        self._settings = self._context.settings = settings
+        self.load.configure(settings.node_history)
+        self._certificates.configure(settings.tls)
+        metrics = (self._metrics.make_route(),) if settings.metrics.enabled else ()
+        self.routes = (*self._fixed_routes, *metrics)
+        self.pages = self._all_pages if settings.ui else ()
+        self._enabled_paths = frozenset(route.path for route in (*self.routes, *self.pages))
         self._openapi: bytes | None = None
         self._public_paths = frozenset(route.path for route in (*self.routes, *self.pages) if route.public)
         self._limited: dict[tuple[str, ...], tuple[JobLimit, Mapping[tuple[str, str], Endpoint]]] = {}
@@ -118,16 +129,15 @@ class Api:
         return respond_with_etag(request, self._openapi)
 
     def create_application(self) -> web.Application:
-        """Create the aiohttp application."""
+        """Create the aiohttp application. It also has the disabled routes, because a reload may enable them."""
         app = web.Application(middlewares=[self._serve], client_max_size=MAX_BODY)
-        for route in (*self.routes, *self.pages):
+        for route in (*self._fixed_routes, self._metrics.make_route(), *self._all_pages):
             if route.method == "GET":
                 app.router.add_get(route.pattern, route.endpoint)  # also adds HEAD
             else:
                 app.router.add_route(route.method, route.pattern, route.endpoint)
             app.router.add_route("OPTIONS", route.pattern, _list_allowed_methods)
         app.on_response_prepare.append(self._add_common_headers)
-        app.on_shutdown.append(self.streams.end)
         return app
 
     async def _add_common_headers(self, request: web.Request, response: web.StreamResponse) -> None:
@@ -145,7 +155,7 @@ class Api:
         if self._tls_contexts.is_outdated(request.transport):
             connection.close()  # takes effect after this response
         try:
-            handler = self._check_access(request) or handler
+            handler = self._admit(request) or handler
             if request.can_read_body:
                 await _read_body(request)
             response = await handler(request)
@@ -197,7 +207,21 @@ class Api:
         self._host.log.error("web: %s %r failed", request.method, request.path, exc_info=error)
         return respond_error(500, "internal error; see the log of this node")
 
-    def _check_access(self, request: web.Request) -> Handler | None:
+    def _admit(self, request: web.Request) -> Handler | None:
+        """Act like ``_check_access``, but fail with 421 if another node should answer."""
+        resource = request.match_info.route.resource
+        path = "" if resource is None else resource.canonical
+        try:
+            handler = self._check_access(request, path)
+        except ApiError:
+            # A stopping node does not reload, so it may lack the caller's token.
+            decline_unless_ready(self._host, request)
+            raise
+        if not needs_this_node(self._host, path, request.match_info.get("name")):
+            decline_unless_ready(self._host, request)
+        return handler
+
+    def _check_access(self, request: web.Request, path: str) -> Handler | None:
         """Fail with 401, 403 or 404, or return the handler that takes the place of the usual one, if any."""
         headers = request.headers
         if is_cross_site(request.method, headers.get("Origin"), headers.get("Host"), self._settings.origins):
@@ -207,9 +231,11 @@ class Api:
             )
         if request.path in self._public_paths:
             return None
-        caller, resource = self._guard.find_caller(request), request.match_info.route.resource
-        path = "" if resource is None else resource.canonical
+        caller = self._guard.find_caller(request)
         self._guard.authorize(caller, _choose_scope(request, path), token_needed=path in TOKEN_NEEDED)
+        if path and path not in self._enabled_paths:
+            raise web.HTTPNotFound
+        cast("Connection", request.protocol).caller_jobs = caller.jobs
         if not (caller.jobs and path) or request.method == "OPTIONS":
             return None
         if path in ALL_JOBS_NEEDED:

@@ -49,11 +49,19 @@ class AccessControl:
     """Authenticates and authorizes requests with the configured tokens."""
 
     def __init__(self, tokens: Iterable[Token], anonymous: frozenset[str], clock: Clock, log: logging.Logger) -> None:
+        self._warning = ThrottledWarning(clock, log)
+        self.configure(tokens, anonymous)
+
+    def configure(self, tokens: Iterable[Token], anonymous: frozenset[str]) -> None:
+        """Replace all tokens, and the scopes of a caller without one."""
         self._anonymous = anonymous
         self._tokens: dict[str, tuple[bytes, Token]] = {}  # by label
-        self._warning = ThrottledWarning(clock, log)
         for token in tokens:
             self.set_secret(token, token.secret)
+
+    def list_tokens(self) -> list[Token]:
+        """Return the tokens with their present secrets."""
+        return [token for _, token in self._tokens.values()]
 
     def set_secret(self, token: Token, secret: bytes) -> None:
         """Replace a token's secret. An empty one matches no request, and the API still needs a token."""

@@ -18,6 +18,10 @@ class Certificates:
 
     def __init__(self, host: Host, tls: Tls | None) -> None:
         self._host = host
+        self.configure(tls)
+
+    def configure(self, tls: Tls | None) -> None:
+        """Follow the files of ``tls`` from now on."""
         self._files = {} if tls is None else {"web": tls.cert, "web-client-ca": tls.client_ca}
         self._refreshed_at = float("-inf")
         self.expiry_times: Mapping[tuple[str, str], float] = {}

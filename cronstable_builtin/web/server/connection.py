@@ -34,6 +34,9 @@ class Connection(web.RequestHandler):
         self._is_stopped = is_stopped
         self._between_requests = False
         self._deadline = _Deadline()
+        self.has_answered = False
+        self.caller_jobs: tuple[str, ...] = ()
+        """The ``jobs`` of the caller's token when the current request was admitted."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the deadline for the first request, or close the connection if the service has stopped."""
@@ -69,7 +72,7 @@ class Connection(web.RequestHandler):
 
     def end_request(self) -> None:
         """Record that the response was sent, so that the next byte starts a new deadline."""
-        self._between_requests = True
+        self._between_requests = self.has_answered = True
         self._deadline.clear()
 
     def log_exception(self, *args: Any, **options: Any) -> None:

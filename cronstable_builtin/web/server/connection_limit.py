@@ -39,9 +39,14 @@ class ConnectionLimit:
         # Weak references, because asyncio may drop a socket without closing it when its handshake fails.
         self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
+    @property
+    def count(self) -> int:
+        """The number of open connections."""
+        return len(self._sockets)
+
     def admit(self, accepted: socket.socket) -> socket.socket | None:
         """Return a counted socket in place of ``accepted``. At the limit, close it and return None."""
-        if len(self._sockets) < self._limit:
+        if self.count < self._limit:
             return _CountedSocket(self._sockets, accepted)
         accepted.close()
         self._warning.log(f"web: refused a connection, the limit of {self._limit} is reached")

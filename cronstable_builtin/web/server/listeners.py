@@ -11,21 +11,24 @@ import ssl
 import stat
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 import anyio
 from aiohttp import web
 from msgspec import Struct
 
 from cronstable.api import Host, load_key_pair
-from cronstable_builtin.web.server.connection import HEAD_TIMEOUT, Connection
+from cronstable_builtin.web.server.acceptor import Acceptor
+from cronstable_builtin.web.server.connection import Connection
 from cronstable_builtin.web.server.connection_limit import ConnectionLimit, LimitedSocket
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
 from cronstable_builtin.web.settings import Tcp, Tls, Unix, WebSettings
 
 IO_TIMEOUT: Final = 10.0
 """Seconds allowed for reading certificates or binding a unix socket."""
-BACKLOG: Final = 128
+FIRST_ANSWER_TIMEOUT: Final = 1.0
+"""Seconds for a new connection to get its answer before connections are closed."""
+POLL_INTERVAL: Final = 0.01
 OLD_CERTIFICATE_TIMEOUT: Final = 35.0
 """Seconds for requests to finish after their certificate was replaced. Commands and streams need less."""
 
@@ -38,12 +41,8 @@ class LoadedTls(Struct, frozen=True):
 
 
 class _Listener(Struct, frozen=True):
-    servers: tuple[asyncio.Server, ...]
+    acceptors: list[Acceptor]
     inode: int | None = None
-
-    def close(self) -> None:
-        for server in self.servers:
-            server.close()
 
 
 class Listeners:
@@ -60,8 +59,30 @@ class Listeners:
         self._open: dict[Tcp | Unix, _Listener] = {}
         self._logged_errors: dict[Tcp | Unix, str] = {}
         self._tls: LoadedTls | None = None
+        self._lock = anyio.Lock()
 
-    async def open(self) -> None:
+    async def configure(self, settings: WebSettings) -> bool:
+        """Take new settings for the next ``refresh``. Return False if a listener and its connections must close."""
+        old = self._settings
+        if settings.socket_mode != old.socket_mode or not set(old.listen) <= set(settings.listen):
+            return False
+        if (tls := settings.tls) is not None and tls != old.tls:
+            try:
+                await self._threads.run(lambda: load_tls(tls), timeout=IO_TIMEOUT, lane="web")
+            except (OSError, ValueError):
+                return False  # The old context would admit the clients that a new `clientCa` excludes.
+        self._settings = settings
+        return True
+
+    async def refresh(self) -> None:
+        """Load a renewed certificate, and open the missing listeners."""
+        async with self._lock:
+            is_renewed = await self._rotate_tls()
+            await self._open_missing()
+            if is_renewed:
+                await self._close_outdated()
+
+    async def _open_missing(self) -> None:
         """Open every listener that is not open yet. A repeated failure is logged only once."""
         for listen in self._settings.listen:
             if listen in self._open:
@@ -81,39 +102,60 @@ class Listeners:
         if not self._open:
             self._log.error("web: no address could be opened, the API is unreachable; trying again in 60 s")
 
-    async def rotate_tls(self) -> None:
-        """Reopen the https listeners if the certificate files have changed and are valid."""
+    async def _rotate_tls(self) -> bool:
+        """Serve the https sockets with the certificate files, and return True, if those have changed and are valid."""
         tls, old = self._settings.tls, self._tls
         if tls is None or old is None:
-            return
+            return False
         try:
             if await self._threads.run(lambda: _hash_files(tls), timeout=IO_TIMEOUT, lane="web") == old.digest:
-                return
-            await self._load_tls(tls)
+                return False
+            new = await self._load_tls(tls)
         except (OSError, ValueError) as error:
             self._log.warning("web: the changed certificate does not load, the old one stays in use: %s", error)
-            return
+            return False
         for listen in [item for item in self._open if isinstance(item, Tcp) and item.tls]:
-            self._open.pop(listen).close()
-        await self.open()
-        await self._close_outdated()
+            with anyio.CancelScope(shield=True):  # Nothing waits here, and a stop must find every socket.
+                await self._switch_context(listen, new.context)
+        return True
+
+    async def _switch_context(self, listen: Tcp, context: ssl.SSLContext) -> None:
+        acceptors = self._open[listen].acceptors
+        for index, old in enumerate(acceptors):
+            acceptors[index] = await self._serve(await old.hand_over(), context)
+        self._log.info("web: listening on %s with the new certificate", listen)
 
     async def _close_outdated(self) -> None:
         """Close the connections that use a replaced certificate, after their current request.
 
         A connection that is still in its handshake is closed by the middleware after its first response.
         """
+        with anyio.move_on_after(FIRST_ANSWER_TIMEOUT):
+            await self._wait_for_first_answers()
         async with anyio.create_task_group() as tasks:
             for connection in self._server.connections:
                 if self._tls_contexts.is_outdated(connection.transport):
                     connection.close()
                     tasks.start_soon(connection.shutdown, OLD_CERTIFICATE_TIMEOUT)
 
-    def close(self) -> None:
-        """Stop accepting connections."""
+    async def close(self) -> None:
+        """Refuse further connections, and answer the clients that have already connected."""
+        acceptors = [each for opened in self._open.values() for each in opened.acceptors]
+        with anyio.move_on_after(FIRST_ANSWER_TIMEOUT):
+            async with anyio.create_task_group() as tasks:
+                for acceptor in acceptors:
+                    tasks.start_soon(acceptor.finish)
+            await self._wait_for_first_answers()
         self._stopped = True
-        for opened in self._open.values():
-            opened.close()
+
+    async def _wait_for_first_answers(self) -> None:
+        while True:
+            connections = cast("list[Connection]", self._server.connections)
+            answered = [each for each in connections if each.has_answered and each.transport is not None]
+            # Only the limit also counts the connections that are in their TLS handshake.
+            if len(answered) >= self._limit.count:
+                return
+            await anyio.sleep(POLL_INTERVAL)
 
     def remove_sockets(self) -> None:
         """Remove the unix socket files, except those that another process has replaced."""
@@ -134,29 +176,27 @@ class Listeners:
         bound = await asyncio.get_running_loop().create_server(
             asyncio.Protocol, None if listen.host == "*" else listen.host, listen.port, start_serving=False
         )
-        servers: list[asyncio.Server] = []
+        acceptors: list[Acceptor] = []
         with closing(bound), ExitStack() as on_error:
             for sock in bound.sockets:
-                servers.append(await self._serve(sock.dup(), context))
-                on_error.callback(servers[-1].close)
+                acceptors.append(await self._serve(sock.dup(), context))
+                on_error.callback(acceptors[-1].close)
             on_error.pop_all()
-        return _Listener(tuple(servers))
+        return _Listener(acceptors)
 
     async def _open_unix(self, listen: Unix) -> _Listener:
         mode = self._settings.socket_mode
         sock, inode = await self._threads.run(lambda: bind_unix(listen.path, mode), timeout=IO_TIMEOUT, lane="web")
-        return _Listener((await self._serve(sock),), inode)
+        return _Listener([await self._serve(sock)], inode)
 
-    async def _serve(self, bound: socket.socket, context: ssl.SSLContext | None = None) -> asyncio.Server:
-        sock = LimitedSocket(self._limit, bound)
-        handshake = None if context is None else HEAD_TIMEOUT
+    async def _serve(self, bound: socket.socket, context: ssl.SSLContext | None = None) -> Acceptor:
+        acceptor = Acceptor(LimitedSocket(self._limit, bound), context, self._create_connection)
         try:
-            return await asyncio.get_running_loop().create_server(
-                self._create_connection, sock=sock, ssl=context, backlog=BACKLOG, ssl_handshake_timeout=handshake
-            )
+            await acceptor.start()
         except OSError:
-            sock.close()
+            acceptor.close()
             raise
+        return acceptor
 
     def _create_connection(self) -> asyncio.Protocol:
         return Connection(self._server, self._log, lambda: self._stopped)

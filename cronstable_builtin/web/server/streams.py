@@ -61,7 +61,7 @@ class Streams:
         """The number of open streams."""
         return len(self._scopes)
 
-    async def end(self, _: web.Application | None = None) -> None:
+    def end(self) -> None:
         """End all streams, so that they do not delay shutdown."""
         self._ended = True
         self.end_where(lambda _request, _age: True)

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from cronstable.api import CancelRun, Done, NoSuchJob, Pause, Refused, Resume, Shutdown, StartRun
+from cronstable.api import CancelRun, Done, NoSuchJob, Pause, Reconfigurable, Refused, Resume, Shutdown, StartRun
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import Fleet, Node
 
@@ -26,8 +26,10 @@ class FakeService:
 
 
 class Server(Node):
+    service_class = FakeService
+
     def make_service(self, provided, settings, host):
-        return FakeService(self.fleet)
+        return self.service_class(self.fleet)
 
     async def serve(self, name):
         self.fleet.sections = {"web": {"listen": [f"unix:///run/{name}"]}} if name else {}
@@ -51,6 +53,27 @@ def test_a_service_restarts_when_its_section_changes_and_only_then():
         for name in ("one", "one", "two", None):
             await node.serve(name)
         assert fleet.service_log == ["start one", "stop one", "start two", "stop two"]
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("result", ["accepts", "refuses", "raises", "hangs"])
+def test_a_service_restarts_unless_it_accepts_new_settings(result):
+    class Flexible(FakeService, Reconfigurable):
+        async def reconfigure(self, settings):
+            self._fleet.service_log.append(str(settings.listen[0]))
+            if result == "raises":
+                raise RuntimeError
+            await anyio.sleep(3600 if result == "hangs" else 0)
+            return result == "accepts"
+
+    async def scenario(fleet, node):
+        fleet.expects_tracebacks, node.service_class = True, Flexible
+        await node.serve("one")
+        await node.serve("two")
+        await anyio.sleep(130)
+        restart = [] if result == "accepts" else ["stop one", "start two"]
+        assert fleet.service_log == ["start one", "unix:///run/two", *restart]
 
     play(scenario)
 

@@ -22,7 +22,7 @@ import pytest
 import trustme
 
 from cronstable.api import Reloaded
-from cronstable_builtin.web.server import app, connection, connection_limit, listeners, streams
+from cronstable_builtin.web.server import acceptor, app, connection, connection_limit, streams
 
 pytestmark = pytest.mark.anyio
 
@@ -78,7 +78,7 @@ async def test_a_handshake_counts_as_a_connection_until_it_fails(
     host: Any, port: int, run_service: Any, client_for: Any, certificates: Certificates, monkeypatch: Any
 ) -> None:
     monkeypatch.setattr(connection_limit, "MAX_CONNECTIONS", 1)
-    monkeypatch.setattr(listeners, "HEAD_TIMEOUT", 0.2)
+    monkeypatch.setattr(acceptor, "HEAD_TIMEOUT", 0.2)
     plain, call = client_for(("127.0.0.1", port)), client_for(("127.0.0.1", port), certificates.client())
     async with run_service(host, {"listen": [f"https://127.0.0.1:{port}"], "tls": certificates.section()}):
         silent, silent_writer = await plain.open()
