@@ -82,6 +82,7 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:
         parse=parse,
         review_secret=review_password,
         check=check,
+        list_variables=list_variables,
     )
 
 
@@ -156,6 +157,16 @@ def check(settings: MailSettings) -> Iterator[Problem]:
     elif not is_encrypted:
         hint = "set `starttls: true`, or `tls: true` for port 465"
         yield advise("password", "would be sent without encryption", hint)
+
+
+def list_variables(settings: MailSettings) -> Iterator[str]:
+    """Yield the variables of the subject and the body."""
+    if "body" not in dict(settings.templates):
+        yield "message"
+    for _, source in settings.templates:
+        from cronstable_builtin.templating import find_variables
+
+        yield from find_variables(source)
 
 
 def _parse_addresses(key: str, section: Section, problems: list[Problem]) -> tuple[str, ...]:

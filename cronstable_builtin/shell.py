@@ -53,7 +53,9 @@ class ShellSettings(Struct, frozen=True):
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Provide the ``shell`` reporter."""
-    yield NotifierBackend(name="shell", factory="cronstable_builtin.shell:make", schema=SCHEMA, parse=parse)
+    yield NotifierBackend(
+        name="shell", factory="cronstable_builtin.shell:make", schema=SCHEMA, parse=parse, list_variables=list_variables
+    )
 
 
 def parse(section: Section) -> ShellSettings | None:
@@ -69,6 +71,12 @@ def parse(section: Section) -> ShellSettings | None:
     if not argv or not argv[-1].strip():
         return None
     return ShellSettings(argv, float(timeout) if isinstance(timeout, int | float) else 60.0)
+
+
+def list_variables(settings: ShellSettings) -> list[str]:
+    """Return the variables that the command names. What a script reads cannot be known."""
+    names = re.findall(r"\b(?:CRONSTABLE|YACRON)_(\w+)", " ".join(settings.argv))
+    return ["success" if name == "FAILED" else name.lower() for name in names]
 
 
 def make(settings: object, host: Host) -> Notifier:
@@ -110,9 +118,12 @@ class Shell:
 def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
     """Return the ``CRONSTABLE_*`` variables for the command. Missing values become empty strings."""
     tags = variables["tags"]
+    jobs = variables["jobs"]
     values = {
         "EVENT": variables["event"],
         "SUBJECT": variables["subject"],
+        "MESSAGE": variables["short_message"],
+        "JOBS": "\n".join(map(str, jobs)) if isinstance(jobs, list) else None,
         "FAILED": "0" if variables["success"] else "1",
         "FAIL_REASON": variables["fail_reason"],
         "FAIL_TEXT": variables["fail_text"],

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from jinja2 import ChainableUndefined, Template, TemplateError, TemplateSyntaxError
+from jinja2 import ChainableUndefined, Template, TemplateError, TemplateSyntaxError, meta
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from cronstable.api import Host, Json, Problem, Section
@@ -55,6 +55,11 @@ def check_syntax(section: Section, keys: Iterable[str]) -> list[Problem]:
                 where = f" in line {error.lineno} of it" if "\n" in text.strip() else ""
                 problems.append(Problem((key,), f"the template is not valid{where}: {error.message}"))
     return problems
+
+
+def find_variables(text: str) -> set[str]:
+    """Return the variables that a valid template reads."""
+    return meta.find_undeclared_variables(_create_environment(html=False).parse(text))
 
 
 def _create_environment(*, html: bool) -> ImmutableSandboxedEnvironment:

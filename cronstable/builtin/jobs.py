@@ -32,6 +32,14 @@ _MONITORING: Final[dict[str, JsonSchema]] = {
         ),
         onMissed=flag("If true, a missed run counts as a failure.", False),
         repeatAfter=seconds("Seconds between reminders. 0 means no reminders.", 3600, minimum=0, default=86400),
+        groupInterval=seconds(
+            "After a failure, collect the alerts for the same destination for so long, and send them as one message. "
+            "0 sends each at once.",
+            600,
+            minimum=0,
+            maximum=86400,
+            default=0,
+        ),
     ),
 }
 

@@ -92,6 +92,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.admissions.load,
             parts.metrics_collector.load,
             parts.reports.load,
+            parts.alert_grouper.load,
             parts.reboot_jobs.wake,
         ],
         restore_steps=[
@@ -118,6 +119,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.log_gaps.wake,
             parts.retry_scan.wake,
             parts.run_list_watch.wake,
+            parts.lost_group_finder.note_new_leader,
             *added.on_leadership_change,
         ],
         on_stop=[
@@ -152,6 +154,7 @@ def _list_service_loops(parts: Components) -> list[Step]:
         parts.job_set_snapshots.run,
         parts.garbage_collector.run,
         parts.outbox.run,
+        parts.alerts.send_groups,
         parts.cluster_events.run,
         parts.state_client.run,
         parts.metrics_collector.run,
@@ -172,6 +175,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.retry_timer.run,
         parts.retry_scan.run,
         parts.alerts.run,
+        parts.lost_group_finder.run,
         parts.cluster_events.watch_leader,
         parts.counters.end_restore,
         parts.downtime.resume_waits,
@@ -196,6 +200,7 @@ def _list_flush_steps(parts: Components, added: Phases) -> list[Step]:
         parts.unstored_runs.finish,
         # Alerts are flushed twice: to queue their messages, and to store that these were delivered.
         parts.alerts.finish,
+        parts.alert_grouper.finish,
         parts.reports.finish,
         parts.alerts.finish,
         parts.outcomes.finish,

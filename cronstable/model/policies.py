@@ -146,6 +146,7 @@ class AlertPolicy:
     repeat_after: Seconds
     on_missed: bool
     after_failures: int
+    group_interval: Seconds = 0.0
 
 
 def read_alert_policy(section: object) -> AlertPolicy | None:
@@ -157,4 +158,5 @@ def read_alert_policy(section: object) -> AlertPolicy | None:
         section.get("repeatAfter", 86_400.0),
         section.get("onMissed", False),
         int(section.get("afterFailures", 1)),
+        section.get("groupInterval", 0.0),
     )

@@ -93,6 +93,8 @@ class NotifierBackend:
     returns the problem to report, or None if the secret is not needed.
     ``check(settings)`` yields advisories about a section that works but is probably wrong. Paths start in the section.
     ``closes_incidents``: the notifier implements ``ClosesIncidents``.
+    ``list_variables(settings)`` names the template variables that the section's messages use, such as ``message``. The
+    host decides from them whether a message can show a ``Report.group``. Without it, the notifier gets no groups.
     """
 
     name: str
@@ -102,6 +104,7 @@ class NotifierBackend:
     review_secret: Callable[[Section, Problem, bool], Problem | None] | None = None
     check: Callable[[Any], Iterable[Problem]] | None = None
     closes_incidents: bool = False
+    list_variables: Callable[[Any], Iterable[str]] | None = None
     api: tuple[int, int] = API_VERSION
 
 

@@ -32,7 +32,7 @@ _EVENT_PHRASES: Final = {
     "onPermanentFailure": "failed for good",
     "onLate": "is late",
 }
-_LOST_NODE_TEXTS: Final = {
+LOST_NODE_TEXTS: Final = {
     INTERRUPTED: "interrupted: its node went down, and the run has no known result",
     f"{INTERRUPTED}: may have started": "interrupted: its node went down, and the run may have started",
 }
@@ -56,7 +56,7 @@ def _split_own_message(report: Report) -> list[str] | None:
 def format_subject(report: Report) -> str:
     """Return what has happened to the job, in one line."""
     if own := _split_own_message(report):
-        return _cut_middle(own[0], CHAT_LINE_LENGTH)
+        return cut_middle(own[0], CHAT_LINE_LENGTH)
     if report.record.skip_reason == UNSTORED:
         phrase = "may run twice"
     else:
@@ -98,7 +98,7 @@ def describe_missed(record: RunRecord, zone: tzinfo | None = UTC) -> str:
     """Return the reason of an alert about a skip, or about a run that was replaced."""
     if record.skip_reason == STUCK:
         return record.skip_detail or STUCK
-    first, last = (_format_time(at, zone) for at in (record.key.scheduled_at, record.skipped_until))
+    first, last = (format_time(at, zone) for at in (record.key.scheduled_at, record.skipped_until))
     due = f"at {first}" if last in ("", first) else f"from {first} to {last}"
     runs, reason = format_count(record.occurrences, "run"), record.skip_reason
     if reason is None:
@@ -114,16 +114,17 @@ def format_short_message(report: Report, reason: str, stdout: str | None, stderr
     err_count = min(len(err), max(CHAT_LINES // 2, CHAT_LINES - len(out)))
     stdout, stderr = _format_tail(out, CHAT_LINES - err_count), _format_tail(err, err_count)
     is_cut = (stdout, stderr) != ("\n".join(out), "\n".join(err))
-    reason = _cut_middle(" ".join(strip_controls(reason).split()), LONG_OUTPUT)
+    reason = cut_middle(" ".join(strip_controls(reason).split()), LONG_OUTPUT)
     return format_message(report, reason, stdout, stderr, is_cut=is_cut)
 
 
 def _format_tail(lines: list[str], count: int) -> str:
     kept = lines if len(lines) <= count else ["[... earlier lines omitted ...]", *lines[-count:]]
-    return "\n".join(_cut_middle(line, CHAT_LINE_LENGTH) for line in kept)
+    return "\n".join(cut_middle(line, CHAT_LINE_LENGTH) for line in kept)
 
 
-def _cut_middle(line: str, length: int) -> str:
+def cut_middle(line: str, length: int) -> str:
+    """Return about ``length`` characters from both ends of a line."""
     return line if len(line) <= length else f"{line[: length // 2]} [...] {line[-length // 2 :]}"
 
 
@@ -132,7 +133,7 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
 
     ``is_cut``: the streams are only a part of the record's, and have no marker for that.
     """
-    record, alert, error = report.record, report.alert, _find_error(report.record, stderr)
+    record, alert, error = report.record, report.alert, find_error(report.record, stderr)
     if own := _split_own_message(report):
         return truncate_output("\n".join([*(own[1:] or own), ""]))[0] or ""
     if alert is not None and (listed := _select_listed(record, alert)):
@@ -156,21 +157,21 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
 def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
     record, zone = report.record, report.job.schedule.zone
     yield "job", report.job.name
-    time, date = _format_time(record.key.nominal_time, zone), record.key.scheduled_date
+    time, date = format_time(record.key.nominal_time, zone), record.key.scheduled_date
     yield "scheduled for", time
     if date and not time.startswith(date):  # The job has got another zone since.
         yield "scheduled date", date
     if report.alert is not None and record.key.nominal_time is None:
-        yield "started", _format_time(record.started_at, zone)
+        yield "started", format_time(record.started_at, zone)
     if report.alert is not None and (record.missed or is_dropped(record)):
         reason = describe_missed(record, zone)
-    yield "reason", _LOST_NODE_TEXTS.get(reason, reason)
+    yield "reason", LOST_NODE_TEXTS.get(reason, reason)
 
 
-def _find_error(record: RunRecord, stderr: str | None) -> str:
+def find_error(record: RunRecord, stderr: str | None) -> str:
     """Return the last line that a failed run has written to stderr."""
     text = (stderr or "").partition(MISSING_OUTPUT)[0] if record.outcome is Outcome.FAILURE else ""
-    return _cut_middle(text.rstrip().rpartition("\n")[2].strip(), MAX_ERROR_LENGTH)
+    return cut_middle(text.rstrip().rpartition("\n")[2].strip(), MAX_ERROR_LENGTH)
 
 
 def _list_context(report: Report) -> Iterator[_Line]:
@@ -185,7 +186,7 @@ def _list_context(report: Report) -> Iterator[_Line]:
     yield "details", report.url or ""
 
 
-def _find_own_node(report: Report) -> str | None:
+def find_own_node(report: Report) -> str | None:
     """Return the node that a repair must reach, if each node runs the job for itself."""
     options, node = report.job.options, report.record.node or report.node
     return node if node and options.cluster_policy is ClusterPolicy.EVERY_NODE and options.runs_on(node) else None
@@ -198,7 +199,7 @@ def _format_target(job: str, node: str | None) -> str:
 def _list_advice(report: Report) -> Iterator[_Line]:
     job, record, name = report.job, report.record, shlex.quote(report.job.name)
     is_final = report.event == "onPermanentFailure" or report.alert is not None
-    node = _find_own_node(report)
+    node = find_own_node(report)
     target = _format_target(job.name, node)
     if record.skip_reason == STUCK:
         yield "to look", f"cronstable logs {target}"
@@ -208,7 +209,7 @@ def _list_advice(report: Report) -> Iterator[_Line]:
         known = None if report.alert is None else report.alert.repair
         yield from _list_repair(job.name, known or advise_alone(job, node, judge_row(record)))
         if record.occurrences > 1:
-            at = _format_time(record.key.scheduled_at, job.schedule.zone)
+            at = format_time(record.key.scheduled_at, job.schedule.zone)
             yield "to list all", f"cronstable audit {name} --from {at}"
     elif report.alert is not None and job.name != SAMPLE_NAME and not job.options.only_if_last_succeeded:
         yield "to close the alert", f"cronstable dismiss {target} --reason WHY"
@@ -227,14 +228,14 @@ def _list_repair(job: str, repair: Repair, *, is_single: bool = True) -> Iterato
 def _list_streak(report: Report, alert: Alert) -> Iterator[_Line]:
     zone = report.job.schedule.zone
     if (count := alert.streak - alert.retries) > 1:
-        yield "failures in a row", f"{count}, since {_format_time(alert.since, zone)}"
-    yield "last success", _format_time(alert.last_success_at, zone)
+        yield "failures in a row", f"{count}, since {format_time(alert.since, zone)}"
+    yield "last success", format_time(alert.last_success_at, zone)
 
 
 def _list_run(report: Report) -> Iterator[_Line]:
     if (record := report.record).outcome is not Outcome.SKIPPED:
         yield "exit code", "" if record.exit_code is None else str(record.exit_code)
-        yield "started", _format_time(record.started_at, report.job.schedule.zone)
+        yield "started", format_time(record.started_at, report.job.schedule.zone)
         yield "took", "" if record.duration is None else f"{record.duration:.1f} s"
         yield "retry", str(record.key.attempt) if record.key.trigger is Trigger.RETRY else ""
         yield "run", record.key.run_id
@@ -258,14 +259,14 @@ def _format_end(report: Report, alert: Alert) -> str:
     name, record, zone = report.job.name, report.record, report.job.schedule.zone
     if record.kind is RowKind.DISMISSAL:
         times = " to ".join(
-            _format_time(at, zone) for at in dict.fromkeys([record.key.scheduled_at, record.skipped_until]) if at
+            format_time(at, zone) for at in dict.fromkeys([record.key.scheduled_at, record.skipped_until]) if at
         )
         what = f"given up {record.key.job} for {times}" if times else f"dismissed the failure of {name}"
         return f"{record.key.started_by} has {what}: {record.skip_detail}"
     failures = format_count(alert.streak - alert.retries, "failure")
-    text = f"{name} has recovered after {failures} since {_format_time(alert.since, zone)}."
+    text = f"{name} has recovered after {failures} since {format_time(alert.since, zone)}."
     if record.confirmed and (at := record.key.nominal_time) is not None:
-        text += f" {record.key.started_by} has confirmed the run of {_format_time(at, zone)}: {record.skip_detail}"
+        text += f" {record.key.started_by} has confirmed the run of {format_time(at, zone)}: {record.skip_detail}"
     return text
 
 
@@ -287,7 +288,7 @@ def _list_undone(report: Report, listed: Sequence[RepairEntry], error: str) -> I
 
 def _list_entry(report: Report, entry: RepairEntry, error: str, *, is_single: bool) -> Iterator[_Line]:
     series, repair = entry.series, entry.repair
-    first, last = (_format_time(at, entry.job.schedule.zone) for at in (series.first, series.last))
+    first, last = (format_time(at, entry.job.schedule.zone) for at in (series.first, series.last))
     times = first if series.count == 1 else f"{format_count(series.count, 'occurrence')} from {first} to {last}"
     yield "not done", f"{series.job}, {times}: {entry.text}"
     if series.row is not None and series.row.key.run_id == report.record.key.run_id:
@@ -303,5 +304,6 @@ def _join_lines(lines: Iterable[_Line]) -> str:
     return "\n".join(f"{name}: {text}" for name, text in lines if text)
 
 
-def _format_time(at: float | None, zone: tzinfo | None) -> str:
+def format_time(at: float | None, zone: tzinfo | None) -> str:
+    """Return a time as commands read it, or an empty string for None."""
     return "" if at is None else datetime.fromtimestamp(at, UTC).astimezone(zone).isoformat(timespec="seconds")

@@ -21,6 +21,7 @@ from cronstable.plugin.contract.notifier import (
     QuorumLoss,
     Report,
 )
+from cronstable.plugin.group_text import CHAT_LENGTH, MAIL_LENGTH, format_group, format_group_subject, list_jobs
 from cronstable.plugin.report_text import describe_missed, format_message, format_short_message, format_subject
 
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
@@ -74,7 +75,7 @@ def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENV
 def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, Json]:
     match message:
         case Report():
-            return _build_report_variables(message, environ)
+            return _build_report_variables(message, environ) | _build_group_variables(message)
         case LeaderChange(node, is_leader, leader, at, reason, host):
             gained = "became the leader" if is_leader else "is no longer the leader"
             known = f"; the leader is {leader}" if leader and not is_leader else ""
@@ -166,6 +167,7 @@ _RUN_VARIABLES: Final = (
     "streak",
     "failing_since",
     "undone",
+    "jobs",
     "blocked",
     "url",
 )
@@ -202,6 +204,7 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
         "attempt": record.key.attempt,
         "run_id": record.key.run_id or None,
         "handle": record.handle,
+        "jobs": [*list_jobs(report)],
         "blocked": [*report.blocked],
         "url": report.url,
         "environment": {**environ, **dict(job.options.environment)},
@@ -239,6 +242,16 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
     variables["message"] = format_message(report, reason, stdout, stderr)
     variables["short_message"] = format_short_message(report, reason, stdout, stderr)
     return variables
+
+
+def _build_group_variables(report: Report) -> dict[str, Json]:
+    if (group := report.group) is None:
+        return {}
+    return {
+        "subject": format_group_subject(group),
+        "message": format_group(group, report.url, MAIL_LENGTH),
+        "short_message": format_group(group, report.url, CHAT_LENGTH),
+    }
 
 
 def _format_time(at: float | None) -> str | None:

@@ -12,8 +12,9 @@ from msgspec import Struct, field
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.config.schema import fill_defaults
 from cronstable.engine.reporting.descriptions import name_page
+from cronstable.engine.reporting.rules.group_contents import make_group
 from cronstable.model.hooks import Alert, JobEvent, Lateness
-from cronstable.model.job import MASK_KEY, Job, Json
+from cronstable.model.job import MASK_KEY, Job, Json, get_alert_policy
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord
 from cronstable.plugin.contract.notifier import (
@@ -30,6 +31,7 @@ from cronstable.plugin.manager import Provided
 
 NOTE: Final = "this is a test from `cronstable test-alert`, and nothing has failed"
 _BLOCKED: Final = (f"{SAMPLE_NAME}-child", f"{SAMPLE_NAME}-grandchild")
+_GROUPED: Final = (f"{SAMPLE_NAME}-2", f"{SAMPLE_NAME}-3")
 _NO_PUBLIC_URL: Final = "https://cronstable.example"
 _JOB_KEYS: Final = ("alert", "onFailure", "onPermanentFailure", "onLate", "onSuccess")
 """The job keys that have reporters. A destination's sample is that of its first key."""
@@ -152,6 +154,17 @@ class Samples(Struct, frozen=True):
         has_end = key != "onSuccess" and "onSuccess" in destination.users
         return sample, self._build_report(job, "onSuccess") if has_end else None
 
+    def build_group(self, destination: Destination) -> Report | None:
+        """Return a sample of a group, if an ``alert`` with ``groupInterval`` has this destination."""
+        policies = (get_alert_policy(job.options) for job in destination.users.get("alert", ()))
+        if not any(policy and policy.group_interval for policy in policies):
+            return None
+        first, _ = self.build(destination)
+        assert isinstance(first, Report)
+        others = [replace(first, job=replace(first.job, name=name), blocked=()) for name in _GROUPED]
+        names = (SAMPLE_NAME, *_GROUPED)
+        return self._add_url(make_group([first, *others], (), own=names, configured=names))
+
     def _build_report(self, job: Job, event: JobEvent) -> Report:
         key, output = RunKey(self.run_id, job.name, int(self.now)), f"{NOTE}\n"
         record = RunRecord(key, Outcome.SUCCESS, 0, self.now, self.now, 0.0, stdout=output, stderr=output)
@@ -160,7 +173,9 @@ class Samples(Struct, frozen=True):
             record = replace(record, outcome=Outcome.FAILURE, exit_code=1, fail_reason=NOTE)
         facts = Lateness("lateAfter", 60.0, 61.0, self.now - 3600, self.now) if event == "onLate" else None
         blocked = () if event in ("onSuccess", "onLate") else _BLOCKED
-        report = Report(event, job, record, self.hostname, facts, blocked=blocked, node=self.node)
+        return self._add_url(Report(event, job, record, self.hostname, facts, blocked=blocked, node=self.node))
+
+    def _add_url(self, report: Report) -> Report:
         return replace(report, url=f"{(self.public_url or _NO_PUBLIC_URL).rstrip('/')}/#/{name_page(report)}")
 
     def _build_node_events(self) -> tuple[Message, Message | None]:

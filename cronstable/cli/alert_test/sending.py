@@ -12,8 +12,10 @@ from msgspec.structs import replace
 
 from cronstable.cli.alert_test.destinations import Destination, Samples
 from cronstable.config.report_sections import ADDRESS_KEYS
+from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.descriptions import describe_error
 from cronstable.engine.reporting.reports import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
+from cronstable.engine.reporting.rules.groups import takes_groups
 from cronstable.engine.runs.masking import Secrets
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier
@@ -25,7 +27,7 @@ T = TypeVar("T")
 
 
 class SampleResult(Struct, frozen=True):
-    """The answer to one message. ``step`` is ``sample``, or ``recovery`` for the message that ends its incident."""
+    """The answer to one message. ``step`` is ``sample``, ``group``, or ``recovery`` for the end of the incident."""
 
     step: str
     ok: bool
@@ -37,12 +39,12 @@ async def send_sample(
 ) -> AsyncIterator[SampleResult]:
     """Yield the masked answers of each receiver of a destination."""
     sample, end = samples.build(destination)
-    async for result in _send_to_all(destination, sample, end, host):
+    async for result in _send_to_all(destination, sample, samples.build_group(destination), end, host):
         yield replace(result, answer=await secrets.mask_answer(sample, result.answer))
 
 
 async def _send_to_all(
-    destination: Destination, sample: Message, end: Message | None, host: Host
+    destination: Destination, sample: Message, group: Message | None, end: Message | None, host: Host
 ) -> AsyncIterator[SampleResult]:
     try:
         notifier = await _create_notifier(destination, host)
@@ -55,6 +57,9 @@ async def _send_to_all(
         yield result
         if not may_have_arrived:
             continue
+        if group is not None and result.ok:
+            result, _ = await _try("group", notifier, partial(_send_group, destination, notifier, receiver, group))
+            yield result
         if isinstance(notifier, ClosesIncidents):
             result, _ = await _try("recovery", notifier, partial(notifier.close_incident, receiver, sample), "")
         elif end is not None and destination.may_page:
@@ -80,6 +85,17 @@ async def _create_notifier(destination: Destination, host: Host) -> Notifier:
 
 async def _send(notifier: Notifier, receiver: str, message: Message) -> str | None:
     return await (notifier.send_to(receiver, message) if isinstance(notifier, HasReceivers) else notifier.send(message))
+
+
+async def _send_group(destination: Destination, notifier: Notifier, receiver: str, group: Message) -> str | None:
+    """Send the sample of a group, or say why this receiver gets none."""
+    backend = destination.provided.descriptor
+    if backend.list_variables is None or not await Audience.CHATS.includes(notifier, receiver):
+        return "not sent, because this receiver gets one message for each job"
+    if not takes_groups(backend, destination.parse()):
+        variable = "$CRONSTABLE_MESSAGE" if destination.name == "shell" else "`message`"
+        return f"not sent, because the text is for one job; to get groups, use {variable} and no variable of a job"
+    return await _send(notifier, receiver, group)
 
 
 async def _limit(notifier: Notifier, call: Callable[[], Awaitable[T]]) -> T:

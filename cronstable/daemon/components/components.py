@@ -57,6 +57,8 @@ from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.cluster_events import ClusterEvents
+from cronstable.engine.reporting.groups import AlertGrouper
+from cronstable.engine.reporting.lost_groups import LostGroupFinder
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.outcomes import Outcomes
@@ -164,7 +166,9 @@ class Components:
     secrets: Secrets
     reports: Reports
     cluster_events: ClusterEvents
+    alert_grouper: AlertGrouper
     alerts: Alerts
+    lost_group_finder: LostGroupFinder
     outcomes: Outcomes
 
     # retries.build_saved

@@ -22,6 +22,9 @@ from cronstable.engine.recovery.manual_runs import ManualRuns
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.cluster_events import ClusterEvents
+from cronstable.engine.reporting.groups import AlertGrouper
+from cronstable.engine.reporting.incidents import Incidents
+from cronstable.engine.reporting.lost_groups import LostGroupFinder
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.runs.command import RunTools
@@ -92,7 +95,13 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         reports=parts.reports,
         host=parts.daemon_host,
     )
+    incidents = Incidents(state=parts.state_client, clock=parts.clock)
+    parts.alert_grouper = AlertGrouper(
+        current=parts.current, incidents=incidents, reports=parts.reports, clock=parts.clock
+    )
     parts.alerts = Alerts(
+        incidents=incidents,
+        grouper=parts.alert_grouper,
         tasks=parts.tasks,
         current=parts.current,
         active=parts.active_runs,
@@ -103,6 +112,13 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         scopes=parts.job_scopes,
         reports=parts.reports,
         advisers=parts.advisers,
+    )
+    parts.lost_group_finder = LostGroupFinder(
+        alerts=parts.alerts,
+        gate=parts.gate,
+        state=parts.state_client,
+        cluster=parts.cluster_manager,
+        host=parts.daemon_host,
     )
     parts.outcomes = Outcomes(
         tasks=parts.tasks,
@@ -115,6 +131,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         outbox=parts.outbox,
         reports=parts.reports,
         alerts=parts.alerts,
+        grouper=parts.alert_grouper,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,

@@ -23,7 +23,8 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
-from cronstable.engine.reporting.alert_output import add_output
+from cronstable.engine.reporting.alert_output import READ_TIMEOUT, add_output
+from cronstable.engine.reporting.groups import AlertGrouper
 from cronstable.engine.reporting.incidents import PREFIX, Change, Incidents
 from cronstable.engine.reporting.inherited_pages import InheritedPages
 from cronstable.engine.reporting.reports import Reports
@@ -35,6 +36,8 @@ from cronstable.engine.reporting.rules.alerts import (
     add_recovery,
     confirm,
     note_failed_time,
+    note_waits,
+    resend_if_lost,
     send_if_due,
 )
 from cronstable.engine.scope import JobScopes, is_every_node
@@ -89,7 +92,9 @@ class Alerts(RunObserver):
     _state: StateClient
     _gate: Gate
     _scopes: JobScopes
+    _incidents: Incidents
     _reports: Reports
+    _grouper: AlertGrouper
     _advisers: Advisers
 
     def __attrs_post_init__(self) -> None:
@@ -101,7 +106,6 @@ class Alerts(RunObserver):
             deadline=UPDATE_TIMEOUT,
             limit=QUEUE_LIMIT,
         )
-        self._incidents = Incidents(state=self._state, clock=self._host.clock)
         self._pages = InheritedPages(
             current=self._current, state=self._state, reports=self._reports, queue=self._queue, host=self._host
         )
@@ -110,11 +114,16 @@ class Alerts(RunObserver):
         self.open: dict[str, Mapping[str | None, Sequence[Series]]] = {}
         """This node's part of ``HostSnapshot.alerts``."""
         self._listed: dict[str, _Place] = {}  # by incident: its keys in ``open``
+        self._grouped: dict[str, tuple[float, int, int]] = {}  # by incident: the transmission that has waited here
         self._current.names.watch(self._review_names)
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
         await self._queue.finish()
+
+    async def send_groups(self) -> None:
+        """Send the groups of alerts, until cancelled. Each waits for the alerts that are still reading their errors."""
+        await self._grouper.run(partial(self._queue.finish, READ_TIMEOUT + PARENT_TIMEOUT))
 
     async def is_kept(self, job: Job) -> bool:
         """Wait for the job's queued updates. Return True if its alert would now survive the loss of this daemon."""
@@ -331,8 +340,7 @@ class Alerts(RunObserver):
         jobs: Mapping[str, Job] = {}
         wanted = False
         if any(job.options.has_alert for job in self._gate.jobs.values()):
-            for name in sorted(await self._incidents.list_outdated()):  # The list to repair needs them at once.
-                self._submit(name, _if_present(lambda incident: incident))
+            await self.read_incidents()  # The list to repair needs them at once.
         for check in count():
             await self._host.clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._host.clock.now()))
             if jobs is not self._gate.jobs:
@@ -348,6 +356,23 @@ class Alerts(RunObserver):
                 for name in sorted(names):
                     self._submit(name, _if_present(partial(self._review, name)))
                 await self._queue.finish(UPDATE_TIMEOUT)
+
+    async def read_incidents(self) -> None:
+        """Queue a read of all incidents."""
+        for name in sorted(await self._incidents.list_outdated() | self._incidents.known.keys()):
+            self._submit(name, _if_present(lambda incident: incident))
+
+    async def resend_lost(self, may_resend: Callable[[Job], bool]) -> None:
+        """Resend the messages of these jobs that have waited for a group on another daemon, and are overdue."""
+        now, known = self._now(), self._incidents.known
+        self._grouped = {name: sent for name, sent in self._grouped.items() if name in known}
+        for name, incident in known.items():
+            job = self._gate.jobs.get(incident.job)
+            if job is None or self._grouped.get(name) == incident.transmission:
+                continue
+            if resend_if_lost(incident, now) is not incident and may_resend(job):
+                self._submit(name, _if_present(partial(resend_if_lost, now=now)))
+        await self._queue.finish(UPDATE_TIMEOUT)
 
     def _review(self, name: str, incident: Incident) -> Incident | None:
         """Apply the passage of time. Return None for an incident that no node has touched within the grace period."""
@@ -429,12 +454,22 @@ class Alerts(RunObserver):
             repair=await self._advise_row(job, record) if incident.is_failing else None,
             retries=incident.retries,
         )
-        self._reports.send_alert(
-            # Receivers close a paging incident at a success, so an open incident sends none.
-            Report("onFailure" if incident.is_open else "onSuccess", job, record, alert=alert),
-            {reporter: policy.reporters.get(reporter) for reporter in incident.undelivered},
-            lambda reporter: self._submit(name, _if_present(lambda latest: confirm(latest, incident, reporter))),
+        # Receivers close a paging incident at a success, so an open incident sends none.
+        report = Report("onFailure" if incident.is_open else "onSuccess", job, record, alert=alert)
+        self._pass_on(name, incident, report, policy)
+
+    def _pass_on(self, name: str, sent: Incident, report: Report, policy: AlertPolicy) -> None:
+        """Give a message to its reporters, and store its waits and its deliveries."""
+
+        def on_delivered(reporter: str) -> None:
+            self._submit(name, _if_present(lambda latest: confirm(latest, sent, reporter)))
+
+        waits = self._grouper.send(
+            name, report, policy, sent.undelivered, on_delivered=on_delivered, is_resent=sent.resends > 0
         )
+        if waits:
+            self._grouped[name] = sent.transmission
+            self._submit(name, _if_present(lambda latest: note_waits(latest, sent, waits)))
 
     async def _list_to_repair(self, job: Job, incident: Incident, latest: RunRecord | None) -> tuple[Series, ...]:
         """Return the occurrences that a message lists. The list in memory may lack a run that has just failed."""

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
+from cronstable.model.printable import format_names
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
 from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
+from cronstable.plugin.group_text import list_jobs
 from cronstable.system.resource_limits import is_resource_limit
 
 
@@ -24,13 +26,16 @@ def name_event(message: Message) -> str:
 
 def describe_message(message: Message) -> str:
     """Return the subject of a message for a log line."""
+    if isinstance(message, Report) and message.group is not None:
+        return f"jobs {format_names(list_jobs(message), 1)}: alert"
     return f"{f'job {message.job.name}' if isinstance(message, Report) else 'notify'}: {name_event(message)}"
 
 
 def name_page(report: Report) -> str:
     """Return the dashboard's page for the report's run or skip, or else for its job."""
     key, job = report.record.key, f"jobs/job/{quote(report.job.name, safe='')}"
-    if report.alert is not None and report.alert.undone:
+    has_undone = report.alert is not None and report.alert.undone
+    if has_undone or report.group is not None:
         return "incidents"
     if report.event == "onLate" or not (key.run_id or key.scheduled_at):
         return f"{job}/history"

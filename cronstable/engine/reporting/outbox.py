@@ -121,6 +121,10 @@ class Outbox(RunObserver):
         self._update(result)
         return not result.recipients
 
+    def lacks_room(self, record: RunRecord) -> bool:
+        """Return True if a pending result could not be saved as entries."""
+        return self._pending.get(entries.identify(record)) in self._unsaved
+
     def is_handed_on(self, record: RunRecord) -> bool:
         """Return True if the next leader would learn the result from the claim log, or if the log is full."""
         result = self._pending.get(entries.identify(record))

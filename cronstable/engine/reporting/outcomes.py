@@ -16,6 +16,7 @@ from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.groups import AlertGrouper
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.state.client import StateClient
@@ -64,6 +65,7 @@ class Outcomes(RunObserver):
     _outbox: Outbox
     _reports: Reports
     _alerts: Alerts
+    _grouper: AlertGrouper
     _observers: Observers
     _clock: Clock
     _log: logging.Logger
@@ -259,6 +261,8 @@ class Outcomes(RunObserver):
         pause = FIRST_POLL
         while self._uncounted[job.name]:
             if not await self._check_alert(job):
+                if any(map(self._outbox.lacks_room, self._uncounted[job.name])):
+                    self._grouper.hurry()
                 await self._clock.sleep(pause)
                 pause = min(2 * pause, MAX_ALERT_POLL)
         del self._uncounted[job.name]

@@ -28,7 +28,9 @@ from cronstable.config.current import Current
 from cronstable.config.report_sections import ADDRESS_KEYS, owns_mask_key, parse_notifier_settings
 from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event, name_page
+from cronstable.engine.reporting.rules.groups import takes_groups
 from cronstable.engine.reporting.rules.pages import OpenPages
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered
@@ -51,6 +53,7 @@ from cronstable.plugin.contract.notifier import (
 )
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
+from cronstable.plugin.group_text import list_jobs
 from cronstable.plugin.manager import Provided
 from cronstable.plugin.report_text import is_silent
 from cronstable.plugin.secret import SecretSource
@@ -106,6 +109,7 @@ class _QueuedMessage(Struct, eq=False):
     is_closing: bool = False  # it only closes the job's incident in a paging service
     rest: Notifier | None = None  # sends it to only the recipients who still lack it
     copies: _Copies = field(default_factory=_Copies)
+    audience: Audience = Audience.ALL
 
     @property
     def is_alert(self) -> bool:
@@ -114,12 +118,16 @@ class _QueuedMessage(Struct, eq=False):
     @property
     def is_kept(self) -> bool:
         """Whether it moves to the backlog after a temporary error."""
+        if self.audience is Audience.PAGERS:
+            return True  # The delivery of its group would count for it too.
         # ``Alerts`` resends an alert only until its first receiver has it.
         is_owed = self.is_closing or self.rest is not None or (self.chain[2] is not None and self.is_alert)
         return is_owed or self.met_local_fault or _as_failure_report(self.message) is not None
 
     @property
     def backlog_key(self) -> str:
+        if self.audience is Audience.PAGERS and self.chain[2] is None:
+            return f"page {self.chain[0]}"  # The same alert for the section's chats must not replace it.
         return f"{'alert' if self.is_alert else 'report'} {self.chain[0]}"
 
 
@@ -163,6 +171,7 @@ class Reports(RunObserver):
         self._targets: dict[tuple[str, str], _Target] = {}
         self._chains: dict[Chain, deque[_QueuedMessage]] = {}
         self._settings: dict[tuple[str, str], object] = {}
+        self._takes_groups: dict[tuple[str, str], bool] = {}
         self._idle = anyio.Event()
         self._is_finishing = False
         self._undelivered = Undelivered()
@@ -172,6 +181,7 @@ class Reports(RunObserver):
     def load(self) -> None:
         """Forget the parsed reporter sections, after a reload."""
         self._settings.clear()
+        self._takes_groups.clear()
         self.pages.forget(self._current.jobs)
 
     @property
@@ -214,9 +224,21 @@ class Reports(RunObserver):
         if report.event != "onSuccess" and self.has_pager(report.job, [report.event]):
             self.pages.open(report.record, [report.event], is_own=True)
 
-    def send_alert(self, report: Report, sections: Json, on_delivered: Callable[[str], None]) -> None:
+    def send_alert(
+        self, report: Report, sections: Json, on_delivered: Callable[[str], None], audience: Audience = Audience.ALL
+    ) -> None:
         """Queue an alert. ``on_delivered`` receives the name of each reporter that has delivered it or is off."""
-        self._submit(replace(report, host=self._hostname), sections, report.job.name, on_delivered)
+        subject = " ".join(list_jobs(report))
+        self._submit(replace(report, host=self._hostname), sections, subject, on_delivered, audience)
+
+    def takes_groups(self, reporter: str, section: Json) -> bool:
+        """Return True if the section is on, and its messages can show several alerts."""
+        if not isinstance(section, Mapping) or reporter not in self._notifiers:
+            return False
+        key = _identify_section(reporter, section)
+        if key not in self._takes_groups:
+            self._takes_groups[key] = takes_groups(self._notifiers[reporter].descriptor, self._parse(reporter, section))
+        return self._takes_groups[key]
 
     def announce(self, message: LeaderChange | QuorumLoss | HealthChange) -> None:
         """Queue a node's event for the reporters in the ``notify`` section, if it selects the event."""
@@ -258,15 +280,19 @@ class Reports(RunObserver):
         sections: Json | Mapping[str, Json],
         subject: str,
         on_delivered: Callable[[str], None] = lambda name: None,
+        audience: Audience = Audience.ALL,
     ) -> None:
         if not isinstance(sections, Mapping):
             return
         selected = self._select(sections)
-        message = self._add_advice(message) if selected and isinstance(message, Report) else message
+        message = self.add_advice(message) if selected and isinstance(message, Report) else message
         for name, section in sections.items():
+            if audience is Audience.PAGERS and not self._notifiers[name].descriptor.closes_incidents:
+                continue
             if name in selected:
                 own = self._choose_output(message, name, selected[name])
                 entry = _QueuedMessage(own, (subject, name, None), partial(on_delivered, name), self._clock.now().boot)
+                entry.audience = audience
                 self._enqueue(self._open_target(name, selected[name]), entry)
             elif isinstance(section, Mapping) and name in self._notifiers:
                 on_delivered(name)
@@ -281,7 +307,8 @@ class Reports(RunObserver):
             if isinstance(section, Mapping) and self._parse(name, section) is not None
         }
 
-    def _add_advice(self, report: Report) -> Report:
+    def add_advice(self, report: Report) -> Report:
+        """Return the report with its page, the jobs that it blocks, and this node."""
         config, name = self._current.config, report.job.name
         base = config.sections.get("web", {}).get("publicUrl")
         url = f"{base.rstrip('/')}/#/{name_page(report)}" if isinstance(base, str) and base else None
@@ -382,8 +409,8 @@ class Reports(RunObserver):
     async def _send_next(self, target: _Target, entry: _QueuedMessage) -> None:
         """Deliver a queued message. The job's backlog is tried first, which keeps the order if the receiver is back."""
         key = entry.backlog_key
-        if entry.is_alert and target.backlog.get_oldest(key) is not None:
-            target.backlog.remove_oldest(key, self._clock.now().boot)  # The newer alert replaces it.
+        for replaced in _list_replaced(target.backlog, entry):
+            target.backlog.remove_oldest(replaced, self._clock.now().boot)
         if not entry.may_overtake and (older := target.backlog.get_oldest(key)) is not None:
             entry.may_overtake = not await self._send_again(target, older)
             return
@@ -521,16 +548,22 @@ class Reports(RunObserver):
         elif target.receiver is not None:
             await notifier.send_to(target.receiver, entry.message)
         else:
-            copies = entry.copies
-            for receiver in await notifier.list_receivers():
-                if receiver not in copies.receivers:
-                    copies.receivers.add(receiver)
-                    copies.count += 1
-                    own = self._open_target(target.name, target.section, receiver)
-                    own.notifier = own.notifier or notifier
-                    self._enqueue(own, structs.replace(entry, may_overtake=False))
+            await self._copy_to_receivers(target, notifier, entry)
             return
         entry.on_delivered()
+
+    async def _copy_to_receivers(self, target: _Target, notifier: HasReceivers, entry: _QueuedMessage) -> None:
+        receivers, copies = await notifier.list_receivers(), entry.copies
+        chosen = [each for each in receivers if await entry.audience.includes(notifier, each)]
+        if entry.audience is Audience.PAGERS and len(chosen) < len(receivers):
+            entry.on_delivered = lambda: None  # The alert stays undelivered until a chat has its group.
+        for receiver in chosen:
+            if receiver not in copies.receivers:
+                copies.receivers.add(receiver)
+                copies.count += 1
+                own = self._open_target(target.name, target.section, receiver)
+                own.notifier = own.notifier or notifier
+                self._enqueue(own, structs.replace(entry, may_overtake=False))
 
     async def _send_once(
         self, send: Callable[[], Awaitable[None]], entry: _QueuedMessage, deadline: Seconds, attempt: int
@@ -580,6 +613,20 @@ def _as_failure_report(message: Message) -> Report | None:
     if isinstance(message, Report) and message.alert is None and message.event in FAILURE_EVENTS:
         return message
     return None
+
+
+def _list_replaced(backlog: Backlog[_QueuedMessage], entry: _QueuedMessage) -> list[str]:
+    """Return the keys of the alerts in a backlog that a newer alert replaces, because it has all their jobs."""
+    if not isinstance(newer := entry.message, Report) or newer.alert is None:
+        return []
+    if newer.group is None:
+        return [entry.backlog_key] if backlog.list_waiting(entry.backlog_key) else []
+    jobs, keys = set(list_jobs(newer)), []
+    for older in backlog:
+        is_for_chat = older.is_alert and older.audience is not Audience.PAGERS
+        if is_for_chat and jobs.issuperset(list_jobs(cast(Report, older.message))):
+            keys.append(older.backlog_key)
+    return keys
 
 
 def _find_route(entry: _QueuedMessage) -> ReportRoute:

@@ -23,6 +23,7 @@ class Report:
     ``alert`` is set in the messages of a job's ``alert`` section. Their ``event`` is ``onFailure`` or ``onSuccess``.
     ``blocked``: the descendants that a failure keeps from running. ``url``: the run's page under ``web.publicUrl``.
     ``node`` is the name of the sending node.
+    ``group`` is set if the message stands for several alerts. The other fields are then those of its first job.
     """
 
     event: JobEvent
@@ -34,6 +35,22 @@ class Report:
     blocked: tuple[str, ...] = field(default=(), repr=False)
     url: str | None = field(default=None, repr=False)
     node: str = field(default="", repr=False)
+    group: AlertGroup | None = field(default=None, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class AlertGroup:
+    """The alerts that ``alert.groupInterval`` has collected for one destination.
+
+    ``reports`` has causes before the jobs that they block. A job that has failed and recovered has two.
+    ``earlier``: the failing jobs of the messages just before. ``repair``: the command for both, or an empty string.
+    ``left_out``: the failing jobs that need another command.
+    """
+
+    reports: tuple[Report, ...]
+    earlier: tuple[str, ...] = ()
+    repair: str = ""
+    left_out: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +158,14 @@ class ClosesIncidents(HasReceivers, Protocol):
 
         A receiver without incidents, such as a chat, must get nothing.
         """
+
+
+@runtime_checkable
+class HasPagers(ClosesIncidents, Protocol):
+    """A ``ClosesIncidents`` that can tell its paging services from its other receivers. Only the others get groups."""
+
+    async def is_pager(self, receiver: str) -> bool:
+        """Return True if the receiver needs one message for each job. Raise like ``send``."""
 
 
 # Older public name.

@@ -163,3 +163,11 @@ def test_a_dropped_login_ends_within_the_delivery(open_sender, network, monkeypa
     # The error's traceback stays alive here, as it does while the host waits to retry.
     error = send(report("job"))
     assert (error is None, network.count("/logout"), caplog.messages) == (cause == "too many logins", 1, [])
+
+
+@pytest.mark.parametrize(
+    ("url", "expected"),
+    [("pagerduty://sesame@sesame", True), ("opsgenie://abc123/", True), (MATRIX, False), ("no URL", False)],
+)
+def test_only_a_paging_service_needs_one_message_for_each_job(url, expected):
+    assert services.is_pager(url) is expected

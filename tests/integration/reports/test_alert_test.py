@@ -163,3 +163,12 @@ def test_the_output_of_a_failing_command_is_masked(run, monkeypatch):
     monkeypatch.setenv("CHAT_TOKEN", "xoxb-5512-Qm9vaw7hZk")
     code, text = run({}, "--yes", keys={"onFailure": hook(shell={"command": 'set -x; false "Bearer $CHAT_TOKEN"'})})
     assert (code, "Qm9v" in text, "Bearer [redacted]" in text) == (1, False, True)
+
+
+def test_a_destination_with_group_interval_gets_a_group_or_the_reason_why_not(run, endpoint):
+    alert = {"groupInterval": "10m", **hook(webhook=webhook(endpoint, "ok"), shell={"command": "true"})}
+    code, text = run({"defaults": {"alert": alert}})
+    assert code == 0
+    assert "group: 127.0.0.1 answers 200" in text
+    assert "group: not sent, because the text is for one job" in text
+    assert json.loads(endpoint.requests[1].body)["text"].startswith("[TEST] 3 cron jobs have failed")

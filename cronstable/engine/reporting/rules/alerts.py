@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
@@ -17,6 +17,8 @@ from cronstable.model.runs import RunRecord, Trigger
 RESEND_DELAY: Final[Seconds] = 300.0
 """How long a message may stay undelivered before it is sent again. The delay doubles each time."""
 MAX_RESENDS: Final = 8
+LOST_AFTER: Final[Seconds] = 15.0
+"""How long after the time of its group another daemon takes an undelivered message over."""
 GAPS_KEPT: Final = 8
 """How many of its latest rows of missed runs an incident remembers."""
 
@@ -30,6 +32,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``failed_time``: which success ends the streak. See ``covers``.
     ``waits_for_repair``: a success has ended the streak, but occurrences are still undone.
     ``retries``: how many runs of the ``streak`` were further attempts at an occurrence.
+    ``waits_until``: by reporter, the time of the group that the latest message has joined.
     """
 
     job: str
@@ -47,6 +50,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     failed_time: int | None = None
     waits_for_repair: bool = False
     retries: int = 0
+    waits_until: Mapping[str, float] = field(default_factory=dict)
 
     @property
     def occurrences(self) -> int:
@@ -151,9 +155,29 @@ def send_if_due(incident: Incident, policy: AlertPolicy, now: float) -> Incident
     waited = abs(now - incident.sent_at)
     if incident.kind is not None and incident.is_open and 0 < policy.repeat_after <= waited:
         return _send(replace(incident, kind="reminder"), policy, now)
-    if incident.undelivered and incident.resends < MAX_RESENDS and waited >= RESEND_DELAY * 2**incident.resends:
+    delay = RESEND_DELAY * 2**incident.resends
+    is_overdue = any(_measure_delay(incident, reporter, now) >= delay for reporter in incident.undelivered)
+    if is_overdue and incident.resends < MAX_RESENDS:
         return replace(incident, resends=incident.resends + 1)
     return incident
+
+
+def resend_if_lost(incident: Incident, now: float) -> Incident:
+    """Resend a message that another daemon has kept for a group, and has not delivered."""
+    grouped = (reporter for reporter in incident.undelivered if reporter in incident.waits_until)
+    is_lost = any(_measure_delay(incident, reporter, now) >= LOST_AFTER for reporter in grouped)
+    return replace(incident, resends=1) if is_lost and not incident.resends else incident
+
+
+def _measure_delay(incident: Incident, reporter: str, now: float) -> Seconds:
+    """Return for how long a message has been due. The wait for its group does not count."""
+    planned = incident.waits_until.get(reporter, incident.sent_at) - incident.sent_at
+    return abs(now - incident.sent_at) - planned
+
+
+def note_waits(incident: Incident, sent: Incident, waits_until: Mapping[str, float]) -> Incident:
+    """Record that the message of ``sent`` waits for its groups, unless a newer message has replaced it."""
+    return replace(incident, waits_until=waits_until) if incident.transmission == sent.transmission else incident
 
 
 def confirm(incident: Incident, sent: Incident, reporter: str) -> Incident:
@@ -165,5 +189,10 @@ def confirm(incident: Incident, sent: Incident, reporter: str) -> Incident:
 
 def _send(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
     return replace(
-        incident, messages=incident.messages + 1, sent_at=now, resends=0, undelivered=tuple(policy.reporters)
+        incident,
+        messages=incident.messages + 1,
+        sent_at=now,
+        resends=0,
+        undelivered=tuple(policy.reporters),
+        waits_until={},
     )

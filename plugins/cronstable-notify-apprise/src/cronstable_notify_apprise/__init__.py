@@ -20,4 +20,5 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:
         schema=schema,
         parse=parse,
         closes_incidents=True,
+        list_variables=lambda settings: ("subject", "short_message"),
     )

@@ -75,6 +75,7 @@ class Paging:
         self._is_automatic = parse_qs(url.partition("?")[2]).get("action", ["map"]) == ["map"]
         self._action = None if self._is_automatic else getattr(service, "action", None)
         self.cannot_close = self._name in _WITHOUT_KEY and getattr(service, "mode", None) != "logs"
+        self.opens_incidents = self._is_paging or self.cannot_close
 
     def is_wanted(self, notice: Notice) -> bool:
         """Return False for good news that would open an incident, and for a closing that cannot close one."""

@@ -11,7 +11,7 @@ from apprise import NotifyType
 
 from cronstable.api import Host, LeaderChange, Message, NotDelivered, Notifier, Report, Seconds, template_variables
 from cronstable_notify_apprise.incidents import Notice, Purpose, name_incident
-from cronstable_notify_apprise.services import deliver, load_services
+from cronstable_notify_apprise.services import deliver, is_pager, load_services
 from cronstable_notify_apprise.settings import AppriseSettings, split_urls
 
 _SECRETS_TIMEOUT: Final[Seconds] = 20.0
@@ -52,6 +52,11 @@ class AppriseNotifier:
         purpose = Purpose.CLOSE_SAMPLE if variables["name"] == _SAMPLE_NAME else Purpose.CLOSE
         notice = Notice(str(variables["subject"]), "", NotifyType.SUCCESS, name_incident(message), purpose)
         return await self._deliver(*await self._find_url(receiver), notice)
+
+    async def is_pager(self, receiver: str) -> bool:
+        """Return True if the URL with this digest is a paging service."""
+        url, _ = await self._find_url(receiver)
+        return await self._host.threads.run(partial(is_pager, url), timeout=self._settings.timeout, lane="apprise")
 
     async def _find_url(self, receiver: str) -> tuple[str, int]:
         for url, line in (await self._read_urls()).items():

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import traceback
+from contextlib import suppress
+from functools import lru_cache
 from typing import Final
 
 from apprise import Apprise, AppriseAsset, NotifyBase, NotifyFormat, URLBase
@@ -69,6 +71,14 @@ def open_service(url: str) -> NotifyBase:
     if not known.enabled:
         raise WrongUrl(f"is for {known.service_name}, which needs another library", "`apprise --details` names it")
     raise WrongUrl(f"is not a valid URL for {known.service_name}", _SEE_APPRISE)
+
+
+@lru_cache(maxsize=_MAX_SESSIONS)
+def is_pager(url: str) -> bool:
+    """Return True if a message to the URL opens an incident. The delivery reports a wrong URL."""
+    with suppress(WrongUrl):
+        return Paging(open_service(url), url).opens_incidents
+    return False
 
 
 class _Session:

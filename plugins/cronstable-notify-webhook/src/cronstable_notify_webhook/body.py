@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from jinja2 import ChainableUndefined, Template, TemplateError, TemplateSyntaxError, Undefined
+from jinja2 import ChainableUndefined, Template, TemplateError, TemplateSyntaxError, Undefined, meta
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from cronstable.api import Json
@@ -63,6 +63,11 @@ def find_syntax_error(text: str) -> str | None:
         where = f" in line {error.lineno} of it" if "\n" in text.strip() else ""
         return f"the template is not valid{where}: {error.message}"
     return None
+
+
+def find_variables(text: str) -> set[str]:
+    """Return the variables that a valid template reads."""
+    return meta.find_undeclared_variables(_build_environment(as_json=False).parse(text))
 
 
 def render_default(variables: Mapping[str, Json], *, as_json: bool) -> str:

@@ -75,6 +75,15 @@ def parse(section: Section) -> WebhookSettings | None:
     )
 
 
+def list_variables(settings: WebhookSettings) -> set[str]:
+    """Return the variables of the request's body."""
+    if settings.body is None:
+        return set() if settings.method in BODYLESS_METHODS else {"subject", "short_message"}
+    from cronstable_notify_webhook.body import find_variables
+
+    return find_variables(settings.body)
+
+
 def _parse_headers(section: Json, problems: list[Problem]) -> tuple[tuple[str, SecretSource], ...]:
     headers: list[tuple[str, SecretSource]] = []
     for name, value in section.items() if isinstance(section, dict) else ():

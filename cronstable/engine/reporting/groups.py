@@ -1,0 +1,220 @@
+"""Implements ``alert.groupInterval``: holds the alerts for one destination, and sends them as one message.
+
+Nothing here is stored. A waiting alert stays undelivered in its incident, where ``lost_groups.py`` finds it.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from attrs import define
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.engine.reporting.audiences import Audience
+from cronstable.engine.reporting.incidents import Incidents
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.rules.group_contents import make_group
+from cronstable.engine.reporting.rules.groups import WaitingAlert, Window, is_new_failure
+from cronstable.engine.state.rules.records import decode_run
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import Job, Json, get_alert_policy
+from cronstable.model.output import choose_output, truncate_output
+from cronstable.model.policies import AlertPolicy
+from cronstable.model.runs import Outcome
+from cronstable.plugin.contract.notifier import Report
+from cronstable.system.wakeup import EventWakeup
+
+GATHER_TIME: Final[Seconds] = 2.0
+"""How long a group that is sent early or again waits for the rest of its alerts."""
+MAX_SLEEP: Final[Seconds] = 60.0
+"""Timers stand still while the machine sleeps, so the clock is read this often while a group waits."""
+SAME_OUTAGE: Final[Seconds] = 3600.0
+"""A group's command also repairs the failures that were reported so long before its interval."""
+WHOLE_OUTPUTS: Final = 100
+KEPT_STDERR: Final = 1000
+"""The bytes of output that each further alert of a group keeps. The message shows only the last line."""
+
+
+class _Destination(Struct, frozen=True):
+    """A reporter's section as JSON, so that it can be a key, with the ``groupInterval`` of its jobs."""
+
+    reporter: str
+    settings: str
+    interval: Seconds
+
+    @classmethod
+    def of(cls, policy: AlertPolicy, reporter: str) -> _Destination:
+        settings = json.dumps(policy.reporters.get(reporter), sort_keys=True, default=str)
+        return cls(reporter, settings, policy.group_interval)
+
+    @property
+    def section(self) -> Json:
+        section: Json = json.loads(self.settings)
+        return section
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class AlertGrouper:
+    """Passes alerts on to ``Reports``, at once or in groups."""
+
+    _current: Current
+    _incidents: Incidents
+    _reports: Reports
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._windows: dict[_Destination, Window] = {}
+        self._changed = EventWakeup()
+
+    def send(
+        self,
+        incident: str,
+        report: Report,
+        policy: AlertPolicy,
+        reporters: Collection[str],
+        *,
+        on_delivered: Callable[[str], None],
+        is_resent: bool,
+    ) -> dict[str, float]:
+        """Send an alert or let it wait. Return the wall time at which each wait ends, by reporter."""
+        now, ends = self._clock.now(), {}
+        for reporter in reporters:
+            section = policy.reporters.get(reporter)
+            if not (policy.group_interval and self._reports.takes_groups(reporter, section)):
+                self._reports.send_alert(report, {reporter: section}, on_delivered)
+                continue
+            window = self._windows.setdefault(_Destination.of(policy, reporter), Window(policy.group_interval))
+            if is_resent and incident in window.waiting:
+                continue  # It is sent again for the sake of another reporter.
+            if is_new_failure(report) and not is_resent and window.is_quiet(now.boot):
+                window.note_first(incident, now.boot)
+                self._reports.send_alert(report, {reporter: section}, on_delivered)
+                continue
+            self._reports.send_alert(report, {reporter: section}, on_delivered, Audience.PAGERS)
+            kept = report if len(window.waiting) < WHOLE_OUTPUTS else _keep_error(report)
+            window.add(incident, WaitingAlert((kept,), partial(on_delivered, reporter)), now.boot)
+            if is_resent:
+                window.hurry(now.boot + GATHER_TIME)
+            else:
+                ends[reporter] = now.wall + window.due_at - now.boot
+            self._changed.set()
+        return ends
+
+    async def run(self, wait_for_alerts: Callable[[], Awaitable[None]]) -> None:
+        """Send each group at its time, with the alerts that are just being prepared, until cancelled."""
+        while True:
+            self._changed.clear()
+            due_at = min((window.due_at for window in self._windows.values()), default=math.inf)
+            if (left := due_at - self._clock.now().boot) > 0:
+                await self._changed.wait(None if left == math.inf else min(left, MAX_SLEEP))
+                continue
+            await wait_for_alerts()
+            for destination, window in self._windows.items():
+                if window.due_at <= self._clock.now().boot:
+                    self._flush(destination, window)
+
+    def hurry(self) -> None:
+        """Send all groups soon, because a crash would lose some of their alerts."""
+        for window in self._windows.values():
+            if window.waiting:
+                window.hurry(self._clock.now().boot + GATHER_TIME)
+                self._changed.set()
+
+    def load(self) -> None:
+        """After a reload, send each group that it has given another destination or interval."""
+        for destination, window in list(self._windows.items()):
+            if any(self._route(destination, alert) != [destination] for alert in window.waiting.values()):
+                self._flush(destination, window)
+            if not window.waiting and window.is_quiet(self._clock.now().boot):
+                del self._windows[destination]
+
+    async def finish(self) -> None:
+        """Send all groups at shutdown. A successor would lack their errors, and there may be no successor."""
+        for destination, window in self._windows.items():
+            self._flush(destination, window)
+
+    def _flush(self, destination: _Destination, window: Window) -> None:
+        routed: dict[_Destination, list[WaitingAlert]] = {}
+        for alert in window.take(self._clock.now().boot):
+            if not (targets := self._route(destination, alert)):
+                alert.confirm()
+            for target in targets:
+                routed.setdefault(target, []).append(alert)
+        for target, alerts in routed.items():
+            if not self._reports.takes_groups(target.reporter, target.section):
+                self._send_each(target, alerts, Audience.ALL)
+                continue
+            self._send_group(target, alerts)
+            if target.settings != destination.settings:  # Otherwise its pagers have had each alert already.
+                self._send_each(target, alerts, Audience.PAGERS)
+
+    def _route(self, destination: _Destination, alert: WaitingAlert) -> list[_Destination]:
+        """Return where the present configuration sends an alert that has waited for ``destination``."""
+        former = alert.reports[-1].job
+        job = self._current.find_job(former.name) or former
+        before, policy = get_alert_policy(former.options), get_alert_policy(job.options)
+        if before is None or policy is None:
+            return []
+        if destination.reporter in policy.reporters:
+            return [_Destination.of(policy, destination.reporter)]
+        return [_Destination.of(policy, name) for name in policy.reporters if name not in before.reporters]
+
+    def _send_group(self, destination: _Destination, alerts: Sequence[WaitingAlert]) -> None:
+        reports = [self._follow_rename(report) for alert in alerts for report in alert.reports]
+        message = reports[0]
+        if len(reports) > 1:
+            jobs, section = self._current.jobs, destination.section
+            own = {name for name, job in jobs.items() if _find_section(job, destination.reporter) == section}
+            earlier = self._list_recent_failures(own, destination.interval)
+            advised = [self._reports.add_advice(_drop_unmasked(report)) for report in reports]
+            message = make_group(advised, earlier, own=own, configured=jobs)
+        self._deliver(destination, message, alerts, Audience.CHATS)
+
+    def _list_recent_failures(self, jobs: Collection[str], interval: Seconds) -> list[str]:
+        """Return those of the ``jobs`` that have an open and recent alert about a failed occurrence."""
+        since, found = self._clock.now().wall - interval - SAME_OUTAGE, set()
+        for incident in self._incidents.known.values():
+            is_recent = incident.is_failing and incident.sent_at >= since
+            row = decode_run(incident.job, incident.run) if is_recent and incident.job in jobs else None
+            if row is not None and row.outcome is Outcome.FAILURE and row.key.scheduled_at is not None:
+                found.add(incident.job)
+        return sorted(found)
+
+    def _send_each(self, destination: _Destination, alerts: Sequence[WaitingAlert], audience: Audience) -> None:
+        for alert in alerts:
+            for report in alert.reports:
+                self._deliver(destination, self._follow_rename(report), [alert], audience)
+
+    def _deliver(self, to: _Destination, message: Report, alerts: Sequence[WaitingAlert], audience: Audience) -> None:
+        def confirm(reporter: str) -> None:
+            for alert in alerts:
+                alert.confirm()
+
+        self._reports.send_alert(message, {to.reporter: to.section}, confirm, audience)
+
+    def _follow_rename(self, report: Report) -> Report:
+        """Commands know only a job's present name. The repairs that were found for its former name are dropped."""
+        job = self._current.find_job(report.job.name)
+        if job is None or job.name == report.job.name or report.alert is None:
+            return report
+        return replace(report, job=job, alert=replace(report.alert, repair=None, to_repair=()))
+
+
+def _find_section(job: Job, reporter: str) -> object:
+    policy = get_alert_policy(job.options)
+    return None if policy is None else policy.reporters.get(reporter)
+
+
+def _drop_unmasked(report: Report) -> Report:
+    return replace(report, record=choose_output(report.record, is_masked=True))
+
+
+def _keep_error(report: Report) -> Report:
+    stderr, _ = truncate_output(report.record.stderr, KEPT_STDERR)
+    return replace(report, record=replace(report.record, stdout=None, stderr=stderr, raw_output=()))

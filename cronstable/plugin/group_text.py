@@ -1,0 +1,203 @@
+"""Writes the subject and the text of a group of alerts."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from enum import Enum
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.model.account import is_dropped
+from cronstable.model.decision import STUCK, because
+from cronstable.model.printable import format_count, format_names, strip_controls
+from cronstable.model.runs import Outcome, RowKind, RunRecord
+from cronstable.plugin.contract.notifier import AlertGroup, Report
+from cronstable.plugin.report_text import (
+    CHAT_LINE_LENGTH,
+    LOST_NODE_TEXTS,
+    NAMED_JOBS,
+    cut_middle,
+    find_error,
+    find_own_node,
+    format_time,
+)
+
+CHAT_LENGTH: Final = 1_700
+"""Discord takes 2,000 characters, with the subject."""
+MAIL_LENGTH: Final = 30_000
+NAMES_IN_SUBJECT: Final = 3
+
+
+class _Detail(Struct, frozen=True):
+    """How many ``causes`` a text describes, and how many ``names`` each of its lists has."""
+
+    causes: int
+    names: int
+
+
+_DETAILS: Final = (
+    _Detail(causes=100, names=1000),
+    _Detail(causes=30, names=100),
+    _Detail(causes=5, names=40),
+    _Detail(causes=3, names=30),
+    _Detail(causes=3, names=10),
+    _Detail(causes=2, names=3),
+    _Detail(causes=1, names=1),
+)
+
+
+class _News(Enum):
+    """What has happened to one job and to several."""
+
+    FAILED = "has failed", "have failed"
+    INTERRUPTED = "was interrupted", "were interrupted"
+    STUCK = "is stuck", "are stuck"
+    HELD = "is held", "are held"
+    MISSED = "missed a run", "missed a run"
+    OPEN = "still needs a repair", "still need a repair"
+    UNDONE = "runs again, but needs a repair", "run again, but need a repair"
+    PASSED = "failed and has recovered", "failed and have recovered"
+    DISMISSED = "needs no repair any more", "need no repair any more"
+    RECOVERED = "has recovered", "have recovered"
+
+    def count(self, number: int, noun: str) -> str:
+        singular, plural = self.value
+        return f"{format_count(number, noun)} {singular if number == 1 else plural}"
+
+
+class _Cause(Struct, frozen=True):
+    """Jobs with an equal cause share one entry."""
+
+    news: _News
+    reason: str = ""
+    error: str = ""
+
+
+def list_jobs(report: Report) -> list[str]:
+    """Return the names of the jobs that a message is about."""
+    reports = (report,) if report.group is None else report.group.reports
+    return [*dict.fromkeys(each.job.name for each in reports)]
+
+
+def format_group_subject(group: AlertGroup) -> str:
+    """Count the jobs by what has happened to them."""
+    causes, counts = _merge_causes(group), Counter[_News]()
+    for cause, reports in causes.items():
+        counts[cause.news] += len(reports)
+    first, *others = counts
+    subject = first.count(counts[first], "cron job")
+    if others:
+        return "; ".join([subject, *(news.count(counts[news], "job") for news in others)])
+    return cut_middle(f"{subject}: {_name_jobs(group.reports, NAMES_IN_SUBJECT)}", CHAT_LINE_LENGTH)
+
+
+def format_group(group: AlertGroup, url: str | None, length: int) -> str:
+    """Return the most detailed text that has at most ``length`` characters. It names or counts every job."""
+    causes, text = _merge_causes(group), ""
+    for detail in _DETAILS:
+        text = "\n".join([*_list_causes(causes, detail), *_list_advice(group, url, detail), ""])
+        if len(text) <= length:
+            break
+    return text
+
+
+def _merge_causes(group: AlertGroup) -> dict[_Cause, list[Report]]:
+    """Return one report of each job by its cause, in the order of the group."""
+    by_job: dict[str, list[Report]] = {}
+    for report in group.reports:
+        by_job.setdefault(_name_job(report), []).append(report)
+    causes: dict[_Cause, list[Report]] = {}
+    for reports in by_job.values():
+        causes.setdefault(_find_cause(reports), []).append(reports[0])
+    return causes
+
+
+def _find_cause(reports: Sequence[Report]) -> _Cause:
+    """A job has two reports if it has failed and recovered within the interval."""
+    news, record = _classify(reports[-1]), reports[0].record
+    if news is _News.DISMISSED:
+        dismissal = reports[-1].record
+        return _Cause(news, _make_line(f"dismissed by {dismissal.key.started_by}: {dismissal.skip_detail}"))
+    if news is _News.RECOVERED:
+        if len(reports) == 1:
+            return _Cause(news)
+        news = _News.PASSED
+    return _Cause(news, _make_line(_explain(record)), _make_line(find_error(record, record.stderr)))
+
+
+def _classify(report: Report) -> _News:
+    record, kind = report.record, report.alert and report.alert.kind
+    if report.event == "onSuccess":
+        return _News.DISMISSED if record.kind is RowKind.DISMISSAL else _News.RECOVERED
+    if kind != "failing":
+        return _News.OPEN if kind == "reminder" else _News.UNDONE
+    if record.skip_reason == STUCK:
+        return _News.STUCK
+    if record.outcome is Outcome.SKIPPED or is_dropped(record):
+        return _News.MISSED
+    if record.kind is RowKind.CANCELLED:
+        return _News.HELD
+    return _News.INTERRUPTED if record.interrupted else _News.FAILED
+
+
+def _explain(record: RunRecord) -> str:
+    if record.skip_reason == STUCK:
+        return record.skip_detail or STUCK
+    if record.skip_reason is not None:
+        return because(record.skip_reason, record.skip_detail)
+    reason = record.fail_text or ""
+    return LOST_NODE_TEXTS.get(reason, reason)
+
+
+def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterator[str]:
+    entries = list(causes.items())
+    for cause, reports in entries[: detail.causes]:
+        yield f"{cause.news.count(len(reports), 'job')}: {_name_jobs(reports, detail.names)}"
+        facts = {"reason": cause.reason, "error": cause.error}
+        if cause.news not in (_News.DISMISSED, _News.RECOVERED):
+            facts["since"] = _format_beginning(reports)
+        if cause.news is not _News.PASSED and cause.news is not _News.DISMISSED:
+            blocked = {name: None for report in reports for name in report.blocked}
+            facts["blocks"] = format_names([*blocked], min(detail.names, NAMED_JOBS))
+        yield from (f"  {label}: {text}" for label, text in facts.items() if text)
+    cut: dict[_News, list[Report]] = {}
+    for cause, reports in entries[detail.causes :]:
+        cut.setdefault(cause.news, []).extend(reports)
+    for news, reports in cut.items():
+        note = "" if news is _News.RECOVERED else " (reasons not shown)"
+        yield f"{news.count(len(reports), 'other job')}{note}: {_name_jobs(reports, detail.names)}"
+
+
+def _list_advice(group: AlertGroup, url: str | None, detail: _Detail) -> Iterator[str]:
+    if group.earlier:
+        yield f"also still failing: {format_names(group.earlier, min(detail.names, NAMED_JOBS))}"
+    if url and (group.repair or group.left_out):
+        yield f"details: {url}"
+    if group.left_out and group.repair:
+        names = format_names(group.left_out, min(detail.names, NAMED_JOBS))
+        yield f"not repaired by the command below: {names}; see `cronstable audit --to-repair`"
+    if group.repair:
+        yield f"to repair: {group.repair}"
+    elif group.left_out:
+        yield "to list the repairs: cronstable audit --to-repair"
+
+
+def _format_beginning(reports: Iterable[Report]) -> str:
+    zones = {each.alert.since: each.job.schedule.zone for each in reports if each.alert is not None}
+    first = min(zones)
+    return format_time(first, zones[first])
+
+
+def _name_jobs(reports: Iterable[Report], limit: int) -> str:
+    return format_names([*dict.fromkeys(map(_name_job, reports))], limit)
+
+
+def _name_job(report: Report) -> str:
+    node = find_own_node(report)
+    return report.job.name if node is None else f"{report.job.name} on {node}"
+
+
+def _make_line(text: str) -> str:
+    return cut_middle(" ".join(strip_controls(text).split()), CHAT_LINE_LENGTH)

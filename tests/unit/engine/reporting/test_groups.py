@@ -1,0 +1,100 @@
+"""Which sections get groups, and what a group says."""
+
+import re
+import shlex
+from dataclasses import replace
+from fnmatch import fnmatchcase
+
+import pytest
+
+from cronstable.api import Alert, NotifierBackend, Outcome, Report, RunKey, RunRecord, template_variables
+from cronstable.config.report_sections import parse_notifier_settings
+from cronstable.engine.reporting.rules.group_contents import format_repair, make_group
+from cronstable.engine.reporting.rules.groups import takes_groups
+from cronstable.model.runs import INTERRUPTED
+from tests.daemons import DUE, get_plugins, make_job
+
+URL = {"url": {"value": "https://chat.invalid/"}}
+MAIL = {"from": "cron@example.org", "to": "ops@example.org"}
+
+
+@pytest.mark.parametrize(
+    ("name", "section", "expected"),
+    [
+        ("webhook", URL, True),
+        ("webhook", URL | {"method": "GET"}, False),
+        ("webhook", URL | {"body": '{"content": "{{ subject }} {{ short_message }}", "ok": {{ success }}}'}, True),
+        ("webhook", URL | {"body": '{"text": "{{ message }}", "dedup_key": "{{ name }}"}'}, False),
+        ("webhook", URL | {"body": '{"text": "{{ message }}", "channel": "{{ environment.TEAM }}"}'}, False),
+        ("webhook", URL | {"body": '{"jobs": {{ jobs }}, "first": "{{ name }}"}'}, True),
+        ("mail", MAIL, True),
+        ("mail", MAIL | {"subject": "[cron] {{ subject }}"}, True),
+        ("mail", MAIL | {"subject": "{{ name }} has failed"}, False),
+        ("mail", MAIL | {"body": "{{ stderr }}"}, False),
+        ("shell", {"command": "page-someone"}, False),
+        ("shell", {"command": 'post "$CRONSTABLE_SUBJECT" "${CRONSTABLE_MESSAGE}"'}, True),
+        ("shell", {"command": 'post "$YACRON_JOB_NAME" "$CRONSTABLE_MESSAGE"'}, False),
+        ("sentry", {"dsn": {"value": "https://key@sentry.invalid/1"}}, False),
+    ],
+)
+def test_only_a_section_that_would_show_all_jobs_gets_groups(name, section, expected):
+    backend = get_plugins().notifiers[name].descriptor
+    assert takes_groups(backend, parse_notifier_settings(backend, section)) is expected
+
+
+@pytest.mark.parametrize("list_variables", [None, lambda settings: 1 / 0])
+def test_an_older_or_faulty_notifier_gets_no_groups(list_variables):
+    assert not takes_groups(NotifierBackend(name="old", factory="m:f", list_variables=list_variables), {})
+
+
+def fail(name, error="down", **fields):
+    record = RunRecord(RunKey("id", name, DUE), Outcome.FAILURE, 1, DUE, DUE, 0.0, "timeout", stderr=error)
+    return Report("onFailure", make_job(name), replace(record, **fields), alert=Alert("failing", 1, DUE))
+
+
+def read(reports):
+    names = {each.job.name for each in reports}
+    return template_variables(make_group(reports, (), own=names, configured=names))
+
+
+@pytest.mark.parametrize(("jobs", "errors"), [(30, 1), (30, 30), (1000, 7), (1000, 1000)])
+def test_a_group_fits_a_chat_and_counts_what_it_cuts(jobs, errors):
+    reports = [fail(f"sync-customer-{index}", f"{index % errors} " + "long " * 99) for index in range(jobs)]
+    reports.append(replace(fail("upload"), blocked=("sync-customer-0",)))
+    variables = read(reports)
+    text = variables["short_message"]
+    assert len(variables["subject"] + text) < 1950
+    assert sum(map(int, re.findall(r"^(\d+) (?:other )?jobs? ha", text, re.MULTILINE))) == jobs + 1
+    assert ("not shown" in text) == (errors > 1)
+    assert text.startswith("1 job has failed: upload\n")
+    assert re.match("to repair: cronstable rerun --to-repair upload '?sync-customer-", text.splitlines()[-1])
+
+
+def test_the_command_leaves_out_a_run_that_may_have_succeeded():
+    lost = fail("pay", outcome=Outcome.UNKNOWN, fail_reason=INTERRUPTED, exit_code=None)
+    variables = read([fail("backup"), lost])
+    assert variables["subject"] == "1 cron job has failed; 1 job was interrupted"
+    assert variables["message"].splitlines()[-2:] == [
+        "not repaired by the command below: pay; see `cronstable audit --to-repair`",
+        "to repair: cronstable rerun --to-repair backup",
+    ]
+
+
+MANY = [f"sync-{number}" for number in range(1000)]
+
+
+@pytest.mark.parametrize(
+    ("jobs", "own", "matched"),
+    [
+        (["-a", "b c"], ["-a", "b c"], ["-a", "b c"]),
+        (MANY, MANY, MANY),
+        (MANY[:-1], MANY, MANY[:-1]),
+        (MANY[::2], MANY, MANY),
+        (MANY[::2], MANY[::2], []),
+    ],
+)
+def test_the_command_selects_no_job_of_another_destination(jobs, own, matched):
+    configured = {*MANY, *own, "sync-of-another-team"}
+    patterns = shlex.split(format_repair(jobs, own=own, configured=configured))[3:]
+    found = {name for name in configured if any(fnmatchcase(name, each) for each in patterns)}
+    assert found == set(matched)
