@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cronstable.api import ConfigFragment, hookimpl
+from cronstable.builtin.sections import seconds
 
 EVENTS: Final = (
     "leader_change",
@@ -38,6 +39,11 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "description": "The events of nodes to report.",
                 "examples": [["quorum_loss", "quorum_recovery", "state_store_failure", "node_silence"]],
             },
+            "notify.minDuration": seconds(
+                "How long a problem must last before it is reported. A shorter one sends neither message.",
+                300,
+                minimum=0,
+            ),
             "notify.minNodes": {
                 "type": "integer",
                 "minimum": 1,

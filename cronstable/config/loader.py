@@ -39,7 +39,7 @@ from cronstable.config.typed_variables import TypedVariables
 from cronstable.config.validation import all_jobs, no_effect, peers, set_up
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.host_zone import check_host_zone
-from cronstable.config.validation.min_nodes import check_min_nodes, read_min_nodes
+from cronstable.config.validation.notify import check_min_nodes, read_min_duration, read_min_nodes
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
 from cronstable.config.validation.variables import VariableChecks
@@ -170,6 +170,7 @@ class _Loader(Struct):
             file_keys=self._file_keys,
             empty_files=self._empty_files,
             min_nodes=read_min_nodes(self.sections.get("notify", {}), self.plugins),
+            min_problem_duration=read_min_duration(self.sections.get("notify", {}), self.plugins),
             gaps=tuple(list_gaps(self.job_set, self._unset, self._guessed)),
         )
         uses = list_uses(config, self.job_set, self._section_documents, node, path)

@@ -117,6 +117,7 @@ class Config(Struct, frozen=True, dict=True):
     file_keys: Mapping[str, Set[str]] = field(default_factory=dict)
     empty_files: Set[str] = frozenset()
     min_nodes: int = 0  # ``notify.minNodes``
+    min_problem_duration: float = 0.0  # ``notify.minDuration``, in seconds
     gaps: tuple[Gap, ...] = ()
     job_variables: Set[str] = frozenset()
     job_name_variables: Set[str] = frozenset()

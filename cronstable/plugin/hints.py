@@ -75,6 +75,7 @@ OVERRIDABLE_KEYS: Final = frozenset(
         "heartbeat",
         "calendars",
         REQUIRED_PLUGINS,
+        "notify.minDuration",
         "notify.minNodes",
         "jobs[].http",
         *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable),

@@ -27,7 +27,7 @@ class DifferentJobs:
         me, differences = self._current.node, self._differences.current
         same = {each.node for each in others if each.job_set == self._current.config.job_set_id}
         self._fault.record(now, [each.node for each in differences], same, is_in_contact=is_in_contact)
-        if not self._fault.is_lasting(now):
+        if not self._fault.is_lasting(now, self._current.config.min_problem_duration):
             return Verdict(is_over=self._fault.is_over(now))
         is_in_minority = len(same | {me}) < len(differences)
         return Verdict(problem=Problem(me if is_in_minority else differences[0].node, describe(me, differences)))

@@ -27,7 +27,7 @@ class FailingReloads:
         errors = {each.node: each.symptoms.get(self.topic, "") for each in others} | {self._current.node: own}
         failing = sorted(node for node, error in errors.items() if error)
         self._fault.record(now, failing, errors.keys() - failing, is_in_contact=is_in_contact)
-        if not self._fault.is_lasting(now):
+        if not self._fault.is_lasting(now, self._current.config.min_problem_duration):
             return Verdict(own, is_over=self._fault.is_over(now))
         first, *rest = failing
         also = f"; the reload also fails on {', '.join(rest)}" if rest else ""

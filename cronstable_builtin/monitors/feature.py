@@ -60,6 +60,8 @@ class MonitorsFeature:
             cluster=core.cluster_manager,
             state=core.state_client,
             cluster_runs=view.shared_runs,
+            has_left=view.replica.has_left,
+            statuses=view.status_exchange,
             reports=core.reports,
             clock=core.clock,
         )

@@ -28,7 +28,8 @@ class NodeCount:
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
         if not (is_in_contact and self._hears_updates()):
             return Verdict()
-        return self._recent.check(now, self._cluster_runs.list_members(), self._current.config.min_nodes)
+        config = self._current.config
+        return self._recent.check(now, self._cluster_runs.list_members(), config.min_nodes, config.min_problem_duration)
 
     def _hears_updates(self) -> bool:
         source, status = self._cluster_runs.get_coverage().source, self._state.status()

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
 from attrs import define
-from msgspec import Struct, to_builtins
+from msgspec import structs, to_builtins
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -23,32 +23,13 @@ from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
 from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.cluster_view.rules.node_status import Silences
+from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.monitors.rules.silences import Announced, SilenceChange, add_reported, find_change
 
 DOCUMENT: Final = "silent-nodes"
-NODES_KEPT: Final = 1000
 RETURN_TIME: Final[Seconds] = 60.0
 """How long the other nodes get to send an update, after this node was out of contact itself."""
-
-
-class _Announced(Struct, frozen=True):
-    """The nodes that were announced as silent and are not back, oldest first."""
-
-    nodes: tuple[str, ...] = ()
-
-
-class _SilenceChange(Struct, frozen=True):
-    """The nodes that have ``gone`` silent or ``returned`` since the last announcement, and the record ``after`` it."""
-
-    gone: list[str]
-    returned: list[str]
-    after: _Announced
-
-
-def _find_change(before: _Announced, silent: Collection[str], back: Collection[str]) -> _SilenceChange:
-    gone = [name for name in silent if name not in before.nodes]
-    returned = [name for name in before.nodes if name in back]
-    still_silent = [name for name in before.nodes if name not in back]
-    return _SilenceChange(gone, returned, _Announced((*still_silent, *gone)[-NODES_KEPT:]))
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -56,19 +37,23 @@ class SilentNodes:
     """Watches the members that ``status`` shows as silent.
 
     Every node watches. With a shared state store, the node that records a change there sends its message. Without one,
-    the first by name of the other nodes that are up sends it.
+    the first by name of the other nodes that are up sends it. The silent nodes then travel in the node statuses, so
+    that a sender that restarts neither loses nor repeats a message.
     """
 
     _current: Current
     _cluster: ClusterManager
     _state: StateClient
     _cluster_runs: ClusterRuns
+    _has_left: Callable[[str], bool]
+    _statuses: StatusExchange
     _reports: Reports
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
         self._outages: defaultdict[str, Outage] = defaultdict(Outage)
-        self._announced = _Announced()
+        self._announced = Announced()
+        self._silences = Silences()
         self._settled: object = None  # what this node saw when it last had nothing left to announce
         self._trusted_from: float | None = None  # None until this node has been in contact
         self._loaded = EventWakeup()
@@ -81,11 +66,41 @@ class SilentNodes:
         """Check until cancelled."""
         while True:
             while not self._is_wanted():
+                self._statuses.share_silences(None)
                 self._loaded.clear()
                 await self._loaded.wait()
             await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
-            if self._is_wanted() and self._can_judge():
+            if not self._is_wanted():
+                continue
+            self._exchange_silences()
+            if self._can_judge():
                 await self._check()
+            else:
+                for outage in self._outages.values():
+                    outage.skip_check(self._clock.now().boot)
+
+    def _exchange_silences(self) -> None:
+        """Adopt the latest announcement of another node, and share the nodes that are silent."""
+        if self._state.shared:
+            self._silences = Silences()
+            self._statuses.share_silences(None)
+            return
+        for other in self._read_silences().values():
+            if other.order > self._silences.order:
+                self._silences = structs.replace(self._silences, order=other.order, announced=other.announced)
+                self._announced, self._settled = Announced(other.announced), None
+        silent = [each for each in self._find_members().values() if each.status == "silent"]
+        last_contacts = {each.name: each.last_contact or 0.0 for each in silent}
+        self._silences = structs.replace(self._silences, last_contacts=last_contacts)
+        self._statuses.share_silences(self._silences)
+
+    def _read_silences(self) -> dict[str, Silences]:
+        return {each.node: each.silences for each in self._statuses.list_statuses() if each.silences is not None}
+
+    def _find_members(self) -> dict[str, Member]:
+        known = {each.name: each for each in self._cluster_runs.list_members() if each.status != "unknown"}
+        members = add_reported(known, [self._silences, *self._read_silences().values()], self._clock.now().wall)
+        return {name: each for name, each in members.items() if not self._has_left(name)}
 
     def _is_wanted(self) -> bool:
         return self._reports.is_selected("node_silence") or self._reports.is_selected("node_recovery")
@@ -111,10 +126,10 @@ class SilentNodes:
     async def _check(self) -> None:
         if any(each.status == "silent" for each in self._cluster_runs.list_members()):
             await self._cluster_runs.refresh()
-        members = {each.name: each for each in self._cluster_runs.list_members() if each.status != "unknown"}
+        members, min_duration = self._find_members(), self._current.config.min_problem_duration
         self._outages = defaultdict(Outage, {name: self._outages[name] for name in members})
         for name, outage in self._outages.items():
-            outage.check(self._clock.now().boot, is_failing=members[name].status == "silent")
+            outage.check(self._clock.now().boot, is_failing=members[name].status == "silent", min_duration=min_duration)
         silent = [name for name in members if self._outages[name].is_open and members[name].status == "silent"]
         back = [name for name in members if not self._outages[name].is_open and members[name].status != "silent"]
         up = [name for name in back if members[name].status == "up"]
@@ -128,29 +143,43 @@ class SilentNodes:
         self, members: Mapping[str, Member], silent: Collection[str], back: Collection[str], up: Collection[str]
     ) -> bool:
         """Send what has changed, if that is this node's task. Return False to be called again."""
-        me = self._current.node
-        if not self._state.shared:
-            change = _find_change(self._announced, silent, back)
-        elif (stored := await self._store_change(silent, back)) is not None:
-            change = stored
+        if self._state.shared:
+            change = await self._store_change(silent, back)
         else:
+            change = self._share_change(find_change(self._announced, silent, back), up)
+        if change is None:
             return False
         self._announced = change.after
-        # Without a shared store, a node that is back does not know that it was announced.
-        if self._state.shared or min((name for name in up if name not in change.returned), default=me) == me:
-            for name in change.gone:
-                self._send("node_silence", name, _describe_silence(members[name], me))
-            for name in change.returned:
-                self._send("node_recovery", name, "")
+        for name in change.gone:
+            self._send("node_silence", name, _describe_silence(members[name], self._current.node))
+        for name in change.returned:
+            self._send("node_recovery", name, "")
         return True
 
-    async def _store_change(self, silent: Collection[str], back: Collection[str]) -> _SilenceChange | None:
+    def _share_change(self, change: SilenceChange, up: Collection[str]) -> SilenceChange | None:
+        """Return what this node sends of a change, without a shared store. Return None to wait for another sender."""
+        if change.after == self._announced:
+            return change
+        me = self._current.node
+        # A node that is back may not know that it was announced.
+        sender = min((name for name in up if name not in change.returned), default=me)
+        if sender == me:
+            order = max(int(self._clock.now().wall), self._silences.order + 1)
+            self._silences = structs.replace(self._silences, order=order, announced=change.after.nodes)
+            self._statuses.share_silences(self._silences)
+            return change
+        if sender in self._read_silences():
+            return None
+        # A node of 2.7 does not say what it has sent.
+        return SilenceChange(gone=[], returned=[], after=change.after)
+
+    async def _store_change(self, silent: Collection[str], back: Collection[str]) -> SilenceChange | None:
         """Update the shared record. Return None if the store did not answer, or if another node was faster."""
         if isinstance(found := await self._state.get(DOCUMENT), Unavailable):
             return None
         version = found.version if isinstance(found, Stored) else None
-        before = (decode_as(_Announced, found.data) if isinstance(found, Stored) else None) or _Announced()
-        change = _find_change(before, silent, back)
+        before = (decode_as(Announced, found.data) if isinstance(found, Stored) else None) or Announced()
+        change = find_change(before, silent, back)
         if change.after == before or not self._state.shared:
             return change
         written = await self._state.put(DOCUMENT, to_builtins(change.after), version)

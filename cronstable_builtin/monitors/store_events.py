@@ -50,7 +50,8 @@ class StoreEvents:
             await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
             status, now = self._state.status(), self._clock.now()
             error = None if status is None else status.error or status.write_error
-            if outage.check(now.boot, is_failing=error is not None):
+            min_duration = self._current.config.min_problem_duration
+            if outage.check(now.boot, is_failing=error is not None, min_duration=min_duration):
                 began = now.boot
             is_news = error is not None and not self._is_covered(now.boot - began)
             if outage.is_open != is_announced and (is_announced or is_news):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from attrs import define
@@ -37,7 +37,8 @@ class ClusterEvents:
     _host: Host
 
     def __attrs_post_init__(self) -> None:
-        self._is_announced = False
+        self._is_noted = False  # the present loss is announced or held
+        self._is_held = False  # a loss waits for ``notify.minDuration``
         self._checks = 0  # in a row without a leader and without an event
         self._outage = Outage()
         self.is_failing = False
@@ -56,24 +57,23 @@ class ClusterEvents:
                 )
             elif isinstance(event, QuorumChanged) and not event.quorate and not self._current.stopping:
                 # Leaving the cluster at shutdown is not reported as a loss of quorum.
-                status = self._state.status()
-                waits = WRITES_WAIT if status is not None and (status.error or status.write_error) else ""
-                detail = "; ".join(filter(None, (event.reason, waits)))
-                self._announce_loss(QuorumLoss(event.node, event.at, detail, hostname))
+                self._note_loss(QuorumLoss(event.node, event.at, self._add_store_risk(event.reason), hostname))
             elif isinstance(event, QuorumChanged):
-                self._is_announced = False
+                self._is_noted = False
 
     async def watch_leader(self) -> None:
         """Announce that nobody leads, until cancelled. No event shows that, if only drained nodes are left."""
         clock = self._host.clock
         while True:
             await clock.sleep(time_until_next_tick(CHECK_INTERVAL, clock.now()))
-            # The gate logs the failure of a plugin's view.
-            with suppress(Exception):
+            try:
                 self._check(self._cluster.view())
+            except Exception:  # noqa: BLE001 - the gate logs the failure of a plugin's view
+                if self._is_held:
+                    self._check_outage(None, is_sound=False)
 
     def _check(self, view: ClusterView | None) -> None:
-        is_quorate, current = view is not None and view.quorate, self._current
+        is_quorate = view is not None and view.quorate
         is_led = view is not None and is_quorate and (view.leader is not None or view.distribution == SPREAD)
         # A node that does not elect has only its quorum to get back.
         is_sound = is_led or (not self._cluster.elects and (view is None or is_quorate))
@@ -81,20 +81,54 @@ class ClusterEvents:
         self.is_failing = view is not None and (not is_quorate or view.store_error is not None)
         if self._outage.is_open and view is not None and not is_quorate:
             self.lost_at = now.boot
-        if self._outage.is_open and self._outage.check(now.boot, is_failing=not is_sound):
-            self._reports.announce(HealthChange("quorum_recovery", current.node, now.wall, host=current.hostname))
+        self._check_outage(view, is_sound=is_sound)
         if is_led or not self._cluster.elects:
-            self._checks, self._is_announced = 0, False
+            self._checks, self._is_noted = 0, False
             return
         self._checks += 1
-        if self._checks * CHECK_INTERVAL > LEADERLESS_AFTER and not self._is_announced:
-            cause = NEVER_JOINED if not is_quorate else "it is drained" if self._cluster.is_drained else ""
-            if view is not None and not is_quorate and (detail := explain_quorum_loss(view)):
-                cause = f"{cause}; {detail}"
+        if self._checks * CHECK_INTERVAL > LEADERLESS_AFTER and not self._is_noted:
             self._host.log.warning("cluster: this node sees no leader, so Leader jobs may not be running")
-            self._announce_loss(QuorumLoss(current.node, now.wall, cause, current.hostname, is_quorate))
+            self._note_loss(self._describe_loss(view, NEVER_JOINED))
 
-    def _announce_loss(self, loss: QuorumLoss) -> None:
-        self._is_announced = True
-        self._outage.begin(self._host.clock.now().boot)
-        self._reports.announce(loss)
+    def _note_loss(self, loss: QuorumLoss) -> None:
+        """Announce a loss at once, or leave it to ``_check_outage`` if it must last first."""
+        self._is_noted = True
+        self._is_held = self._current.config.min_problem_duration > 0
+        if not self._is_held:
+            self._outage.begin(self._host.clock.now().boot)
+            self._reports.announce(loss)
+
+    def _check_outage(self, view: ClusterView | None, *, is_sound: bool) -> None:
+        """Announce a held loss that has lasted, and the end of an announced one."""
+        current, now = self._current, self._host.clock.now()
+        if is_sound:
+            self._is_held = False
+        if not (self._is_held or self._outage.is_open):
+            return
+        if not self._outage.check(now.boot, is_failing=not is_sound, min_duration=current.config.min_problem_duration):
+            return
+        if self._outage.is_open:
+            # The cause may have changed during the wait, so the message has the present one.
+            loss = self._describe_loss(view, "")
+            self._reports.announce(replace(loss, detail=self._add_store_risk(loss.detail)))
+        else:
+            self._reports.announce(HealthChange("quorum_recovery", current.node, now.wall, host=current.hostname))
+
+    def _describe_loss(self, view: ClusterView | None, known_cause: str) -> QuorumLoss:
+        """Say why nobody leads, or why this node has no quorum. ``known_cause`` applies only to the latter."""
+        current, wall = self._current, self._host.clock.now().wall
+        if view is not None and view.quorate:
+            cause = "it is drained" if self._cluster.is_drained else ""
+            return QuorumLoss(current.node, wall, cause, current.hostname, quorate=True)
+        detail = None if view is None else explain_quorum_loss(view)
+        return QuorumLoss(current.node, wall, _join(known_cause, detail), current.hostname)
+
+    def _add_store_risk(self, detail: str) -> str:
+        status = self._state.status()
+        if status is not None and (status.error or status.write_error):
+            return _join(detail, WRITES_WAIT)
+        return detail
+
+
+def _join(*causes: str | None) -> str:
+    return "; ".join(filter(None, causes))

@@ -38,6 +38,14 @@ class Notice(Struct, frozen=True, order=True):
     node: str = ""  # the end must name the same node, which identifies the incident in a paging service
 
 
+class Silences(Struct, frozen=True):
+    """What a node without a shared store knows of silent nodes. The ``announced`` with the highest ``order`` counts."""
+
+    order: int = 0  # as in ``Notice``
+    announced: tuple[str, ...] = ()
+    last_contacts: dict[str, float] = {}  # the wall times, by each node that is silent now
+
+
 class SharedAlert(Struct, frozen=True):
     """An item of ``HostSnapshot.alerts``, with the row ``run`` as it is stored."""
 
@@ -71,6 +79,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     symptoms: dict[str, str] = {}  # by topic: what this node sees now of a problem
     alerts: tuple[SharedAlert, ...] = ()  # the open ones that other nodes cannot derive from the rows
     faults: dict[str, str] = {}  # by reason: the conditions of this node that the others show
+    silences: Silences | None = None
 
     def get_notice(self, topic: str) -> Notice | None:
         """Return the last notice that this node knows, or None if it sends no messages about the topic."""
@@ -79,6 +88,8 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     @property
     def has_problem(self) -> bool:
         """True if a message may soon be due, so that the nodes must agree on its sender."""
+        if self.silences is not None and self.silences.last_contacts:
+            return True
         return bool(self.symptoms) or any(each and each.is_open for each in (self.notice, *self.notices.values()))
 
 

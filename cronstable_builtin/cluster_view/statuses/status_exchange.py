@@ -41,6 +41,7 @@ from cronstable_builtin.cluster_view.rules.node_status import (
     Notice,
     ReceivedStatus,
     SharedAlert,
+    Silences,
     compute_pause_digest,
 )
 from cronstable_builtin.cluster_view.statuses.differences import Differences
@@ -83,6 +84,7 @@ class StatusExchange:
         self._faults: dict[str, str] = {}
         self._notices: dict[str, Notice | None] = {}
         self._symptoms: dict[str, str] = {}
+        self._silences: Silences | None = None
         self._known_peers: frozenset[str] = frozenset()
         self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
         self._published: NodeStatus | None = None
@@ -176,6 +178,12 @@ class StatusExchange:
         """Put a notice and a symptom into this node's status. It is published while any node has a problem."""
         if (notice, symptom) != (self._notices.get(topic), self._symptoms.get(topic, "")):
             self._notices[topic], self._symptoms[topic] = notice, symptom
+            self.wake()
+
+    def share_silences(self, silences: Silences | None) -> None:
+        """Put these silent nodes into this node's status."""
+        if silences != self._silences:
+            self._silences, self._announce_until = silences, self._boot() + ANNOUNCE_FOR
             self.wake()
 
     def wake(self) -> None:
@@ -318,6 +326,7 @@ class StatusExchange:
             retries=self._retries,
             alerts=self._alerts,
             faults=self._faults,
+            silences=self._silences,
             notice=self._notices.get(DIFFERENT_JOBS),
             notices={topic: each for topic, each in self._notices.items() if each and topic != DIFFERENT_JOBS},
             symptoms={topic: each for topic, each in self._symptoms.items() if each},

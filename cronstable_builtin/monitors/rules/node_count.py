@@ -26,17 +26,18 @@ class RecentNodes(Struct):
     up_at: dict[str, Seconds] = {}
     low_at: Seconds = 0.0
 
-    def check(self, boot: float, members: Sequence[Member], minimum: int) -> Verdict:
+    def check(self, boot: float, members: Sequence[Member], minimum: int, min_duration: Seconds = 0.0) -> Verdict:
         """Take the known nodes, which include this one. Do not call this while out of contact."""
         self.now += min(boot - self.checked_at, CHECK_INTERVAL)
         self.checked_at = boot
+        absence = max(ABSENCE_TIME, min_duration)
         up = [each.name for each in members if each.status == "up"]
-        self.up_at = {node: at for node, at in self.up_at.items() if self.now <= at + ABSENCE_TIME}
+        self.up_at = {node: at for node, at in self.up_at.items() if self.now <= at + absence}
         self.up_at |= dict.fromkeys(up, self.now)
         if len(up) >= minimum:
             return Verdict(is_over=self.now > self.low_at + RECOVERY_TIME)
         self.low_at = self.now
-        is_lasting = self.now > ABSENCE_TIME and len(self.up_at) < minimum
+        is_lasting = self.now > absence and len(self.up_at) < minimum
         return Verdict(f"{len(up)} up", _describe(members, up, minimum) if is_lasting else None)
 
 

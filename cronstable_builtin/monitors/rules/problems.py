@@ -50,8 +50,8 @@ class DeploymentFault(Struct):
         self.present_since = min(self.present_since, now) if faulty else math.inf
         self.absent_since = min(self.absent_since, now) if is_in_contact and not self.seen_at else math.inf
 
-    def is_lasting(self, now: float) -> bool:
-        return now >= self.present_since + DEPLOYMENT_TIME
+    def is_lasting(self, now: float, min_duration: Seconds = 0.0) -> bool:
+        return now >= self.present_since + max(DEPLOYMENT_TIME, min_duration)
 
     def is_over(self, now: float) -> bool:
         return now >= self.absent_since + RECOVERY_TIME

@@ -389,6 +389,7 @@ def test_a_factory_that_does_not_load_names_distribution_version_and_cause(
     ("key", "text"),
     [
         ("heartbeat", "heartbeat: mine"),
+        ("notify.minDuration", "notify: {minDuration: mine}"),
         ("notify.minNodes", "notify: {minNodes: mine}"),
         ("jobs[].http", "  http: mine"),
         ("jobs[].alert", "  alert: mine"),

@@ -26,21 +26,37 @@ class Outage(Struct):
 
     is_open: bool = False
     failures: int = 0
+    failed_for: Seconds = 0.0  # since the first of those failures, without the calm between them
     failed_at: float = -math.inf
     ended_at: float = -math.inf
     calm: Seconds = FIRST_CALM
 
-    def check(self, now: float, *, is_failing: bool) -> bool:
+    def check(self, now: float, *, is_failing: bool, min_duration: Seconds) -> bool:
         """Take the result of a check. Return True if that has begun or ended the outage."""
         was_open = self.is_open
         if is_failing:
-            self.failures = 1 + (self.failures if now < self.failed_at + FORGET_AFTER else 0)
-            self.failed_at = now
-            if self.failures >= FAILED_CHECKS:
+            self._count_failure(now)
+            if self.failures >= FAILED_CHECKS and self.failed_for >= min_duration:
                 self.begin(now)
         elif self.is_open and now >= self.failed_at + self.calm:
             self.is_open, self.failures, self.ended_at = False, 0, now
         return self.is_open != was_open
+
+    def skip_check(self, now: float) -> None:
+        """Note that the condition cannot be checked now. That time counts neither as failure nor as calm."""
+        if not self.is_open and self._has_recent_failure(now):
+            self.failed_at = now
+
+    def _count_failure(self, now: float) -> None:
+        if self._has_recent_failure(now):
+            self.failures += 1
+            self.failed_for += min(now - self.failed_at, CHECK_INTERVAL)
+        else:
+            self.failures, self.failed_for = 1, 0.0
+        self.failed_at = now
+
+    def _has_recent_failure(self, now: float) -> bool:
+        return self.failures > 0 and now < self.failed_at + FORGET_AFTER
 
     def begin(self, now: float) -> None:
         """Begin the outage at once, or prolong it."""

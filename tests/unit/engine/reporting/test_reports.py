@@ -49,7 +49,13 @@ INFO = PluginInfo(name="post", distribution="acme-post", version="1.0", module="
 
 
 def configure(notify: Json) -> SimpleNamespace:
-    return SimpleNamespace(jobs=(), cluster=None, rules=NO_RULES, sections={} if notify is None else {"notify": notify})
+    return SimpleNamespace(
+        jobs=(),
+        cluster=None,
+        rules=NO_RULES,
+        min_problem_duration=0,
+        sections={} if notify is None else {"notify": notify},
+    )
 
 
 @dataclass

@@ -1,4 +1,4 @@
-"""Reads ``notify.minNodes``, and checks that it can cause a message."""
+"""Reads the numbers of ``notify``, and checks that ``minNodes`` can cause a message."""
 
 from __future__ import annotations
 
@@ -12,9 +12,19 @@ from cronstable.plugin.manager import Plugins
 
 
 def read_min_nodes(notify: Mapping[str, Json], plugins: Plugins) -> int:
+    """Return ``minNodes``, or 0."""
+    return int(_read_number(notify, "minNodes", plugins))
+
+
+def read_min_duration(notify: Mapping[str, Json], plugins: Plugins) -> float:
+    """Return the seconds of ``minDuration``, or 0."""
+    return _read_number(notify, "minDuration", plugins)
+
+
+def _read_number(notify: Mapping[str, Json], key: str, plugins: Plugins) -> float:
     """Return the number, or 0 if the key is absent or belongs to another plugin."""
-    value = None if "notify.minNodes" in plugins.overridden else notify.get("minNodes")
-    return int(value) if isinstance(value, int | float) else 0
+    value = None if f"notify.{key}" in plugins.overridden else notify.get(key)
+    return value if isinstance(value, int | float) else 0
 
 
 def check_min_nodes(
