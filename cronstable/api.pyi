@@ -191,8 +191,10 @@ from cronstable.plugin.contract.log_store import HasPlace as HasPlace
 from cronstable.plugin.contract.log_store import LogStore as LogStore
 from cronstable.plugin.contract.log_store import LogWriter as LogWriter
 from cronstable.plugin.contract.log_store import StoredLog as StoredLog
+from cronstable.plugin.contract.notifier import AlertGroup as AlertGroup
 from cronstable.plugin.contract.notifier import Bounded as Bounded
 from cronstable.plugin.contract.notifier import ClosesIncidents as ClosesIncidents
+from cronstable.plugin.contract.notifier import HasPagers as HasPagers
 from cronstable.plugin.contract.notifier import HasReceivers as HasReceivers
 from cronstable.plugin.contract.notifier import HasSendTimeout as HasSendTimeout
 from cronstable.plugin.contract.notifier import HealthChange as HealthChange

@@ -34,6 +34,7 @@ defaults:
   alert:
     onMissed: true              # a run that was missed, as in an outage, counts as a failure
     repeatAfter: 1d
+    groupInterval: 10m          # the failures that follow a first one share one message
     report:
       mail:
         to: ""                  # your address; no mail is sent while it is empty

@@ -7,6 +7,7 @@ defaults:
     producesStderr: false       # only the exit code counts
   alert:
     onMissed: true              # a missed or stuck run counts as a failure
+    groupInterval: 10m          # the failures that follow a first one share one message
     report: &chat
       webhook: {url: {fromFile: secrets/webhook}}
 notify:

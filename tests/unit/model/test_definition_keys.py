@@ -18,7 +18,8 @@ SCHEDULE: Final = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)
 HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 
 SHOWN: Final = """
-after after.job after.when alert.afterFailures alert.enabled alert.onMissed alert.repeatAfter archiveOutput atEachStart
+after after.job after.when
+alert.afterFailures alert.enabled alert.groupInterval alert.onMissed alert.repeatAfter archiveOutput atEachStart
 captureStderr captureStdout catchupJitterSeconds celery.app celery.args celery.broker celery.broker.fromEnvVar
 celery.broker.fromFile celery.lostAfter celery.queue celery.resultBackend celery.resultBackend.fromEnvVar
 celery.resultBackend.fromFile celery.task celery.tls.ca celery.tls.cert clusterPolicy command concurrencyPolicy
