@@ -37,6 +37,7 @@ from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import compose, fill_defaults
 from cronstable.config.typed_variables import TypedVariables
 from cronstable.config.validation import all_jobs, no_effect, peers, set_up
+from cronstable.config.validation.balanced_starts import check_balanced_starts
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.host_zone import check_host_zone
 from cronstable.config.validation.notify import check_min_nodes, read_min_duration, read_min_nodes
@@ -193,6 +194,7 @@ class _Loader(Struct):
         no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), documents, self.plugins)
         if self.cluster is not None and self.cluster.elect_leader:
             set_up.check_elected_starts(self.job_set)
+            check_balanced_starts(self.job_set, self.sections.get("web", {}), self.state)
         if "notify" in documents:
             root = Layer(documents["notify"], ())
             jobs = self.job_set.by_name.values()

@@ -7,6 +7,7 @@ jobs:
     schedule: "0 * * * *"
     clusterPolicy: Leader            # at most one node; skipped when no leader is known. The default.
     concurrencyPolicy: Forbid
+    concurrencyScope: node           # `cluster` also covers manual starts, and needs a shared `state` store
 
   - name: refresh-cache
     command: /usr/local/bin/refresh

@@ -17,6 +17,7 @@ jobs:
     schedule: "0 * * * * * *"
     clusterPolicy: Leader
     concurrencyPolicy: Forbid
+    concurrencyScope: node  # `cluster` also covers manual starts, and needs a shared `state` store
 
   - name: cache
     command: 'echo "cache on $CRONSTABLE_NODE"'

@@ -58,6 +58,7 @@ data:
         schedule: "0 * * * *"
         clusterPolicy: Leader         # claimed in the Lease, then started: at most once, and caught up after a handover
         concurrencyPolicy: Forbid
+        concurrencyScope: node        # `cluster` also covers manual starts, and needs a shared `state` store
 
       - name: refresh-cache
         command: /usr/local/bin/refresh

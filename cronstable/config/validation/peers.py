@@ -84,7 +84,7 @@ def check_jobs(
     enabled = [job for job in jobs if job.options.enabled]
     elected = [job for job in enabled if job.options.cluster_policy is not ClusterPolicy.EVERY_NODE]
     yield from _apply([_FENCE], enabled, f"with `backend: {cluster.backend.name}`, ")
-    is_shared = _is_shared(state)
+    is_shared = is_store_shared(state)
     condition = "unless `state.path` is a shared mount, " if is_shared is None else "without a shared `state` store, "
     if state is not None and not is_shared:
         yield from _apply([_SCOPE], enabled, condition, is_sure=is_shared is False)
@@ -99,7 +99,7 @@ def _limit_runner(name: str) -> _Limit:
     return _Limit(lambda job: job.runner == name, f"no other node follows a `{name}` run after its node has gone")
 
 
-def _is_shared(state: StateConfig | None) -> bool | None:
+def is_store_shared(state: StateConfig | None) -> bool | None:
     """Return whether the nodes share the store, or None if that depends on the machine's mounts."""
     if state is None or state.backend.name == "memory":
         return False
