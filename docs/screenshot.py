@@ -33,6 +33,8 @@ JOBS = (
     {"name": "export-orders", "schedule": "0 */6 * * *", "command": "export-orders"},
     {"name": "send-reminders", "schedule": "0 8 * * 1-5", "command": "send-reminders"},
 )
+TAGS = {"backup": "ops", "backup-verify": "ops", "invoice": "billing", "charge": "billing", "receipts": "billing"}
+DESCRIPTIONS = {"invoice": "Bills the usage of the last day. Runbook: https://wiki.example.org/invoice"}
 SECONDS = {"backup": 754, "backup-verify": 412, "invoice": 96, "charge": 238, "receipts": 51}
 """How long a job usually runs."""
 OUTPUT = f"""billing the night of {BAD_NIGHT}
@@ -42,12 +44,17 @@ fetching the tax rates
 ERROR = "tax.example.org: 503 Service Unavailable\n"
 
 
+def describe(job: dict) -> dict:
+    """Return the job with its tag and its description."""
+    return job | {"tags": [TAGS.get(job["name"], "shop")], "description": DESCRIPTIONS.get(job["name"], "")}
+
+
 class Shop(Fleet):
     """A site whose invoices fail in one night."""
 
     def __init__(self):
         start = (NOW - timedelta(7)).replace(hour=23, minute=50)
-        super().__init__(*JOBS, state="shared", at=start.timestamp())
+        super().__init__(*map(describe, JOBS), state="shared", at=start.timestamp())
         self.sections["defaults"] = {"captureStdout": True, "archiveOutput": True}
         self.timing = LeaseTiming.for_ttl(15)
 
@@ -87,6 +94,7 @@ def take_pictures(url: str, folder: Path) -> None:
         page.route("**/members", name_addresses)
         page.goto(url)
         expect(page.locator(".undone")).to_contain_text("Blocks charge, receipts")
+        expect(page.locator(".undone .error-line")).to_have_text(ERROR)
         save(page, folder / "pictures/jobs.png", ".rows .row")
 
         page.get_by_role("link", name="Cluster").click()

@@ -24,7 +24,9 @@ JOBS = (
 @pytest.fixture(scope="module")
 def site(daemons, tmp_path_factory):
     web = {"authTokens": [{"value": "sesame", "scopes": ["control"], "label": "ops"}]}
-    node = daemons(*JOBS, name="site", web=web, state={"path": str(tmp_path_factory.mktemp("state"))})
+    about = {"tags": ["ops", "db"], "description": "See https://wiki.example.org/runbook first."}
+    jobs = (job | about for job in JOBS)
+    node = daemons(*jobs, name="site", web=web, state={"path": str(tmp_path_factory.mktemp("state"))})
     node.headers["Authorization"] = "Bearer sesame"
     node.wait_until_ready()
     node.wait_until(lambda: node.request("POST", "jobs/bad/rerun", {"force": True}), lambda got: "error" not in got)

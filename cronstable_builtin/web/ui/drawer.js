@@ -6,8 +6,10 @@ import { OccurrenceCard } from "./audit/occurrence.js";
 import { renderResources } from "./charts.js";
 import { h, renderButton, renderDim, renderHint, renderLink, setChildren, setText, updateTree } from "./dom.js";
 import { hasFlow, renderFlow } from "./flow.js";
-import { capitalize, formatCount, formatExit } from "./format.js";
-import { canCancel, describeProgress, describeWait, getRunState, readState } from "./health.js";
+import { capitalize } from "./format.js";
+import { canCancel, findOpenRepair } from "./health.js";
+import { renderAbout } from "./job/about.js";
+import { describeNodes, getFailure, summarizeJob } from "./job/summary.js";
 import { Log } from "./log/view.js";
 import { renderChip } from "./table.js";
 import { renderDecisions, renderHistory, renderJobDetails, renderSchedule } from "./tabs.js";
@@ -22,6 +24,7 @@ const TABS = [
   ["resources", "Resources"],
   ["details", "Details"],
 ];
+const LATEST = "latest"; // in place of a run's id, the log follows the latest run even if an older one is to repair
 const ROWS_PER_PAGE = 100;
 const ACTION_STORED_MS = 2_000; // a balancer may choose a node that does not see the newest action yet
 
@@ -33,6 +36,7 @@ export class Drawer {
   #name = null;
   #tab = "log";
   #subject = null; // a run's id in the log tab, or an occurrence's Unix seconds in the "why" tab
+  #shown = null; // the result of #chooseShown that is on screen
   #card = null;
   #log = null;
   #previousFocus = null;
@@ -77,6 +81,8 @@ export class Drawer {
     this.#startedRun = null;
     this.#showsAllRelatives = false;
     this.state = h("span", {});
+    this.about = h("div", { class: "about", hidden: true });
+    this.error = h("div", { class: "last-error" });
     this.summary = h("p", { class: "summary" });
     this.buttons = h("div", { class: "buttons" });
     const tabButtons = TABS.map(([key, text]) => this.#renderTabButton(key, text));
@@ -87,7 +93,8 @@ export class Drawer {
     const showIncidents = () => this.#actions.navigate("incidents");
     this.others = renderLink("Show all to repair", showIncidents, { class: "name others", hidden: true });
     const title = h("div", { class: "title" }, h("h2", { tabindex: "-1" }, name), this.state, close);
-    const header = h("header", {}, title, this.summary, this.others, this.buttons);
+    const controls = h("div", { class: "controls" }, this.buttons, this.others);
+    const header = h("header", {}, title, this.about, this.summary, this.error, controls);
     setChildren(this.#element, header, this.tabs, this.slot, this.panel);
     this.#createCard();
     this.refresh();
@@ -119,8 +126,10 @@ export class Drawer {
   refresh() {
     if (this.#name === null) return;
     if (this.#tab !== "log" && this.#renderedReasons !== this.#model.reasons) this.#loadTab();
+    if (JSON.stringify(this.#chooseShown()) !== JSON.stringify(this.#shown)) this.#switchTab(this.#tab, this.#subject);
     const job = this.#model.jobs.get(this.#name);
     if (!job) {
+      this.#drawAbout({});
       const absence = this.#model.isForeign(this.#name) ? "not among your token's jobs" : "not configured on this node";
       setChildren(this.state, renderDim(this.#model.version ? absence : ""));
       setText(this.summary, "");
@@ -161,28 +170,21 @@ export class Drawer {
     this.#card?.refresh();
     const job = this.#model.jobs.get(this.#name);
     if (!job) return;
-    const isFailing = job.incident && job.health !== "undone";
-    const failure = isFailing && `${job.running_on ? "last run: " : ""}${formatExit(job.incident)}`;
-    const handle = job.running_on?.[0].handle;
-    const parts = [
-      job.removed && "removed from the configuration",
-      describeProgress(job),
-      job.waiting && `${job.waiting[0].detail} (${describeWait(job.waiting[0], job.runs_source)})`,
-      !job.waiting && !job.running_on && describeRuleSkip(job.last_run),
-      handle,
-      job.slow && "slower than usual",
-      job.late,
-      failure,
-      job.health_note?.replaceAll("`", ""),
-      job.undone && `${formatCount(job.undone.count, "occurrence")} to repair`,
-      describeNodes(job),
-    ];
-    setText(this.summary, parts.filter(Boolean).join(" · "));
+    this.#drawAbout(job);
+    setText(this.summary, summarizeJob(job));
     const incidents = job.incident || job.undone ? this.#model.incidents.length : 0;
     this.others.hidden = incidents < 2;
     if (this.#tab === "flow") this.#drawFlow(job);
     const newest = this.#startedRun ?? job.running_on?.at(-1).run_id ?? job.last_run?.run_id;
     if (job.runs_source) this.#log?.followRun(newest);
+  }
+
+  #drawAbout(job) {
+    updateTree(this.about, renderAbout(job));
+    this.about.hidden = !this.about.hasChildNodes();
+    const failure = this.#card ? null : getFailure(job); // A card has the error line of its own run.
+    const line = failure?.outcome === "failure" && this.#model.errorLines.render(job.name, failure.run_id);
+    updateTree(this.error, line ? [line] : []);
   }
 
   #drawFlow(job) {
@@ -283,14 +285,44 @@ export class Drawer {
     this.panel = panel;
     this.#createCard();
     this.#loadTab();
+    this.tick();
   }
 
-  /** Put the facts of the address's run or occurrence above the tab. */
+  /** Return the `run`, or the time `at` of the occurrence, that the tab is about. Both are absent for the latest run. */
+  #chooseShown() {
+    const subject = this.#subject;
+    if (this.#tab !== "log") return /^\d{1,10}$/.test(subject) ? { at: subject * 1000 } : {};
+    if (subject) return subject === LATEST ? {} : { run: subject };
+    if (!this.#model.version) return { isLoading: true };
+    const job = this.#model.jobs.get(this.#name);
+    const series = job && findOpenRepair(job);
+    if (!series) return {};
+    if (series.run_id) return { run: series.run_id };
+    return { at: Date.parse(series.first), blocker: this.#model.jobs.get(series.blocked_by?.job)?.name };
+  }
+
+  /** Put the facts of the tab's run or occurrence above the tab. */
   #createCard() {
-    const [tab, subject] = [this.#tab, this.#subject ?? ""];
-    const wanted = tab === "log" ? subject && { run: subject } : /^\d{1,10}$/.test(subject) && { at: subject * 1000 };
-    this.#card = wanted ? new OccurrenceCard(this.#model, this.#api, this.#actions, this.#name, wanted) : null;
-    setChildren(this.slot, this.#card?.element);
+    this.#shown = this.#chooseShown();
+    const hasCard = Boolean(this.#shown.run || this.#shown.at);
+    this.#card = hasCard ? new OccurrenceCard(this.#model, this.#api, this.#actions, this.#name, this.#shown) : null;
+    const showLatest = () => {
+      this.#actions.show(this.#name, "log", LATEST);
+      this.tabs.firstChild.focus(); // the link is gone
+    };
+    const latest = hasCard && this.#tab === "log" && renderLink("Latest log", showLatest, { class: "name latest" });
+    setChildren(this.slot, latest, this.#card?.element);
+  }
+
+  #openLog() {
+    const { run = null, at, blocker, isLoading } = this.#shown;
+    if (isLoading) return h("p", { class: "empty" }, "Loading…");
+    if (at) {
+      const cause = blocker && renderButton("log", `Open ${blocker}`, () => this.#actions.show(blocker, "log"));
+      return h("div", { class: "empty" }, h("p", {}, "This occurrence has no log."), cause);
+    }
+    this.#log = new Log(this.#api, this.#name, run);
+    return this.#log.open();
   }
 
   #createPanel() {
@@ -310,11 +342,7 @@ export class Drawer {
 
   async #loadTab() {
     const [name, tab, panel] = [this.#name, this.#tab, this.panel];
-    if (tab === "log") {
-      this.#log = new Log(this.#api, name, this.#subject);
-      setChildren(panel, this.#log.open());
-      return;
-    }
+    if (tab === "log") return setChildren(panel, this.#openLog());
     this.#renderedReasons = this.#model.reasons;
     if (tab === "flow") return this.tick(); // it needs no request
     const load = ++this.#loads.started;
@@ -365,16 +393,4 @@ export class Drawer {
     this.panel.focus(); // the button is about to be replaced
     this.#loadTab();
   }
-}
-
-function describeRuleSkip(run) {
-  return run?.skip_detail && `${getRunState(run)}: ${run.skip_detail}`;
-}
-
-/** Return where an idle job last ran, or its state on each node if every node runs it. */
-function describeNodes(job) {
-  const describeNode = (part) => `${part.node}: ${readState(part)}`;
-  if (job.nodes) return job.nodes.map(describeNode).join(", ");
-  const node = job.runs_source && !job.running_on && !job.waiting && (job.incident ?? job.last_run)?.node;
-  return node ? `on ${node}` : "";
 }

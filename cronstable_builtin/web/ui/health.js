@@ -28,6 +28,20 @@ export function readState({ state, health }) {
   return state ?? { failing: "failed", undone: "not done" }[health] ?? health ?? "unknown";
 }
 
+/** Return the row to show as a job's last run. A skip does not hide the failure before it. */
+export function getLastRun({ last_run: last, incident, health }) {
+  if (last?.skip_reason && health !== "undone") return incident ?? last;
+  return last ?? incident;
+}
+
+/** Return the series to repair whose log a job's page opens, or null if the page follows the latest run. */
+export function findOpenRepair(job) {
+  if (job.health === "stuck") return null;
+  if (job.undone?.series.length) return job.undone.series[0];
+  const isLatest = job.incident?.run_id && job.incident.finished_at === job.last_run?.finished_at;
+  return isLatest || job.running_on ? null : (job.next_repair ?? null);
+}
+
 /** Return whether a job is `slow`, and why it is `late` (or null). Both change as time passes. */
 export function assess(job) {
   return { late: describeLateness(job), slow: getElapsed(job) >= (job.slow_after ?? Infinity) };

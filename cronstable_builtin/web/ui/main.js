@@ -16,6 +16,7 @@ import { Model } from "./model.js";
 import { PlanningView } from "./planning.js";
 import { askToken, renderObstacle, showProxyUser } from "./sign-in.js";
 import { JobsView } from "./table.js";
+import { TagMenu } from "./tags.js";
 
 const THEMES = ["auto", "light", "dark"];
 const VIEW_KEYS = { j: "jobs", i: "incidents", t: "timeline", r: "runs", c: "cluster", f: "fleet", s: "schedule" };
@@ -26,6 +27,7 @@ const getElement = (id) => document.getElementById(id);
 const api = new Api();
 const model = new Model(api);
 const commands = new JobActions(model, api);
+const tagMenu = new TagMenu(model, chooseTag);
 const actions = {
   open: (name, tab) => show(name, tab),
   run: (name) => commands.run(name),
@@ -44,6 +46,8 @@ const actions = {
   navigate,
   close: () => navigate(current),
   show,
+  chooseTag,
+  tagMenu: tagMenu.element,
   getOpenJob: () => drawer.name,
 };
 const views = {
@@ -73,11 +77,17 @@ function show(name, tab, run = null) {
   navigate(current, name, tab, run);
 }
 
+function chooseTag(tag) {
+  setOptions({ tag });
+  route();
+}
+
 function route() {
   const { path, options } = parseAddress();
   const [, name, , job, tab, run] = path.split("/");
   applyZone(options.get("zone") !== "local");
   views.jobs.applyOptions(options);
+  model.chooseTag(options.get("tag") ?? "");
   if (!model.isOpen) return showObstacle();
   const view = Object.hasOwn(views, name) ? name : "jobs";
   if (view !== current) {
@@ -353,6 +363,7 @@ model.addEventListener("change", ({ detail: { change, payload } }) => {
   drawConnection();
   drawAccess();
   updateTitle();
+  if (change === "jobs" || change === "set") tagMenu.refresh();
   drawer.refresh();
   views[current]?.refresh(change);
   if (change === "summary" && current === "jobs" && !model.jobs.size) views.jobs.refresh("set");

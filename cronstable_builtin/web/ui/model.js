@@ -3,6 +3,7 @@
 import { ApiError, jobPath } from "./api.js";
 import { now, syncClock } from "./format.js";
 import { assess, readState } from "./health.js";
+import { ErrorLines } from "./log/errors.js";
 import { Rights } from "./rights.js";
 
 const SLOW_POLL_MS = 30_000;
@@ -48,6 +49,7 @@ export function getLook(state) {
 
 export class Model extends EventTarget {
   jobs = new Map(); // entries by name, with `due` (ms on the node's clock, or null) and the fields of `assess` added
+  tag = ""; // if set, the views show only the jobs with this tag
   members = []; // from GET /members
   summary = null;
   cluster = null;
@@ -71,6 +73,7 @@ export class Model extends EventTarget {
   constructor(api) {
     super();
     this.#api = api;
+    this.errorLines = new ErrorLines(api, () => this.#notify("error line"));
     api.addEventListener("unauthorized", () => this.#lock());
   }
 
@@ -160,15 +163,32 @@ export class Model extends EventTarget {
     this.#stale.add(name);
   }
 
+  /** Limit the views to the jobs with `tag`, or show all jobs with "". */
+  chooseTag(tag) {
+    if (tag === this.tag) return;
+    this.tag = tag;
+    this.#notify("set");
+  }
+
+  /** Return the jobs with the chosen tag, or all jobs if none is chosen. */
+  listTagged() {
+    return [...this.jobs.values()].filter((job) => this.#hasChosenTag(job));
+  }
+
+  #hasChosenTag(job) {
+    return !this.tag || Boolean(job?.tags?.includes(this.tag));
+  }
+
   /** The jobs to repair, and those with a retry. A child whose work is all listed under an ancestor is left out. */
   get incidents() {
     const isIncident = (job) => (job.incident && job.health !== "undone") || this.listUndone(job).length;
-    return [...this.jobs.values()].filter((job) => (job.to_repair || job.health === "retrying") && isIncident(job));
+    return this.listTagged().filter((job) => (job.to_repair || job.health === "retrying") && isIncident(job));
   }
 
   /** Return a job's undone series, without those that wait for an undone series of an ancestor. */
   listUndone(job) {
     const isListed = ({ job: name, scheduled_at: at }) => {
+      if (!this.#hasChosenTag(this.jobs.get(name))) return false;
       const { undone, incident, to_repair: count } = this.jobs.get(name) ?? {};
       if (undone) return undone.series.some(({ first, last }) => first <= at && at <= last);
       return count && incident?.scheduled_at === at;
@@ -178,7 +198,7 @@ export class Model extends EventTarget {
 
   /** Return the number that `cronstable status` shows as "to repair". */
   countToRepair() {
-    return [...this.jobs.values()].reduce((sum, job) => sum + (job.to_repair ?? 0), 0);
+    return this.listTagged().reduce((sum, job) => sum + (job.to_repair ?? 0), 0);
   }
 
   /** Return the descendants of a job that pass `test`, nearest first. The search ends at one that does not. */

@@ -22,7 +22,6 @@ import {
   formatAge,
   formatDuration,
   formatExit,
-  formatOccurrence,
   formatSpan,
   formatTime,
   now,
@@ -33,13 +32,16 @@ import {
   describeEstimate,
   describeWait,
   getElapsed,
+  getLastRun,
   getRunState,
   listRunningNodes,
   rank,
 } from "./health.js";
 import { getLook } from "./model.js";
 import { VirtualList } from "./rows.js";
+import { createSearch } from "./search.js";
 import { Selection } from "./selection.js";
+import { renderRowTags } from "./tags.js";
 
 const FILTERS = [
   ["all", "all", () => true],
@@ -117,8 +119,9 @@ export class JobsView {
       type: "search",
       id: "search",
       placeholder: "Search jobs",
-      "aria-label": "Search by name, command or schedule",
+      "aria-label": "Search by name, pattern, command or schedule",
       autocomplete: "off",
+      autocapitalize: "off",
       spellcheck: "false",
       value: this.#query,
       on: {
@@ -149,13 +152,13 @@ export class JobsView {
       this.refresh("jobs");
     });
     this.#rows = new VirtualList(this.body, {
-      height: () => (WIDE_SCREEN.matches ? 52 : 136),
+      height: () => this.#getRowHeight(),
       make: (item) => this.#createRow(item.key),
       update: (element, item, index) => this.#update(element, item.key, index),
     });
     this.#drawHeader();
     const search = h("label", { class: "search" }, renderIcon("search"), this.search);
-    const bar = h("div", { class: "bar" }, this.pills, search);
+    const bar = h("div", { class: "bar" }, this.pills, search, this.#actions.tagMenu);
     const parts = [this.undone, bar, this.pools, this.count, this.#selection.bar, this.table, this.empty];
     const view = h("section", { "aria-label": "Jobs" }, parts);
     this.#hovered = false;
@@ -166,6 +169,7 @@ export class JobsView {
   /** Redraw after a change. Rows keep their order while the pointer or the focus is in the table. */
   refresh(change) {
     if (!this.body?.isConnected) return;
+    if (change === "error line") this.#drawCounts();
     if (change === "summary") this.#drawPools();
     if (change === "set" || (change === "jobs" && !this.#isInUse())) this.#arrange();
     else if (change === "jobs" || change === "zone" || change === "caller") {
@@ -199,6 +203,12 @@ export class JobsView {
     else if (/^[1-9]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
     else return name !== null && this.#actions.handleKey(name, event.key);
     return true;
+  }
+
+  /** On a narrow screen, the tags need a line of their own. The style sheet has the same numbers. */
+  #getRowHeight() {
+    if (WIDE_SCREEN.matches) return 52;
+    return this.#actions.tagMenu.hidden ? 136 : 154;
   }
 
   #isInUse() {
@@ -252,12 +262,10 @@ export class JobsView {
   }
 
   #arrange() {
-    const terms = this.#query.trim().toLowerCase().split(/\s+/).filter(Boolean);
     const [, , predicate] = FILTERS.find(([name]) => name === this.#filter);
     const pool = this.#getChosenPool();
-    const isFound = (job) =>
-      pool === null ? terms.every((word) => getSearchText(job).includes(word)) : job.pools?.includes(pool);
-    const matching = [...this.#model.jobs.values()].filter((job) => predicate(job) && isFound(job));
+    const isFound = pool === null ? createSearch(this.#query.trim()) : (job) => job.pools?.includes(pool);
+    const matching = this.#model.listTagged().filter((job) => predicate(job) && isFound(job));
     sortJobs(matching, this.#sort);
     this.#order = matching.map((job) => ({ key: job.name }));
     this.table.setAttribute("aria-rowcount", matching.length + 1);
@@ -293,6 +301,7 @@ export class JobsView {
     const showAll = () => {
       this.search.value = this.#query = "";
       this.#setFilter("all");
+      this.#actions.chooseTag("");
     };
     if (this.#model.jobs.size) return [h("p", {}, "No matching jobs."), renderButton(null, "Show all jobs", showAll)];
     if (!this.#model.version) return h("p", {}, "Loading…");
@@ -305,7 +314,7 @@ export class JobsView {
   }
 
   #drawCounts() {
-    const jobs = [...this.#model.jobs.values()];
+    const jobs = this.#model.listTagged();
     updateTree(this.undone, renderUndoneSummary(this.#model, this.#actions));
     if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
     const hasRules = jobs.some((job) => job.parents || job.pools);
@@ -344,7 +353,7 @@ export class JobsView {
       "div",
       { role: "row", class: "row", data: { job: name } },
       cell("state", h("input", { type: "checkbox", "aria-label": `Select ${name}`, on: { change } }), h("div")),
-      cell("name", link, h("code", { class: "command" }), h("span", { class: "tags" })),
+      cell("name", link, h("div", { class: "below" }), h("span", { class: "tags" })),
       cell("schedule", h("span", { class: "words" }), h("code", { class: "dim" })),
       cell("last", h("span", { class: "outcome" }), h("span", { class: "age dim" })),
       cell("next", h("span", { class: "count" }), h("span", { class: "dim at" })),
@@ -377,9 +386,9 @@ export class JobsView {
     state.firstChild.hidden = !this.#model.rights.mayControl;
     setChildren(state.lastChild, renderChip(job.state));
     name.children[0].title = [job.name, job.description].filter(Boolean).join("\n");
-    setText(name.children[1], job.command);
-    name.children[1].title = job.command;
-    setChildren(name.children[2], renderTags(job));
+    const command = h("code", { class: "command", title: job.command }, job.command);
+    setChildren(name.children[1], renderRowTags(job, this.#actions.chooseTag), command);
+    setChildren(name.children[2], renderBadges(job));
     const zone = job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : "";
     setText(schedule.children[0], job.schedule_words + zone);
     const expression = job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule;
@@ -427,11 +436,7 @@ export class JobsView {
     }
     if (job.health_note && !job.incident) return [job.health_note, null];
     if (job.waiting) return [job.waiting[0].detail, describeWait(job.waiting[0])];
-    if (job.health === "undone" && job.undone?.series.length) {
-      const [{ text, first }] = job.undone.series;
-      return [text, renderTime(first, formatOccurrence(first))];
-    }
-    const run = job.incident ?? job.last_run;
+    const run = getLastRun(job);
     if (!run) return [job.runs_note ? "not known" : "never", null];
     const age = [renderTime(run.finished_at, formatAge(run.finished_at)), on(run.node)];
     if (run.skip_detail) return [`${getRunState(run)}: ${run.skip_detail}`, age];
@@ -494,7 +499,7 @@ export function renderHandle({ handle }) {
   return handle ? h("code", { class: "handle", title: "the run's name in its engine" }, handle) : null;
 }
 
-function renderTags(job) {
+function renderBadges(job) {
   const all = [];
   const absence = job.incident ? `only on ${job.incident.node}` : "removed";
   if (job.removed) all.push(h("span", { class: "tag warn", title: "not in this node's configuration" }, absence));
@@ -503,7 +508,7 @@ function renderTags(job) {
   if (job.late) all.push(h("span", { class: "tag warn", title: job.late }, "late"));
   if (job.running_on && !["running", "stuck"].includes(job.state)) all.push(h("span", { class: "tag run" }, "running"));
   if (job.paused && job.state !== "paused") all.push(h("span", { class: "tag warn" }, "paused"));
-  if (job.paused?.note) all.push(h("span", { class: "tag", title: job.paused.note }, job.paused.note));
+  if (job.paused?.note) all.push(h("span", { class: "tag reason", title: job.paused.note }, job.paused.note));
   if (job.runner) all.push(h("span", { class: "tag runner", title: `runner: ${job.runner}` }, job.runner));
   if (job.onNodes) all.push(h("span", { class: "tag", title: "onNodes" }, `on ${job.onNodes.join(", ")}`));
   if (job.queued) all.push(h("span", { class: "tag" }, "queued"));
@@ -512,12 +517,6 @@ function renderTags(job) {
   }
   if (job.clusterOwner) all.push(h("span", { class: "tag", title: "the node that owns it" }, job.clusterOwner));
   return all;
-}
-
-function getSearchText(job) {
-  const { name, description, command, runner, schedule, schedule_words: words } = job;
-  job.searchText ??= [name, description, command, runner, schedule, words].join("\n").toLowerCase();
-  return job.searchText;
 }
 
 /** Sort jobs by a column. In the order by state, a chain stays together at the place of its most urgent job. */

@@ -14,8 +14,6 @@ import {
 } from "./dom.js";
 import {
   formatBytes,
-  formatCaller,
-  formatCount,
   formatDetail,
   formatDuration,
   formatExit,
@@ -25,10 +23,11 @@ import {
   renderTime,
 } from "./format.js";
 import { describeRetry, describeWait, getRunState, listPeople, nameAttempt } from "./health.js";
+import { describePause, renderLinks } from "./job/about.js";
+import { renderDurations } from "./job/durations.js";
 import { getLook } from "./model.js";
 import { renderChip, renderHandle, describeNextRun } from "./table.js";
 
-const MAX_BARS = 100;
 const VERDICTS = { run: ["ran", "good"], skip: ["skipped", "dim"], defer: ["waits", "run"], miss: ["missed", "warn"] };
 const HISTORY_COLUMNS = ["When", "Outcome", "Took", "By", "Details"];
 const MAX_OCCURRENCES = 50;
@@ -60,7 +59,7 @@ export function renderHistory({ runs, stats }, trends, callbacks) {
   const rows = runs.map((run) => renderRun(run, callbacks));
   return [
     renderStatistics(stats),
-    renderBars(runs.slice(0, MAX_BARS)),
+    renderDurations(runs, callbacks.showLog),
     trends && renderTrends(trends),
     renderScrollRegion("Runs", renderTable(HISTORY_COLUMNS, rows, { class: "plain history" })),
   ];
@@ -82,20 +81,6 @@ function renderStatistics(stats) {
 
 function formatPercent(rate, decimals) {
   return rate === null ? "–" : `${(rate * 100).toFixed(decimals)} %`;
-}
-
-/** Return a bar chart of run durations, oldest first. */
-function renderBars(runs) {
-  const longest = Math.max(...runs.map((run) => run.duration ?? 0), 0.001);
-  const bars = runs.map((run) => {
-    const took = run.duration === null ? "" : `, ${formatDuration(run.duration)}`;
-    const title = `${formatTime(run.started_at ?? run.finished_at)}\n${run.missed ? "missed" : run.outcome}${took}`;
-    const bar = h("span", { class: `o-${getRunState(run)}`, title });
-    bar.style.height = `${Math.max(6, ((run.duration ?? 0) / longest) * 100)}%`;
-    return bar;
-  });
-  const label = `${formatCount(runs.length, "run")}, longest ${formatDuration(longest)}`;
-  return h("div", { class: "bars", role: "img", "aria-label": label }, bars.reverse());
 }
 
 /** Return a table of statistics per time window. A window with the same runs as the previous one is omitted. */
@@ -316,7 +301,7 @@ export function renderJobDetails(job, keys) {
   const usage = job.running_resources;
   const limits = Object.entries(job.sla?.thresholds ?? {}).map(([name, value]) => `${name} ${value}`);
   const rows = [
-    ["Description", job.description && h("span", { class: "block" }, job.description)],
+    ["Description", job.description && h("span", { class: "block" }, renderLinks(job.description))],
     ["Runner", job.runner],
     [job.runner ? "Task" : "Command", h("code", { class: "block" }, job.command)],
     ["Zone", job.timezone ?? (job.utc ? "UTC" : "local time of the node")],
@@ -370,9 +355,4 @@ function describeAlert(alert) {
   const reminder = repeatAfter ? `reminds every ${formatSpan(repeatAfter)}` : "no reminders";
   const channel = Object.keys(report).join(", ") || "the log only";
   return `on failures${onMissed ? " and missed runs" : ""}, by ${channel}; ${reminder}`;
-}
-
-function describePause({ until, by, caller, note }) {
-  const who = caller ? formatCaller(caller, by) : by;
-  return `until ${until ? formatTime(until) : "resumed"}${who ? ` by ${who}` : ""}${note ? `: ${note}` : ""}`;
 }

@@ -96,6 +96,7 @@ export class OccurrenceCard {
     return [
       h("p", { class: "subject" }, due ?? h("b", {}, "Without a scheduled time"), " ", renderChip(getRowState(row))),
       describeEnd(row, this.#model) && h("p", {}, capitalize(describeEnd(row, this.#model))),
+      row.outcome === "failure" && this.#model.errorLines.render(this.#name, row.run_id),
       h(
         "p",
         { class: "dim facts" },

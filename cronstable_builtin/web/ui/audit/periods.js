@@ -1,4 +1,4 @@
-// The periods of the timeline, job patterns, and the requests for an account. Times are in milliseconds.
+// The periods of the timeline, and the requests for an account. Times are in milliseconds.
 
 import { formatTime, isUtc } from "../format.js";
 
@@ -50,29 +50,4 @@ export function auditPath(names, first, last = null, cuts = null) {
   if (last !== null) query.set("to", toSeconds(last));
   if (cuts !== null) query.set("cuts", cuts.map(toSeconds).join(","));
   return `audit?${query}`;
-}
-
-/** Return the glob pattern for what a user has typed. Plain text matches any part of a name. */
-export function toPattern(text) {
-  return /[*?[]/.test(text) ? text : `*${text}*`;
-}
-
-/** Return a function that tests a job's name against what a user has typed, as the node would. */
-export function createMatcher(text) {
-  const translate = (part) => {
-    if (part.startsWith("*")) return ".*";
-    if (part === "?") return ".";
-    if (part.length === 1) return `\\${part}`;
-    return `[${part
-      .slice(1, -1)
-      .replace(/[\\\]^[]/g, "\\$&")
-      .replace(/^!/, "^")}]`;
-  };
-  try {
-    const source = toPattern(text).replace(/\*+|\[!?\]?[^\]]*\]|[?.+^${}()|[\]\\]/g, translate);
-    const expression = new RegExp(`^${source}$`, "s");
-    return (name) => name === text || expression.test(name);
-  } catch {
-    return (name) => name === text; // a range such as [z-a]
-  }
 }

@@ -4,8 +4,9 @@ import { parseAddress, setOptions } from "../address.js";
 import { h, renderButton, renderLink, renderTable, setText, updateTree } from "../dom.js";
 import { formatDetail, formatDuration, formatExit, formatOccurrence, formatTime, now, renderTime } from "../format.js";
 import { getRunState, listPeople, nameAttempt } from "../health.js";
+import { createMatcher, toPattern } from "../search.js";
 import { renderChip } from "../table.js";
-import { createMatcher, parseWallTime, toPattern } from "./periods.js";
+import { parseWallTime } from "./periods.js";
 
 const COLUMNS = ["When", "Job", "Outcome", "Took", "Node", "Details"];
 const OUTCOMES = [
@@ -59,7 +60,7 @@ export class RunsView {
       until: h("input", { type: "datetime-local", on: { change: type } }),
     };
     const labels = Object.values(this.inputs).map((input) => h("label", {}, h("span"), input));
-    this.bar = h("div", { class: "toolbar filters" }, labels);
+    this.bar = h("div", { class: "toolbar filters" }, labels, this.#actions.tagMenu);
     this.problems = h("div", { class: "problems", role: "status" });
     this.table = h("div", { class: "table run-list", hidden: true });
     this.empty = h("p", { class: "empty", role: "status" }, "Loading…");
@@ -126,10 +127,11 @@ export class RunsView {
   /** Return the query for the filters, or null if they match no job. */
   #createQuery() {
     const { job, outcome, since, until } = this.#filters;
-    if (![...this.#model.jobs.keys()].some(createMatcher(job.trim()))) return null;
+    const matches = createMatcher(job.trim());
+    if (!this.#model.listTagged().some(({ name }) => matches(name))) return null;
     // The inputs have no seconds, so the period ends with the last second of its minute.
     const values = { job: job.trim() && toPattern(job.trim()), outcome, from: since, to: until && until + 59 };
-    return new URLSearchParams(Object.entries(values).filter(([, value]) => value));
+    return new URLSearchParams(Object.entries({ ...values, tag: this.#model.tag }).filter(([, value]) => value));
   }
 
   /** Fetch the first page, or the page after the list `before`. */
@@ -142,7 +144,7 @@ export class RunsView {
     if (!query) return;
     if (before) query.set("before", before.next);
     const signal = AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]);
-    const page = await this.#api.get(`runs?${query}`, signal).catch((error) => ({ error }));
+    const page = await this.#fetchPage(query, signal).catch((error) => ({ error }));
     if (this.#request !== request) return;
     const endedAt = performance.now();
     this.#refresh.at = endedAt + Math.max(MIN_REFRESH_MS, (endedAt - startedAt) * REST_FACTOR);
@@ -153,6 +155,13 @@ export class RunsView {
     this.#draw();
     // The button has moved away or is gone.
     if (before && !page.error) this.table.querySelectorAll("td .name")[listRows(before).length]?.focus();
+  }
+
+  /** Behind a load balancer, a node before 2.8 may answer, and ignore the tag. */
+  async #fetchPage(query, signal) {
+    const page = await this.#api.get(`runs?${query}`, signal);
+    if (query.has("tag") && !page.tags) throw new Error("the node that has answered knows no tags");
+    return page;
   }
 
   #draw() {

@@ -4,6 +4,7 @@ import { parseAddress, setOptions } from "../address.js";
 import { h, renderButton, renderIcon, renderLink, setChildren, setText, updateTree } from "../dom.js";
 import { capitalize, formatCount, formatOccurrence, formatTime, isUtc, now, renderTime } from "../format.js";
 import { VirtualList } from "../rows.js";
+import { createMatcher } from "../search.js";
 import { Accounts } from "./accounts.js";
 import {
   formatDate,
@@ -14,7 +15,7 @@ import {
   renderLeaderMark,
   renderLegend,
 } from "./cells.js";
-import { PERIODS, addDays, createMatcher, getDate, listEdges } from "./periods.js";
+import { PERIODS, addDays, getDate, listEdges } from "./periods.js";
 
 const MAX_COUNTED_JOBS = 500; // with more, only the visible jobs are read until the user asks for all
 const MAX_INDENT = 4;
@@ -78,7 +79,7 @@ export class TimelineView {
     this.grid = h("div", { role: "grid", class: "table grid", "aria-label": "Jobs by time" }, head, this.body);
     this.empty = h("p", { class: "empty", hidden: true });
     const search = h("label", { class: "search" }, renderIcon("search"), this.search);
-    const bar = h("div", { class: "toolbar" }, this.controls, this.pager, search, this.only);
+    const bar = h("div", { class: "toolbar" }, this.controls, this.pager, search, this.#actions.tagMenu, this.only);
     this.#loadLeaders();
     const parts = [bar, this.totals, this.problems, this.legend, this.leaders, this.grid, this.empty];
     return h("section", { "aria-label": "Timeline" }, parts);
@@ -147,7 +148,7 @@ export class TimelineView {
     if (!isSamePeriod) this.#accounts = new Accounts(this.#api, edges);
     if (this.search.value !== options.pattern) this.search.value = options.pattern;
     const matches = createMatcher(options.pattern.trim());
-    const chains = listChains([...this.#model.jobs.values()].filter((job) => !job.removed));
+    const chains = listChains(this.#model.listTagged().filter((job) => !job.removed));
     this.#chains = chains.map((chain) => chain.filter(({ job }) => matches(job.name)));
     this.#matching = this.#chains.flat().map(({ job }) => job);
     this.grid.style.setProperty("--columns", edges.length - 1);

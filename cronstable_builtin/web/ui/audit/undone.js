@@ -8,7 +8,7 @@ const MAX_BLOCKED_NAMES = 6;
 
 /** Return the box above the job table as a list of one element, or an empty list if nothing is undone. */
 export function renderUndoneSummary(model, actions) {
-  const all = [...model.jobs.values()].flatMap((job) => model.listUndone(job));
+  const all = model.listTagged().flatMap((job) => model.listUndone(job));
   if (!all.length) return [];
   const newest = all.sort((a, b) => Date.parse(b.last) - Date.parse(a.last)).slice(0, MAX_SUMMARY_SERIES);
   const more =
@@ -38,7 +38,7 @@ export function renderSeriesList(job, series, model, actions) {
 /** Render one item of `undone`. `isOpen` leaves out what the drawer already shows. */
 export function renderSeries(series, model, actions, { withName = false, withCommand = false, isOpen = false }) {
   const { job, node, first, last, count, text, blocked_by: root, repair, run_id: run } = series;
-  const name = withName && renderLink(job, () => actions.open(job, "history"));
+  const name = withName && renderLink(job, () => actions.open(job, "log"));
   const times = count > 1 ? [`${count} times, `, renderDue(series, first), " to ", renderDue(series, last)] : null;
   const blocked = listBlocked(series, model);
   const facts = [
@@ -60,6 +60,7 @@ export function renderSeries(series, model, actions, { withName = false, withCom
       {},
       h("p", {}, heading),
       h("p", { class: "dim" }, facts.filter(Boolean).join(" ")),
+      withName && model.errorLines.render(job, run),
       withCommand && !model.needsOtherTeam(series) && h("code", { class: "block" }, repair.command),
     ),
     h(

@@ -4,9 +4,8 @@ import { renderSeriesList } from "../audit/undone.js";
 import { h, renderButton, renderHint, renderLink, renderMessage } from "../dom.js";
 import { capitalize, formatAge, formatDetail, formatExit, renderTime } from "../format.js";
 import { describeProgress, describeRetry, getRunState } from "../health.js";
+import { renderError } from "../log/errors.js";
 import { describeNextRun, renderChip, renderHandle } from "../table.js";
-
-const MAX_ERROR_LENGTH = 500;
 
 /** Return the word for what a card is about. The job itself may be running or retrying by now. */
 function nameIncident(job, last, isUndone) {
@@ -19,7 +18,7 @@ export function renderSubject({ name, job, last, isUndone }, actions, { isGroupe
   const state = nameIncident(job, last, isUndone);
   const exit = isUndone || isGrouped || last.missed ? state : formatExit(last);
   const progress = !isOpen && state !== "stuck" && (job.running_on ? "running" : job.retry && "retrying");
-  const link = renderLink(name, () => actions.open(name, "history"));
+  const link = renderLink(name, () => actions.open(name, "log"));
   return h(
     "p",
     { class: "subject" },
@@ -117,6 +116,5 @@ export function renderErrorLine(output) {
   const { error, problem, hint } = output;
   if (!error && problem) return renderHint(`Output is missing: ${problem}.`);
   if (!error) return renderHint(renderMessage(hint ? `No output was kept: ${hint}.` : "No output was kept."));
-  const text = error.length > MAX_ERROR_LENGTH ? `${error.slice(0, MAX_ERROR_LENGTH)}…` : error;
-  return h("code", { class: "block error-line" }, text);
+  return renderError(error);
 }

@@ -32,8 +32,10 @@ export class IncidentList {
     ];
     this.#selection = new Selection(buttons, () => this.#drawCards());
     this.bar = this.#selection.bar;
-    this.confirmAll = renderButton("ok", "Confirm all…", () => this.#actions.confirmListed([]), { hidden: true });
-    this.rerunAll = renderButton("again", "Rerun all…", () => this.#actions.rerunListed([]), { hidden: true });
+    // Without names, the node repairs all jobs, also those that the chosen tag hides.
+    const listAll = () => (model.tag ? listNames(this.#incidents) : []);
+    this.confirmAll = renderButton("ok", "Confirm all…", () => actions.confirmListed(listAll()), { hidden: true });
+    this.rerunAll = renderButton("again", "Rerun all…", () => actions.rerunListed(listAll()), { hidden: true });
   }
 
   /** True while the pointer or the focus is in the list. */

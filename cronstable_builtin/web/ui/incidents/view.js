@@ -1,21 +1,16 @@
 // The Incidents view: the failing jobs and the undone occurrences, grouped by their error, and their latest output.
 
-import { jobPath } from "../api.js";
-import { renderAnsi, stripEscapes } from "../ansi.js";
+import { renderAnsi } from "../ansi.js";
 import { showDialog } from "../dialogs.js";
 import { h, renderButton, renderHidden, setText, updateChildren } from "../dom.js";
 import { formatClock, formatTime, now } from "../format.js";
+import { fetchOutput } from "../log/errors.js";
 import { createIncident } from "./facts.js";
 import { IncidentList } from "./list.js";
 import { formatMarkdown, mergeOutput, summarize } from "./summary.js";
 
 const PAGE_SIZE = 20;
-const MAX_LINES_PER_JOB = 10;
-const READ_LINES = 500; // from the end of a log, to find its last error
-const LOG_TIMEOUT_MS = 10_000;
-const ACTIVE_LOG_MS = 2_000; // the stream of an active run does not end
 const DRAW_DELAY_MS = 250;
-const RETRY_MS = 10_000; // missing output may reach the archive later
 
 export class IncidentsView {
   title = "To repair";
@@ -26,7 +21,7 @@ export class IncidentsView {
   #busy = false;
   #drawTimer = null;
   #incidents = [];
-  #output = new Map(); // the results of #fetchOutput by job name
+  #output = new Map(); // the results of fetchOutput by job name
 
   constructor(model, api, actions) {
     this.#model = model;
@@ -41,7 +36,8 @@ export class IncidentsView {
     this.more = renderButton(null, "Show more", () => this.#showMore(), { hidden: true });
     this.tail = h("div", { class: "tail" });
     queueMicrotask(() => this.refresh("jobs"));
-    const bar = h("div", { class: "bar" }, this.verdict, this.list.confirmAll, this.list.rerunAll, this.copy);
+    const buttons = [this.list.confirmAll, this.list.rerunAll, this.copy];
+    const bar = h("div", { class: "bar" }, this.verdict, buttons, this.#actions.tagMenu);
     return h("section", { "aria-label": "To repair" }, bar, this.list.element, this.more, this.tail, this.list.bar);
   }
 
@@ -70,7 +66,7 @@ export class IncidentsView {
     for (const { name, last, output } of this.#incidents.slice(0, this.#limit)) {
       if (!this.list.element.isConnected) break;
       if (!last.run_id || (output && now() < output.retryAt)) continue;
-      this.#output.set(name, await this.#fetchOutput(name, last.run_id, last.skip_reason === "stuck"));
+      this.#output.set(name, await fetchOutput(this.#api, name, last.run_id, last.skip_reason === "stuck"));
       this.#drawSoon();
     }
     this.#busy = false;
@@ -82,37 +78,6 @@ export class IncidentsView {
       this.#drawTimer = null;
       this.#draw();
     }, DRAW_DELAY_MS);
-  }
-
-  /** Return a run's last `lines`, its last `error` line (preferably from stderr), and a `problem` in reading them.
-   *
-   * `hint` says which output the job does not keep. */
-  async #fetchOutput(name, run, isActive) {
-    const lines = [];
-    const last = {};
-    let problem = "the node does not answer";
-    let hint = null;
-    const onMessage = ({ event, data, id }) => {
-      const payload = JSON.parse(data || "{}");
-      if (event !== "gap" && payload.hint) hint = hint ? `${payload.hint}; ${hint}` : payload.hint;
-      if (event === "end") {
-        problem = payload.detail ?? null;
-        return "stop";
-      }
-      if (event !== "line") return null;
-      // A saved line has only the time at which its run ended.
-      lines.push({ ...payload, at: id?.includes(":kept-") ? null : payload.at, job: name });
-      if (lines.length > MAX_LINES_PER_JOB) lines.shift();
-      last[payload.stream] = stripEscapes(String(payload.line)).trim() || last[payload.stream];
-      return null;
-    };
-    const path = jobPath(name, `/logs?last=${READ_LINES}&run=${encodeURIComponent(run)}`);
-    const signal = AbortSignal.timeout(isActive ? ACTIVE_LOG_MS : LOG_TIMEOUT_MS);
-    await this.#api.follow(path, { signal, onMessage }).catch((error) => {
-      problem = error.message;
-    });
-    const retryAt = problem ? now() + RETRY_MS : Infinity;
-    return { run, lines, error: last.stderr ?? last.stdout, hint, problem: isActive ? null : problem, retryAt };
   }
 
   /** Draw the newest incidents first. They keep their order while the pointer or the focus is in the list. */

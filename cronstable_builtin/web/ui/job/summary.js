@@ -1,0 +1,51 @@
+// The line about a job's present state, below its description.
+
+import { formatAge, formatCount, formatExit, formatOccurrence } from "../format.js";
+import { describeProgress, describeWait, getLastRun, getRunState, readState } from "../health.js";
+
+/** Return the text of the line. */
+export function summarizeJob(job) {
+  const handle = job.running_on?.[0].handle;
+  const parts = [
+    job.removed && "removed from the configuration",
+    describeProgress(job),
+    job.waiting && `${job.waiting[0].detail} (${describeWait(job.waiting[0], job.runs_source)})`,
+    !job.waiting && !job.running_on && describeRuleSkip(job.last_run),
+    handle,
+    job.slow && "slower than usual",
+    job.late,
+    job.health_note?.replaceAll("`", ""),
+    job.undone && `${formatCount(job.undone.count, "occurrence")} to repair`,
+    describeResult(job),
+    describeNodes(job),
+  ];
+  return parts.filter(Boolean).join(" · ");
+}
+
+/** Return the row of the incident from which a job has not recovered, or null. */
+export function getFailure(job) {
+  return job.health === "undone" ? null : (job.incident ?? null);
+}
+
+function describeResult(job) {
+  const failure = getFailure(job);
+  if (failure) {
+    const at = formatOccurrence(failure.scheduled_at ?? failure.started_at ?? failure.finished_at);
+    return `${job.running_on ? "last run: " : ""}${formatExit(failure)}, ${at}`;
+  }
+  const run = getLastRun(job);
+  if (!run || run.skip_reason || job.running_on) return null;
+  return `last run: ${formatExit(run)}, ${formatAge(run.finished_at)}`;
+}
+
+function describeRuleSkip(run) {
+  return run?.skip_detail && `${getRunState(run)}: ${run.skip_detail}`;
+}
+
+/** Return where an idle job last ran, or its state on each node if every node runs it. */
+export function describeNodes(job) {
+  const describeNode = (part) => `${part.node}: ${readState(part)}`;
+  if (job.nodes) return job.nodes.map(describeNode).join(", ");
+  const node = job.runs_source && !job.running_on && !job.waiting && (getFailure(job) ?? getLastRun(job))?.node;
+  return node ? `on ${node}` : "";
+}
