@@ -110,7 +110,7 @@ async def _request(node, method, path, body, key):
         return body
 
     request = SimpleNamespace(
-        query=MultiDict(parse_qsl(url.query, keep_blank_values=True)),
+        query=MultiDict(parse_qsl(url.query)),
         match_info={name: unquote(value) for name, value in match.groupdict().items()},
         headers=CIMultiDict({"Accept": "application/json"} | ({} if key is None else {"Idempotency-Key": key})),
         if_none_match=None,

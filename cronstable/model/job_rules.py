@@ -27,13 +27,13 @@ class JobRules:
             for parent in (parent for scope in each for parent in scope.required):
                 self._dependents.setdefault(parent, []).append(job)
 
-    def list_blocked(self, job: str) -> tuple[str, ...]:
-        """Return the descendants that cannot run unless the job succeeds, nearest first."""
-        found, seen = [job], {job}
+    def list_blocked(self, *jobs: str) -> tuple[str, ...]:
+        """Return the descendants that cannot run unless the jobs succeed, nearest first."""
+        found, seen = [*jobs], {*jobs}
         for name in found:
             found += (new := [child for child in dict.fromkeys(self._dependents.get(name, ())) if child not in seen])
             seen.update(new)
-        return tuple(found[1:])
+        return tuple(found[len(jobs) :])
 
     def list_required(self, jobs: Iterable[str]) -> list[str]:
         """Return the ancestors that must succeed for one of the ``jobs`` to run."""

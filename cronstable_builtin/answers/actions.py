@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from cronstable_builtin.answers.audit import StandingName
 from cronstable_builtin.answers.common import OnlyTrue, TaggedJson, Time, one_of
-from cronstable_builtin.answers.jobs import PauseStateJson
+from cronstable_builtin.answers.jobs import JobsPauseJson, PauseStateJson
 from cronstable_builtin.answers.requests import RerunStepJson
 
 
@@ -110,7 +110,14 @@ class CancelledJson(TypedDict):
     note: NotRequired[str]
 
 
-class PausedJson(TypedDict):
+class PauseEffectsJson(TypedDict, total=False):
+    shortens: Annotated[list[JobsPauseJson], Meta(description="The pauses that end sooner. A resume omits one's own.")]
+    warning: str
+    blocks: Annotated[list[str], Meta(description="The descendants that the pause stops too.")]
+    hidden_blocks: Annotated[int, Meta(description="How many more it stops, which the token does not reach.")]
+
+
+class PausedJson(PauseEffectsJson):
     paused: PauseStateJson | None
     count: NotRequired[int]
     confirmed: NotRequired[bool]

@@ -20,6 +20,16 @@ class PauseStateJson(TypedDict):
     by: str
     caller: NotRequired[Annotated[str, Meta(description="The token's label, if `by` is a name that the caller chose.")]]
     channel: str
+    protected_until: NotRequired[
+        Annotated[Time | None, Meta(description="Until then, a token with `jobs` cannot shorten or resume the pause.")]
+    ]
+
+
+class JobsPauseJson(PauseStateJson):
+    """A pause of some jobs. `text` names it for people."""
+
+    jobs: list[str]
+    text: str
 
 
 class PastOutcomeJson(MissedJson):
@@ -151,6 +161,7 @@ class JobExtrasJson(_Except, total=False):
     nodes: list[NodeRunsJson]
     parents: list[str]
     hidden_descendants: list[str]
+    paused_ancestors: list[JobsPauseJson]
     pools: list[str]
     waiting: list[WaitingAttemptJson]
     retry: RetryJson

@@ -70,6 +70,7 @@ class PauseJson(ReasonJson, total=False):
     until: Time
     note: Annotated[str, Meta(max_length=MAX_NOTE_LENGTH)]
     by: Annotated[str, Meta(max_length=MAX_NAME_LENGTH)]
+    protect: Annotated[bool, Meta(description="Only a token without `jobs` may then shorten or resume the pause.")]
 
 
 class ResumeJobsJson(ReasonJson, total=False):
@@ -78,6 +79,8 @@ class ResumeJobsJson(ReasonJson, total=False):
     jobs: list[str]
     patterns: list[str]
     all: bool
+    tags: Annotated[list[str], Meta(description="Only the jobs that now have one of these tags. It may stand alone.")]
+    dryRun: bool
 
 
 class PauseJobsJson(ResumeJobsJson, PauseJson):

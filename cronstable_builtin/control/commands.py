@@ -90,7 +90,10 @@ class Commands(RunObserver, CommandAdviser):
         self._ready.set()
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
-        if isinstance(command, RerunOccurrence | RerunJobs | DismissOccurrences) and command.dry_run:
+        if (
+            isinstance(command, RerunOccurrence | RerunJobs | DismissOccurrences | PauseJobs | ResumeJobs)
+            and command.dry_run
+        ):
             return await self._execute(command, by)
         return await self._actions.record(command, by, partial(self._execute, command, by))
 
@@ -107,7 +110,7 @@ class Commands(RunObserver, CommandAdviser):
         elif isinstance(command, CancelRun):
             outcome = await self._cancelling.cancel(command, by.label)
         elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
-            outcome = await self._pausing.do(command)
+            outcome = await self._pausing.do(command, by)
         elif isinstance(command, Drain | Undrain):
             outcome = await self._draining.do(command)
         else:

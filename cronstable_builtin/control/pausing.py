@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
+import anyio
 from attrs import define
 
 from cronstable.config.current import Current
@@ -11,10 +13,13 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.pauses import POLL_INTERVAL, Pauses
 from cronstable.engine.gate.rules.pause_set import CHANGE_BYTES, is_overtaken, measure
-from cronstable.engine.gate.rules.pauses import PauseChange, PauseInterval
+from cronstable.engine.gate.rules.pauses import PROTECTED_MARK, PauseChange, PauseInterval
+from cronstable.engine.gate.rules.protection import is_forbidden
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.printable import format_names
 from cronstable.plugin.contract.commands import (
+    Actor,
     CommandOutcome,
     Done,
     NoSuchJob,
@@ -30,6 +35,8 @@ from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExcha
 CONFIRM_TIMEOUT: Final[Seconds] = 12.0
 """How long a change waits for the leader, which looks for requests every 5 seconds."""
 PEER_TIMEOUT: Final[Seconds] = 3.0
+RESTORE_TIMEOUT: Final[Seconds] = 3.0
+MAX_JOBS_NAMED: Final = 5
 CHECK_INTERVAL: Final[Seconds] = 0.02
 MAX_PATTERNS: Final = 32
 NOT_CONNECTED: Final = "not confirmed: this holds on this node only, because nothing connects the nodes"
@@ -49,10 +56,37 @@ class Pausing:
     _clock: Clock
     _ids: Ids
 
-    async def do(self, command: Pause | Resume | PauseJobs | ResumeJobs) -> CommandOutcome:
+    async def do(self, command: Pause | Resume | PauseJobs | ResumeJobs, by: Actor) -> CommandOutcome:
         """Apply the command, and wait for a bounded time until the cluster has it."""
-        change = _make_change(command, self._clock.now().wall)
+        protects = isinstance(command, Pause | PauseJobs) and command.protect
+        if protects and by.limited:
+            return Refused("only a token without `jobs` can protect a pause")
+        await self._learn_of_pauses()
+        change = _make_change(command, self._clock.now().wall, by)
         is_group = isinstance(command, PauseJobs | ResumeJobs)
+        if (refusal := self._check_selection(change, is_group=is_group)) is not None:
+            return refusal
+        if (why := self._explain_protection(change)) is not None:
+            return Refused(f"nothing was changed, because {why}")
+        done = self._predict(change, is_group=is_group)
+        if isinstance(command, PauseJobs | ResumeJobs) and command.dry_run:
+            return done
+        if self._current.config.cluster is None:
+            self._pauses.add(self._stamp(change, protects=protects), share=False)
+            return done
+        confirmed, message = await self._share(change, protects=protects)
+        if (why := self._explain_protection(change)) is not None:  # This node has only now heard of that pause.
+            confirmed, message = False, f"not confirmed: {why}"
+        return replace(done, confirmed=confirmed, message=message)
+
+    async def _learn_of_pauses(self) -> None:
+        """Wait briefly for the pauses from before a restart, and for those that another node has just taken."""
+        if not self._pauses.is_restored:
+            with anyio.move_on_after(RESTORE_TIMEOUT):
+                await self._pauses.wait_restored()
+        await self._status_exchange.refresh()
+
+    def _check_selection(self, change: PauseChange, *, is_group: bool) -> NoSuchJob | Refused | None:
         if (unknown := next((name for name in change.names if name not in self._current.jobs), None)) is not None:
             return NoSuchJob(unknown)
         if is_group and (measure(change) > CHANGE_BYTES - 100 or len(change.patterns) > MAX_PATTERNS):
@@ -62,20 +96,41 @@ class Pausing:
             return Refused("no job is named")
         if (unknown := next((each for each in change.patterns if not self._pauses.match(each)), None)) is not None:
             return NoSuchJob(unknown)
-        count = len(self._pauses.select(change)) if is_group else None
-        if self._current.config.cluster is None:
-            self._pauses.add(self._pauses.stamp(change, self._ids.token(6)), share=False)
-            return Done(count)
-        confirmed, message = await self._share(change)
-        return Done(count, confirmed=confirmed, message=message)
+        return None
 
-    async def _share(self, change: PauseChange) -> tuple[bool, str]:
+    def _explain_protection(self, change: PauseChange) -> str | None:
+        """Name the protected pause that forbids the change. Of several, name the one that ends last."""
+        jobs: dict[PauseInterval, list[str]] = {}
+        for job in self._pauses.select(change):
+            if (protected := self._pauses.get_protected(job)) is not None and is_forbidden(change, protected):
+                jobs.setdefault(protected, []).append(job)
+        if not jobs:
+            return None
+        last = max(jobs, key=lambda each: each.until)
+        names, pause = format_names(jobs[last], MAX_JOBS_NAMED), Pause("", last.until, last.note, by=last.by)
+        return f"only a token without `jobs` can shorten or resume the protected pause of {names} {pause.describe()}"
+
+    def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
+        """Return the outcome of a change that is not yet applied."""
+        jobs, paused = self._pauses.select(change), self._pauses.in_force
+        descendants = () if change.pause is None else self._current.config.rules.list_blocked(*jobs)
+        return Done(
+            len(jobs) if is_group else None,
+            replaced=tuple(paused[job] for job in jobs if job in paused),
+            blocked=tuple(name for name in descendants if self._current.jobs[name].options.enabled),
+        )
+
+    def _stamp(self, change: PauseChange, *, protects: bool) -> PauseChange:
+        key = self._ids.token(6)
+        return self._pauses.stamp(change, key + PROTECTED_MARK if protects else key)
+
+    async def _share(self, change: PauseChange, *, protects: bool) -> tuple[bool, str]:
         """Return whether the leader has confirmed the change, and a message for the operator."""
         # An election that has not started yet may turn out to have a claim log.
         has_log = self._cluster.claims is not None or not self._cluster.is_running
         uses_exchange = not has_log and self._status_exchange.find_transport() is self._status_exchange.peers
         for _ in range(2):
-            change = self._pauses.stamp(change, self._ids.token(6))
+            change = self._stamp(change, protects=protects)
             if not self._pauses.add(change, share=has_log or uses_exchange):
                 return False, self._describe_unshared(is_full=has_log or uses_exchange)
             is_answered = await (self._wait_for_leader(change) if has_log else self._wait_for_peers(change))
@@ -123,11 +178,12 @@ class Pausing:
         return [other.node for other in self._status_exchange.list_statuses() if change.id in other.heard]
 
 
-def _make_change(command: Pause | Resume | PauseJobs | ResumeJobs, now: float) -> PauseChange:
+def _make_change(command: Pause | Resume | PauseJobs | ResumeJobs, now: float, by: Actor) -> PauseChange:
     pause = None
     if isinstance(command, Pause | PauseJobs):
         since = now if command.since is None else command.since
         pause = PauseInterval(since, command.until, command.note, command.by, command.channel)
     if isinstance(command, Pause | Resume):
-        return PauseChange("", now, now, pause, (command.job,))
-    return PauseChange("", now, now, pause, tuple(dict.fromkeys(command.jobs)), tuple(dict.fromkeys(command.patterns)))
+        return PauseChange("", now, now, pause, (command.job,), limited=by.limited)
+    names, patterns = tuple(dict.fromkeys(command.jobs)), tuple(dict.fromkeys(command.patterns))
+    return PauseChange("", now, now, pause, names, patterns, limited=by.limited)

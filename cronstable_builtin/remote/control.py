@@ -17,10 +17,12 @@ from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import DrainedJson, PausedJson
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object
-from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option
-from cronstable_builtin.remote.pause_effects import list_effects
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object
+from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
+from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.pause_effects import list_effects, name_blocked
 from cronstable_builtin.remote.polling import poll
+from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
 
 MAX_OTHER_ANSWERS: Final = 150
@@ -38,9 +40,12 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print the r
 @_jobs_argument
 @node_options
 @_all_option
+@tag_option
 @click.option("--for", "length", metavar="LENGTH", help="The length of the pause, such as 90s, 1h30m or 2d.")
 @click.option("--until", metavar="T", help="The end of the pause: a time of day, or a date and time.")
 @click.option("--note", "--reason", "note", metavar="TEXT", help="A reason to show with the pause.")
+@click.option("--protect", is_flag=True, help="Let only a token without `jobs` shorten or resume this pause.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before shortening a pause.")
 @_strict_option
 @_json_option
 def pause_command(
@@ -52,12 +57,17 @@ def pause_command(
     note: str | None,
     strict: bool,
     as_json: bool,
+    tags: tuple[str, ...] = (),
+    protect: bool = False,
+    yes: bool = False,
 ) -> int:
     """Skip the scheduled runs of each JOB for a while, in the whole cluster.
 
     JOB is a name, or a pattern with * and ?. A paused job can still be started manually. In a cluster, the command
     waits for the leader's confirmation, and says so if there is none. Skipped times are not caught up, so a warning
     names those of a job with `onMissed: run-all`.
+
+    A pause takes the place of a job's earlier one. If that would last longer, a warning names it, and a terminal asks.
 
     A pause lasts one hour by default and at most 30 days. T is in the job's time zone, and 23:00 means the next 23:00.
     For several jobs, give T an offset, as in 23:00Z.
@@ -66,27 +76,36 @@ def pause_command(
     cronstable pause sync --for 2h --note 'maintenance' --url http://node-a:8080
     cronstable pause sync --until 23:00
     cronstable pause 'backup-*' sync --until 2026-12-01T06:00:00Z
-    cronstable pause --all --strict && ./migrate
+    cronstable pause --all --protect --strict && ./migrate
 
     Exit code: 0 on success, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
     if length is not None and until is not None:
         raise click.UsageError("--for and --until cannot be used together")
     body: dict[str, Json] = {} if note is None else {"note": note}
+    if protect:
+        body["protect"] = True
     if length is not None:
         body["durationSeconds"] = _parse_for(length)
-    selection, local = _select(node, jobs, is_all), ""
+    selection, local = _select(node, jobs, tags, is_all), ""
     if until is not None:
         moment, is_local = _parse_until(node, None if selection else jobs[0], until)
         body["until"] = moment.astimezone(UTC).isoformat()
         local = f" ({moment.astimezone(moment.tzinfo):%a %H:%M %Z})" if is_local else ""
-    response = node.post(PausedJson, "/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
+    confirmed = None
+    if not yes and can_ask():
+        confirmed = _confirm_shortening(node, (selection or {"jobs": [*jobs]}) | body)
+    response = _post(node, "/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
     paused = to_object(response.get("paused"))
     end = format_time(paused.get("until")) if paused else ""
     _print(response, as_json, f"paused {_name_jobs(jobs, response)}{f' until {end}{local}' if end else ''}")
+    if response.get("warning") != confirmed:
+        _warn(response)
     if not as_json:
-        with suppress(NodeError):  # A token may be allowed to pause jobs, but not to view them.
-            for text in list_effects(node, jobs or ["*"], paused):
+        if blocked := name_blocked(response):
+            click.echo(f"cronstable: {sanitize(blocked)}", err=True)
+        with suppress(click.ClickException):  # A token may be allowed to pause jobs, but not to view them.
+            for text in list_effects(node, Selection(jobs, tags), paused):
                 click.echo(f"cronstable: {sanitize(text)}", err=True)
     return int(strict and response.get("confirmed") is False)
 
@@ -96,9 +115,12 @@ def pause_command(
 @node_options
 @reason_option
 @_all_option
+@tag_option
 @_strict_option
 @_json_option
-def resume_command(jobs: tuple[str, ...], node: NodeClient, is_all: bool, strict: bool, as_json: bool) -> int:
+def resume_command(
+    jobs: tuple[str, ...], tags: tuple[str, ...], node: NodeClient, is_all: bool, strict: bool, as_json: bool
+) -> int:
     """Resume each JOB, in the whole cluster. JOB is a name, or a pattern with * and ?.
 
     \b
@@ -107,14 +129,48 @@ def resume_command(jobs: tuple[str, ...], node: NodeClient, is_all: bool, strict
 
     Exit code: 0 even if a job was not paused, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
-    selection = _select(node, jobs, is_all)
-    response = node.post(PausedJson, "/resume" if selection else build_job_path(jobs[0], "/resume"), selection or None)
+    selection = _select(node, jobs, tags, is_all)
+    response = _post(node, "/resume" if selection else build_job_path(jobs[0], "/resume"), selection or None)
     _print(response, as_json, f"resumed {_name_jobs(jobs, response)}")
+    _warn(response)
     return int(strict and response.get("confirmed") is False)
 
 
-def _select(node: NodeClient, jobs: Sequence[str], is_all: bool) -> dict[str, Json]:
+def _confirm_shortening(node: NodeClient, body: dict[str, Json]) -> str | None:
+    """Ask if the pause would shorten another. Return the warning that the user has accepted."""
+    try:
+        plan = node.post(PausedJson, "/pause", body | {"dryRun": True})
+    except ErrorResponse:
+        return None  # The node is older than 2.8, or the real request gets the same refusal.
+    if not plan.get("shortens"):
+        return None
+    _warn(plan)
+    if not click.confirm("Shorten it?", err=True):
+        raise click.ClickException("nothing was changed")
+    return plan.get("warning")
+
+
+def _post(node: NodeClient, path: str, body: dict[str, Json] | None) -> PausedJson:
+    try:
+        return node.post(PausedJson, path, body)
+    except ErrorResponse as error:
+        for key, option in (("tags", "--tag"), ("protect", "--protect")):
+            if f"unknown key {key!r}" in error.message:
+                raise NodeError(f"{node.label}: {option} needs version 2.8, so nothing was changed") from None
+        raise
+
+
+def _warn(response: PausedJson) -> None:
+    if warning := response.get("warning"):
+        click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
+
+
+def _select(node: NodeClient, jobs: Sequence[str], tags: Sequence[str], is_all: bool) -> dict[str, Json]:
     """Return the keys that select the jobs in a request, or nothing for a single job."""
+    if tags and is_all:
+        raise click.UsageError("give either --tag or --all")
+    if tags:
+        return {"tags": [*tags], "patterns": [*jobs]}
     if is_all == bool(jobs):
         raise click.UsageError("give either JOB or --all" if is_all else "Missing argument 'JOB', or --all.")
     if is_all:

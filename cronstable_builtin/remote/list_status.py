@@ -338,6 +338,7 @@ def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
         until, note = format_time(paused.get("until"), choose_shown_zone(entry)), paused.get("note")
         text = f"until {until}{f': {note}' if note else ''}" if until else str(note or "")
         notes.append(f"paused {text}" if entry.get("health") in TROUBLE or entry["state"] == "not done" else text)
+        notes += _describe_protection(entry, now)
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
     if retry := format_retry(entry, now):
@@ -347,6 +348,14 @@ def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
     else:
         notes += _describe_cause(entry, run)
     return "; ".join(notes)
+
+
+def _describe_protection(entry: JobJson, now: float) -> Iterator[str]:
+    pause = to_object(entry.get("paused"))
+    end = pause.get("protected_until")
+    if (moment := parse_time(end)) is None or moment.timestamp() <= now:
+        return
+    yield "protected" if end == pause.get("until") else f"protected until {format_time(end, choose_shown_zone(entry))}"
 
 
 def _describe_cause(entry: JobJson, run: RunJson) -> Iterator[str]:

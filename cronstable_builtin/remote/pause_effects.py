@@ -4,29 +4,41 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from fnmatch import fnmatchcase
 from typing import Final
 
 from cronstable.model.policies import OnMissed
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
+from cronstable_builtin.answers.actions import PausedJson
 from cronstable_builtin.answers.jobs import DefinitionsJson, JobJson, PauseStateJson
 from cronstable_builtin.answers.schedules import PreviewJson
 from cronstable_builtin.remote.client import NodeClient, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import build_query
+from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
 
 MAX_JOBS_NAMED: Final = 20
 MAX_TIMES_NAMED: Final = 10
 
 
-def list_effects(node: NodeClient, patterns: Sequence[str], pause: PauseStateJson) -> Iterator[str]:
-    """Yield the notes on a ``pause`` of the jobs that match the ``patterns``."""
+def name_blocked(answer: PausedJson) -> str | None:
+    """Return the note on the descendants that a pause stops, if it stops any."""
+    parts = []
+    if names := answer.get("blocks"):
+        parts.append(format_names(names, MAX_JOBS_NAMED))
+    if hidden := answer.get("hidden_blocks"):
+        parts.append(f"{format_count(hidden, 'job')} that your token does not reach")
+    subject = "it" if answer.get("count", 1) == 1 else "them"
+    return f"the pause also stops the jobs that come after {subject}: {', and '.join(parts)}" if parts else None
+
+
+def list_effects(node: NodeClient, selection: Selection, pause: PauseStateJson) -> Iterator[str]:
+    """Yield the notes on a ``pause`` of the selected jobs."""
     entries = {str(row.get("name")): row for row in node.get_rows(JobJson, "/jobs")}
     parents, children = _link_jobs(entries)
-    globs = [each for each in patterns if each not in entries]
-    paused = [name for name in entries if name in patterns or any(fnmatchcase(name, each) for each in globs)]
+    paused = [str(each.get("name")) for each in selection.filter([*entries.values()])]
     affected = _follow(paused, children)
-    if others := ", ".join(affected[len(paused) :]):
+    is_old_node = not any("state" in each for each in entries.values())  # From 2.8 on, its answer names them.
+    if is_old_node and (others := ", ".join(affected[len(paused) :])):
         yield f"the pause also affects the jobs that come after {'it' if len(paused) == 1 else 'them'}: {others}"
     length = (read_time(pause.get("until")) or 0) - (read_time(pause.get("since")) or 0)
     soon = [name for name in affected if _may_be_due(entries[name], length)]

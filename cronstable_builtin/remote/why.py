@@ -227,6 +227,8 @@ def _format_notes(facts: _JobFacts, found: _Found, conditions: Iterable[Conditio
     for row in conditions:
         if row.get("reason") not in ("restore-warning", "history-warning"):  # These explain no decision.
             yield f"now on this node: {sanitize(row.get('message'))}"
+    for pause in facts.entry.get("paused_ancestors", ()):
+        yield f"now stopped by {sanitize(pause['text'])}"
     if others := [row for row in facts.waiting if not any(match.get("waiting") == row for match in found.matches)]:
         yield _format_also_waiting(others)
     if retry := format_retry(facts.entry, facts.now):
@@ -241,6 +243,8 @@ def _describe_answer(facts: _JobFacts, found: _Found, conditions: list[Condition
     entries = _describe_decisions(found.decided, found.history, answer) + _describe_decisions(added, found.runs, answer)
     problems: dict[str, object] = {"conditions": conditions} if conditions else {}
     problems |= {"retry": facts.entry["retry"]} if format_retry(facts.entry, facts.now) else {}
+    if pauses := facts.entry.get("paused_ancestors"):
+        problems["paused_ancestors"] = pauses
     problems |= {"excluded": found.excluded} if found.excluded else {}
     return {"job": facts.job, "decisions": entries, **answer.fleet, **problems}
 

@@ -176,3 +176,26 @@ def test_the_header_names_the_leader_if_two_nodes_answer(daemons, open_page, moc
     expect(page.locator(".cards")).not_to_contain_text(re.compile(r"This node|on this node|this node.s"))
     expect(page.locator("#node")).to_be_empty()
     expect(page.get_by_label("Members").locator("tbody th").last).to_have_text("second")
+
+
+def test_a_pause_names_what_it_stops_and_a_resume_names_the_pause_of_another(teams, open_as, page_errors):
+    page_errors.expected = ("409",)
+    page = open_as("ops")
+    page.get_by_role("button", name="Pause db-dump").click()
+    expect(page.get_by_role("dialog")).to_contain_text("This also stops web-report.")
+    page.get_by_label("Protect it").check()
+    teams.request("POST", "pause", {"all": True, "durationSeconds": 90_000, "note": HOSTILE})
+    confirm(page, "Pause")
+    expect(page.get_by_role("dialog", name="Shorten this pause?")).to_contain_text(HOSTILE)
+    assert injected(page) == [None, 0]
+    confirm(page, "Shorten")
+    teams.wait_for("jobs/db-dump", lambda job: job["paused"].get("protected_until"))
+    page = open_as("web")
+    page.get_by_role("button", name="Resume web-sync").click()
+    expect(page.get_by_role("dialog")).to_contain_text("web-sync: paused by ops")
+    confirm(page, "Cancel")
+    assert teams.get("jobs/web-sync")["paused"]
+    teams.request("POST", "jobs/web-sync/pause", {"protect": True})
+    page.get_by_role("button", name="Resume web-sync").click()
+    expect(page.locator("#toasts")).to_contain_text("the protected pause of web-sync by ops")
+    teams.request("POST", "resume", {"all": True})

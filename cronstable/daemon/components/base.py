@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import anyio
 
 from cronstable.config import Config
@@ -16,6 +18,7 @@ from cronstable.engine.claims.logged_stamp import find_logged_stamp
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
+from cronstable.engine.gate.paused_parents import explain_paused_ancestor
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
@@ -157,6 +160,7 @@ def build_history(parts: Components, deps: Dependencies) -> None:
         recent=parts.recent_runs,
         store_row=parts.outbox.add_row,
         explain_pause=parts.pauses.explain,
+        explain_paused_ancestor=partial(explain_paused_ancestor, parts.current, parts.pauses),
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,

@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import Final
 
 import anyio
-from msgspec import to_builtins
+from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
@@ -29,6 +29,7 @@ from cronstable.engine.gate.rules.pauses import (
     replay,
     sort_changes,
 )
+from cronstable.engine.gate.rules.protection import apply_protection
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
@@ -43,7 +44,7 @@ POLL_INTERVAL: Final[Seconds] = 15.0
 DEFAULT_RETENTION: Final[Seconds] = 604_800.0
 """How long an ended pause is kept if ``gcGraceSeconds`` is not set."""
 GROUP_STREAM: Final = "pauses"
-"""The stream of the changes that have a pattern or several names."""
+"""The stream of the changes that have a pattern or several names, or that concern a protected pause."""
 SET_STREAM: Final = "pause-set"
 """The stream of the latest pause set, in a store of one node. Its other streams lack the changes of other nodes."""
 CHANGES_KEPT: Final = 256
@@ -51,6 +52,14 @@ CHANGES_KEPT: Final = 256
 MAX_JOB_RECORDS: Final = 100
 """The most jobs for which one change is also written to each job's stream, where older versions look for it."""
 ORDER_STEP: Final = 0.001
+
+
+class _JobPauses(Struct, frozen=True):
+    """A job's pauses. The one ``in_force`` may start in the future if its node's clock is ahead."""
+
+    intervals: tuple[PauseInterval, ...]
+    in_force: PauseInterval | None
+    protected: PauseInterval | None
 
 
 class Pauses:
@@ -65,6 +74,7 @@ class Pauses:
         self._current = current
         self._clock = clock
         self._intervals: dict[str, tuple[PauseInterval, ...]] = {}
+        self._protected: dict[str, PauseInterval] = {}
         self._stored: dict[str, tuple[PauseChange, ...]] = {}  # the changes in each job's stream
         self._written: dict[str, Mapping[str, Json]] = {}
         self._groups: dict[str, PauseChange] = {}  # the changes in GROUP_STREAM, by id
@@ -103,11 +113,17 @@ class Pauses:
         return Decision(Verdict.SKIP, Reason.PAUSED, MappingProxyType({"until": pause.until, "note": pause.note}))
 
     def explain(self, name: str, at: EpochSeconds) -> str | None:
-        """Return who has paused a job for the time ``at``, and why. Return None unless its latest pause says so."""
-        pause = self.active.get(name)
-        if pause is None or not (pause.by or pause.note) or not (pause.since or 0) - 1 <= at < pause.until:
+        """Return who has paused a job for the time ``at``, and why, if that is known."""
+        pause: Pause | PauseInterval | None = self.active.get(name)
+        if pause is None or not (pause.since or 0) - 1 <= at < pause.until:
+            pause = next((each for each in self.list_intervals(name) if each.covers(at)), None)
+        if pause is None or not (pause.by or pause.note):
             return None
         return f"paused{pause.by and f' by {pause.by}'}{pause.note and f' ({pause.note})'}"
+
+    def get_protected(self, job: str) -> PauseInterval | None:
+        """Return the job's protected pause. It may have expired, or a longer pause may have taken its place."""
+        return self._protected.get(job)
 
     def covers(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if a current or past pause covers the time ``at``."""
@@ -133,7 +149,9 @@ class Pauses:
         if is_shared:
             self.pause_set = pause_set
             self._store_set()
-        if change.patterns or len(change.names) > 1:
+        # A job's own stream keeps only a few changes, so a team could push the protection out of it.
+        lifts = any(change.shortens(self.get_protected(job)) for job in jobs)
+        if change.patterns or len(change.names) > 1 or change.is_protected or lifts:
             self._add_groups([change])
             self._state.write(WriteKind.PAUSE, GROUP_STREAM, to_builtins(change), keep=CHANGES_KEPT)
         elif not is_shared:
@@ -271,35 +289,41 @@ class Pauses:
         for job in (each for each in jobs if each not in self._current.jobs and (each in by_name or each in stored)):
             patterns[job] = tuple(pattern for pattern in by_pattern if fnmatchcase(job, pattern))
         # The jobs that only patterns apply to share their result.
-        results: dict[tuple[str | None, tuple[str, ...]], tuple[tuple[PauseInterval, ...], PauseInterval | None]] = {}
+        results: dict[tuple[str | None, tuple[str, ...]], _JobPauses] = {}
         active = dict(self.active)
         for job in sorted(jobs):
             key = (job if job in by_name or job in stored else None, patterns.get(job, ()))
             if key not in results:
                 shared = chain(by_name.get(job, ()), *(by_pattern[pattern] for pattern in key[1]))
                 results[key] = self._add_up({change.id: change for change in shared}, stored.get(job, ()))
-            intervals, last = results[key]
-            if intervals:
-                self._intervals[job] = intervals
-            else:
-                self._intervals.pop(job, None)
-            if last is None:
+            if (pause := self._remember(job, results[key])) is None:
                 active.pop(job, None)
             else:
-                active[job] = Pause(job, last.until, last.note, last.since, last.by, last.channel)
+                active[job] = pause
         before, self.active = self.active, MappingProxyType(active)
         for on_change in self._watchers if before != active else ():
             on_change()
 
-    def _add_up(
-        self, shared: Mapping[str, PauseChange], stored: Sequence[PauseChange]
-    ) -> tuple[tuple[PauseInterval, ...], PauseInterval | None]:
-        """Return a job's pauses, and the one in force. That may start in the future if its node's clock is ahead."""
+    def _remember(self, job: str, found: _JobPauses) -> Pause | None:
+        """Keep a job's pauses, and return the one in force."""
+        self._intervals.pop(job, None)
+        self._protected.pop(job, None)
+        if found.intervals:
+            self._intervals[job] = found.intervals
+        if (last := found.in_force) is None:
+            return None
+        protected_until = 0.0
+        if found.protected is not None and found.protected.until > last.since:
+            self._protected[job], protected_until = found.protected, found.protected.until
+        return Pause(job, last.until, last.note, last.since, last.by, last.channel, protected_until=protected_until)
+
+    def _add_up(self, shared: Mapping[str, PauseChange], stored: Sequence[PauseChange]) -> _JobPauses:
         now, policy = self._clock.now().wall, self._state.policy
         retention = DEFAULT_RETENTION if policy is None or policy.gc_grace is None else policy.gc_grace
         changes = sort_changes([*shared.values(), *(change for change in stored if change.id not in shared)])
-        last = changes[-1].pause if changes and changes[-1].is_in_force(now) else None
-        return drop_ended(add_up(changes, now), now - retention), last
+        valid = apply_protection(changes)
+        last = valid.changes[-1].pause if valid.changes and valid.changes[-1].is_in_force(now) else None
+        return _JobPauses(drop_ended(add_up(valid.changes, now), now - retention), last, valid.protected)
 
     # -- the past and the state store ---------------------------------------------------------------------------------
 

@@ -31,6 +31,7 @@ class Journal:
     recent: RecentRuns
     _store_row: Callable[[RunRecord], None]
     _explain_pause: Callable[[str, EpochSeconds], str | None]
+    _explain_paused_ancestor: Callable[[str, EpochSeconds], str | None]
     _observers: Observers
     _clock: Clock
     _log: logging.Logger
@@ -58,6 +59,8 @@ class Journal:
         provisional = provisional or decision.verdict is Verdict.DEFER or decision.reason in SILENT_SKIPS
         if scheduled_at is not None and (before := self.decisions.get(job.name, scheduled_at)) is not None:
             rerun = max(rerun, before.rerun)
+        if decision.reason is Reason.NOT_ADMITTED and scheduled_at is not None and not rerun:
+            decision = self._name_pause(job, scheduled_at, decision)
         record = DecisionRecord(self._current.node, job.name, scheduled_at, now, decision, run_id, provisional, rerun)
         if not self.decisions.add(record):
             return
@@ -75,6 +78,13 @@ class Journal:
                 extra=about_result(row),
             )
             self.add_row(replace(row, skip_detail=words) if words else row)
+
+    def _name_pause(self, job: Job, at: EpochSeconds, skip: Decision) -> Decision:
+        """Add an ancestor's pause to the words of an admission rule, which knows only that a parent was skipped."""
+        if (pause := self._explain_paused_ancestor(job.name, at)) is None:
+            return skip
+        detail = f"{words}; {pause}" if (words := skip.evidence.get("detail")) else pause
+        return Decision(skip.verdict, skip.reason, MappingProxyType({**skip.evidence, "detail": detail}))
 
     def record_gap(
         self, job: Job, first: EpochSeconds, last: EpochSeconds, count: int, reason: Reason, detail: str | None = None

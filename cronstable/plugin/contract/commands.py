@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from typing import Literal, Protocol, TypeAlias
 
 from cronstable.model.account import Series, Standing
@@ -16,12 +18,14 @@ class Actor:
     """The sender of a command. ``label`` is logged; ``channel`` is, for example, ``api``, ``cli`` or ``signal``.
 
     ``reason`` and ``alias`` are the sender's own words: why it acts, and a name that it gives itself.
+    ``limited``: the sender reaches only some jobs, so it can neither protect a pause nor shorten a protected one.
     """
 
     label: str
     channel: str
     reason: str = field(default="", repr=False)
     alias: str = field(default="", repr=False)
+    limited: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +142,8 @@ class Pause:
     """A command to skip a job's scheduled runs until the Unix time ``until``.
 
     ``note``, ``since`` (Unix time), ``by`` and ``channel`` are for display only.
+    With ``protect``, a ``limited`` sender cannot shorten or resume the pause. Only the host sets ``protected_until``,
+    which is the Unix time until which that holds, or 0.
     """
 
     job: str
@@ -146,6 +152,15 @@ class Pause:
     since: float | None = None
     by: str = ""
     channel: str = ""
+    protect: bool = field(default=False, repr=False)
+    protected_until: float = field(default=0.0, repr=False)
+
+    def describe(self) -> str:
+        """Return the sender, the end and the note, as in ``by ops until 2026-11-30T06:00:00Z (migration)``."""
+        end = "further notice"
+        with suppress(OverflowError, ValueError, OSError):
+            end = f"{datetime.fromtimestamp(self.until, UTC):%Y-%m-%dT%H:%M:%SZ}"
+        return f"{self.by and f'by {self.by} '}until {end}{self.note and f' ({self.note})'}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +172,10 @@ class Resume:
 
 @dataclass(frozen=True, slots=True)
 class PauseJobs:
-    """Like ``Pause``, for the named ``jobs`` and all that match a shell pattern, even those added later."""
+    """Like ``Pause``, for the named ``jobs`` and all that match a shell pattern, even those added later.
+
+    ``dry_run`` changes nothing, and returns the same outcome without a confirmation.
+    """
 
     jobs: tuple[str, ...]
     patterns: tuple[str, ...]
@@ -166,6 +184,8 @@ class PauseJobs:
     since: float | None = None
     by: str = ""
     channel: str = ""
+    protect: bool = field(default=False, repr=False)
+    dry_run: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +194,7 @@ class ResumeJobs:
 
     jobs: tuple[str, ...]
     patterns: tuple[str, ...]
+    dry_run: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,6 +239,7 @@ class Done:
 
     After a pause or resume in a cluster, ``confirmed`` says whether the leader has acknowledged it. For several jobs,
     ``detail`` is their number. ``message`` describes the result for people. After a start, it is a warning.
+    ``replaced`` has the pauses that the jobs had before, and ``blocked`` the descendants that a pause stops too.
 
     After a ``RerunOccurrence``, ``reruns`` lists the occurrences, the named one first. In a dry run, ``message`` says
     why the command would be refused, and ``repeats`` is as in ``Refused``. ``spared`` lists the descendants that are
@@ -243,6 +265,7 @@ class Done:
     blocked: tuple[str, ...] = field(default=(), repr=False)
     spared: tuple[Rerun, ...] = field(default=(), repr=False)
     outcomes: tuple[CommandOutcome, ...] = field(default=(), repr=False)
+    replaced: tuple[Pause, ...] = field(default=(), repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -89,6 +89,7 @@ class StatusExchange:
         self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
         self._published: NodeStatus | None = None
         self._count = 0
+        self._next_read = anyio.Event()
         self._read_at = self._published_at = self._announce_until = self._announce_pauses_until = (
             self._quick_until
         ) = -math.inf
@@ -153,7 +154,9 @@ class StatusExchange:
         if self.find_transport() is not None and not self._claims.had_lease_last_round:
             self._quick_until = max(self._quick_until, began + 2 * QUICK_INTERVAL)
             self.wake()
-            await self.wait_until(lambda: self._read_at >= began, 3 * QUICK_INTERVAL, QUICK_INTERVAL / 10)
+            if self._read_at < began and not self._current.stopping:
+                with anyio.move_on_after(3 * QUICK_INTERVAL):
+                    await self._next_read.wait()
 
     def share_retries(self, pending: Mapping[str, PendingRetry]) -> None:
         """Put the earliest of these retries into this node's status."""
@@ -276,6 +279,8 @@ class StatusExchange:
             self._announce_until = boot + ANNOUNCE_FOR
             self.wake()
         self._read_at = boot
+        self._next_read.set()
+        self._next_read = anyio.Event()
         parsed = (decode_as(NodeStatus, each, lenient=("book", "sketch", "missing")) for each in found)
         self._received = statuses.record(before, (each for each in parsed if each and each.token != self._token), boot)
         for token, received in self._received.items():

@@ -51,7 +51,9 @@ class ActionLog(RunObserver):
             is_group = isinstance(command, RerunJobs | PauseJobs | ResumeJobs)
             line = wording.format_log_line(action, is_group=is_group)
             self._log.info("%s", line, extra={ATTRIBUTE: wording.list_log_fields(action, command, outcome)})
-            self._store(replace(action, jobs=tuple(dict.fromkeys((*action.jobs, *wording.list_affected(outcome))))))
+            # The children of a paused job are not paused themselves.
+            affected = [] if action.kind == "pause" else wording.list_affected(outcome)
+            self._store(replace(action, jobs=tuple(dict.fromkeys((*action.jobs, *affected)))))
         return outcome
 
     def record_reload(self) -> None:

@@ -56,6 +56,8 @@ def add_command(blank: Action, command: Command) -> Action:
             return replace(blank, kind="cancel", jobs=(command.job,), detail="on all nodes" * command.all_nodes)
         case Pause() | PauseJobs():
             by, detail = replace(blank.by, reason=command.note), f"until {_format_time(command.until)}"
+            if command.protect:
+                detail += ", protected"
             return _add_jobs(replace(blank, kind="pause", by=by, detail=detail), command)
         case Resume() | ResumeJobs():
             return _add_jobs(replace(blank, kind="resume"), command)

@@ -150,6 +150,8 @@ def describe_pause(pause: Pause) -> PauseStateJson:
         "by": caller + separator + alias,
         "channel": pause.channel,
     }
+    if pause.protected_until:
+        state["protected_until"] = format_time(pause.protected_until)
     return state | {"by": alias[:-1], "caller": caller} if alias.endswith(")") else state
 
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from typing import Final
 
 from aiohttp import web
@@ -22,13 +24,16 @@ from cronstable_builtin.answers.requests import (
     ResumeJobsJson,
 )
 from cronstable_builtin.web.documents.jobs import describe_pause, join_names
+from cronstable_builtin.web.documents.pauses import describe_effects
+from cronstable_builtin.web.endpoints.job_tags import find_tagged
+from cronstable_builtin.web.endpoints.pause_parts import run_in_parts
 from cronstable_builtin.web.server.context import ApiContext, get_count
 from cronstable_builtin.web.server.responses import fail, respond_json
 from cronstable_builtin.web.server.routes import get, post
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
-_PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by")
-_SELECTION_KEYS: Final = ("jobs", "patterns", "all")
+_PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by", "protect")
+_SELECTION_KEYS: Final = ("jobs", "patterns", "all", "tags", "dryRun")
 
 
 class ControlEndpoints:
@@ -37,31 +42,61 @@ class ControlEndpoints:
     def __init__(self, context: ApiContext) -> None:
         self._context = context
 
-    @post("/jobs/{name}/pause", "Skip a job's scheduled runs for a while", PausedJson, 400, 404, body=PauseJson)
+    @post("/jobs/{name}/pause", "Skip a job's scheduled runs for a while", PausedJson, 400, 404, 409, body=PauseJson)
     async def _pause(self, request: web.Request) -> web.Response:
         _, job = self._context.find_job(request)
         pause, alias = self._parse_pause(request, job.name, await _read_body(request, _PAUSE_KEYS))
         done = await self._context.run_command(request, pause, alias)
-        return _respond_paused({"paused": describe_pause(pause)}, done)
+        return self._respond_paused(request, done, pause)
 
-    @post("/jobs/{name}/resume", "End the pause of a job, if it has one", PausedJson, 404, body=ReasonJson)
+    @post("/jobs/{name}/resume", "End the pause of a job, if it has one", PausedJson, 404, 409, body=ReasonJson)
     async def _resume(self, request: web.Request) -> web.Response:
         done = await self._context.run_command(request, Resume(request.match_info["name"]))
-        return _respond_paused({"paused": None}, done)
+        return self._respond_paused(request, done, None)
 
     @post("/pause", "Pause several jobs, or all", PausedJson, 400, 404, 409, body=PauseJobsJson)
     async def _pause_jobs(self, request: web.Request) -> web.Response:
         body = await _read_body(request, (*_SELECTION_KEYS, *_PAUSE_KEYS))
         (jobs, patterns), (pause, alias) = _parse_selection(body), self._parse_pause(request, "", body)
         command = PauseJobs(jobs, patterns, pause.until, pause.note, pause.since, pause.by, pause.channel)
-        done = await self._context.run_command(request, command, alias)
-        return _respond_paused({"paused": describe_pause(pause), "count": get_count(done)}, done)
+        done = await self._run_for_jobs(request, body, replace(command, protect=pause.protect), alias)
+        return self._respond_paused(request, done, pause, is_group=True)
 
     @post("/resume", "Resume several jobs, or all", PausedJson, 400, 404, 409, body=ResumeJobsJson)
     async def _resume_jobs(self, request: web.Request) -> web.Response:
-        command = ResumeJobs(*_parse_selection(await _read_body(request, _SELECTION_KEYS)))
-        done = await self._context.run_command(request, command)
-        return _respond_paused({"paused": None, "count": get_count(done)}, done)
+        body = await _read_body(request, _SELECTION_KEYS)
+        done = await self._run_for_jobs(request, body, ResumeJobs(*_parse_selection(body)), "")
+        return self._respond_paused(request, done, None, is_group=True)
+
+    async def _run_for_jobs(
+        self, request: web.Request, body: Mapping[str, Json], command: PauseJobs | ResumeJobs, alias: str
+    ) -> Done:
+        """Run the command with the ``dryRun`` and the ``tags`` of the body."""
+        command = replace(command, dry_run=_parse_flag(body, "dryRun"))
+        run = partial(self._context.run_command, request, alias=alias)
+        if not (tags := _parse_names(body, "tags")):
+            return await run(command)
+        names = find_tagged(self._context.host.snapshot(), tags, command.jobs + command.patterns)
+        return await run_in_parts(replace(command, jobs=tuple(names), patterns=()), run)
+
+    def _respond_paused(
+        self, request: web.Request, done: Done, pause: Pause | None, *, is_group: bool = False
+    ) -> web.Response:
+        """Answer a pause, or a resume if ``pause`` is None."""
+        snapshot = self._context.host.snapshot()
+        if pause is None:
+            by = join_names(self._context.identify_caller(request).name, "")
+            answer = PausedJson(paused=None, **describe_effects(snapshot, done, None, by))
+        else:
+            state = describe_pause(replace(pause, protected_until=pause.until) if pause.protect else pause)
+            answer = PausedJson(paused=state, **describe_effects(snapshot, done, pause.until, pause.by))
+        if is_group:
+            answer["count"] = get_count(done)
+        if done.confirmed is not None:
+            answer["confirmed"] = done.confirmed
+        if done.message is not None:
+            answer["message"] = done.message
+        return respond_json(answer)
 
     @get("/drain/status", "Tell whether this node is drained and idle", DrainedJson)
     async def _get_drain(self, request: web.Request) -> web.Response:
@@ -94,23 +129,17 @@ class ControlEndpoints:
         caller, alias = self._context.identify_caller(request), _parse_text(body, "by", MAX_NAME_LENGTH)
         by = join_names(caller.name, alias) if caller.authenticated else join_names(alias or caller.name, "")
         note = _parse_text(body, "note", MAX_NOTE_LENGTH) or _parse_text(body, "reason", None)
-        return Pause(job, until, note[:MAX_NOTE_LENGTH], since=now, by=by, channel="api"), alias
-
-
-def _respond_paused(answer: PausedJson, done: Done) -> web.Response:
-    if done.confirmed is not None:
-        answer["confirmed"] = done.confirmed
-    if done.message is not None:
-        answer["message"] = done.message
-    return respond_json(answer)
+        protect = _parse_flag(body, "protect")
+        return Pause(job, until, note[:MAX_NOTE_LENGTH], since=now, by=by, channel="api", protect=protect), alias
 
 
 def _parse_selection(body: Mapping[str, Json]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names and the patterns in a request body, or fail with 400."""
     jobs, patterns = _parse_names(body, "jobs"), _parse_names(body, "patterns")
-    if _parse_flag(body, "all") == bool(jobs or patterns):
-        fail(400, 'give either "jobs" and "patterns", or "all": true')
-    return (jobs, patterns) if jobs or patterns else ((), ("*",))
+    is_all = _parse_flag(body, "all")
+    if is_all == any((jobs, patterns, _parse_names(body, "tags"))):
+        fail(400, 'give either "jobs" and "patterns", or "all": true; "tags" go with the former, or alone')
+    return ((), ("*",)) if is_all else (jobs, patterns)
 
 
 def _parse_names(body: Mapping[str, Json], key: str) -> tuple[str, ...]:

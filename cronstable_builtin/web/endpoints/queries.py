@@ -38,6 +38,7 @@ from cronstable_builtin.web.documents.health import (
 )
 from cronstable_builtin.web.documents.jobs import describe_job
 from cronstable_builtin.web.documents.node_load import NodeLoad
+from cronstable_builtin.web.documents.pauses import list_paused_ancestors
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.resources import describe_resources
 from cronstable_builtin.web.documents.runs import describe_runs, encode_decisions
@@ -129,6 +130,8 @@ class QueryEndpoints:
         entry |= describe_health(make_judge(snapshot, node), job, snapshot.node_name)
         if hidden := admission.list_hidden_descendants(snapshot, job.name):
             entry["hidden_descendants"] = hidden
+        if pauses := list_paused_ancestors(snapshot, job.name):
+            entry["paused_ancestors"] = pauses
         cluster_runs.add_job_runs(entry, job, runs, coverage)
         admission.add_retries(entry, admission.find_retries(snapshot, node).get(job.name, ()))
         add_states(entry)

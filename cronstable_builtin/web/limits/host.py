@@ -82,7 +82,7 @@ class LimitedHost(Limited):
         checked = self._limit_command(command)
         if isinstance(checked, NoSuchJob | Refused):
             return checked
-        return self._limit_outcome(await self._whole.do(checked, by))
+        return self._limit_outcome(await self._whole.do(checked, replace(by, limited=True)))
 
     def _limit_command(self, command: Command) -> Command | NoSuchJob | Refused:
         match command:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from cronstable.api import FleetReport, HostSnapshot, Job, JobDifference, Metrics, Pause, RuleScope, StateStatus
+from cronstable.api import FleetReport, HostSnapshot, Job, JobDifference, Metrics, RuleScope, StateStatus
 from cronstable_builtin.web.limits.job_limit import HIDDEN_ERROR, JobLimit
 from cronstable_builtin.web.limits.services import LimitedActions, LimitedHistories, LimitedRuns
 
@@ -44,8 +44,8 @@ class SnapshotLimiter:
         fields["cluster_runs"] = whole.cluster_runs and LimitedRuns(whole.cluster_runs, limit)
         fields["histories"] = whole.histories and LimitedHistories(whole.histories, limit)
         fields["actions"] = whole.actions and LimitedActions(whole.actions, limit, self._jobs)
-        # The plan of a repair must know which descendants a pause holds back.
-        paused = {name: Pause(name, each.until) for name, each in whole.paused.items() if name in self._scopes}
+        # The plan of a repair must know which descendants a pause holds back, and `why` names an ancestor's pause.
+        paused = {name: each for name, each in whole.paused.items() if name in self._hidden}
         used = {name for job in self._jobs.values() for name in job.options.calendars} if whole.calendars else ()
         return HostSnapshot(
             **fields,

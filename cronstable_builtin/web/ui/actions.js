@@ -14,6 +14,8 @@ import {
   askRerun,
   askReruns,
   askRun,
+  askShorten,
+  nameSome,
 } from "./dialogs.js";
 import { h, renderButton, renderIcon, setText } from "./dom.js";
 import { capitalize, formatCount } from "./format.js";
@@ -21,6 +23,7 @@ import { canCancel } from "./health.js";
 import { Confirming, Repairing } from "./incidents/repairing.js";
 
 const MAX_NAME_BYTES = 6_000; // a request to pause jobs takes about 7 KiB of names
+const MAX_PAUSE_SECONDS = 2_592_000;
 const PROGRESS_AFTER_MS = 300;
 
 export class JobActions {
@@ -225,7 +228,9 @@ export class JobActions {
 
   async pause(...names) {
     if (this.#isRefused()) return;
-    const body = await askPause(describeJobs(names));
+    // No protected pause forbids the longest one.
+    const plans = this.#planPause(names, "pause", { durationSeconds: MAX_PAUSE_SECONDS });
+    const body = await askPause(describeJobs(names), plans.then(describeBlocked), this.#model.rights.mayProtect);
     if (body) await this.#changePause(names, "pause", body, ["Pausing", "Paused"]);
   }
 
@@ -233,16 +238,27 @@ export class JobActions {
     if (!this.#isRefused()) await this.#changePause(names, "resume", {}, ["Resuming", "Resumed"]);
   }
 
+  /** Return the answers of a dry run. A node before 2.8 refuses it, and the real request shows any other error. */
+  #planPause(names, verb, body) {
+    const send = (jobs) => this.#api.post(verb, { ...body, jobs, dryRun: true }).catch(() => ({}));
+    return Promise.all(splitNames(names).map(send));
+  }
+
   /** Pause or resume jobs, and say how far the command has reached. */
   async #changePause(selected, verb, body, [doing, done]) {
     const names = selected.filter((name) => !this.#model.jobs.get(name)?.removed);
     if (!names.length) return showToast(`${describeJobs(selected)}: not in this node's configuration`, "error");
+    const plans = await showProgress(`${doing} ${describeJobs(names)}…`, this.#planPause(names, verb, body));
+    const shortened = plans.flatMap((each) => each.shortens ?? []);
+    if (shortened.length && !(await askShorten(verb, shortened))) return;
+    const accepted = shortened.length ? plans.map((each) => each.warning) : [];
     const send = (jobs) => this.#model.act(jobs, verb, { ...body, jobs });
     let [count, answer, failure] = [0, {}, null];
     for (const part of splitNames(names)) {
       const { response, error } = await showProgress(`${doing} ${describeJobs(names)}…`, send(part));
       failure = error;
       if (error) break;
+      if (response.warning && !accepted.includes(response.warning)) showToast(capitalize(response.warning), "doubt");
       count += part.length;
       if (answer.confirmed !== false) answer = response;
     }
@@ -275,6 +291,14 @@ function splitNames(names) {
     size += length;
   }
   return parts;
+}
+
+/** Name the descendants that a pause stops, from the answers of its dry run. */
+function describeBlocked(plans) {
+  const names = [...new Set(plans.flatMap((each) => each.blocks ?? []))];
+  const hidden = plans.reduce((sum, each) => sum + (each.hidden_blocks ?? 0), 0);
+  const others = hidden && `${formatCount(hidden, "job")} that your token does not reach`;
+  return [nameSome(names), others].filter(Boolean).join(", and ");
 }
 
 function describeJobs(names) {

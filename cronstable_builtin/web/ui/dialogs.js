@@ -5,6 +5,7 @@ import { capitalize, formatCount, formatOccurrence, isInterrupted, renderTime } 
 import { listRunningNodes } from "./health.js";
 
 const MAX_LISTED_SERIES = 5;
+const MAX_NAMED_JOBS = 10;
 const MAX_PLAN_LINES = 200;
 
 /** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed.
@@ -350,29 +351,62 @@ const PAUSE_LENGTHS = [
   ["1 week", 604800],
 ];
 
-/** Ask for the length and note of a pause. Resolves to the request body, or to null. */
-export function askPause(name) {
+/** Ask for the length and note of a pause. Resolves to the request body, or to null.
+ *
+ * `blocked` is the promise of a text that names the jobs that stop too. */
+export function askPause(name, blocked, mayProtect) {
   const length = h(
     "select",
     { autofocus: true, id: "pause-length" },
     PAUSE_LENGTHS.map(([text, seconds]) => h("option", { value: seconds }, text)),
   );
   const note = h("input", { id: "pause-note", maxlength: 500, placeholder: "optional reason", autocomplete: "off" });
+  const protect = h("input", { type: "checkbox", id: "pause-protect" });
+  const protectText = "Protect it, so that a limited token cannot shorten or resume it";
+  const children = h("div", { role: "status" });
+  blocked.then((text) => text && children.append(h("p", { class: "note" }, `This also stops ${text}.`)));
   return showDialog({
     title: `Pause ${name}`,
     body: [
       renderHint("Scheduled runs are skipped during the pause. You can still start the job manually."),
+      children,
       h("label", { for: "pause-length" }, "For"),
       length,
       h("label", { for: "pause-note" }, "Note"),
       note,
+      mayProtect ? h("label", { class: "check" }, protect, protectText) : null,
     ],
     yes: "Pause",
     answer: () => ({
       durationSeconds: Number(length.value),
       ...(note.value.trim() ? { note: note.value.trim() } : {}),
+      ...(protect.checked && { protect: true }),
     }),
   });
+}
+
+/** Ask whether to end the `pauses` early. They are the `shortens` of a dry run, and `verb` is "pause" or "resume". */
+export function askShorten(verb, pauses) {
+  const describe = ({ jobs, by, until, note, protected_until: isProtected }) => [
+    h("b", {}, nameSome(jobs)),
+    `: paused${by && ` by ${by}`} until `,
+    until ? renderTime(until) : "further notice",
+    `${note && ` (${note})`}${isProtected ? ", protected" : ""}`,
+  ];
+  const [action, yes] = verb === "pause" ? ["Shorten", "Shorten"] : ["End", "Resume anyway"];
+  return showDialog({
+    title: `${action} ${pauses.length === 1 ? "this pause" : "these pauses"}?`,
+    body: pauses.map((each) => h("p", {}, describe(each))),
+    yes,
+    danger: true,
+    cautious: true,
+  });
+}
+
+/** Return the first few `names`, and the number of the others. */
+export function nameSome(names) {
+  const rest = names.length - MAX_NAMED_JOBS;
+  return names.slice(0, MAX_NAMED_JOBS).join(", ") + (rest > 0 ? ` and ${rest} more` : "");
 }
 
 // A key, its effect, and the right that it needs.

@@ -7,6 +7,7 @@ export class Rights {
     this.caller = caller;
     /** Whether it may rerun, dismiss, cancel and pause jobs, and force a start. */
     this.mayControl = has("control");
+    this.mayProtect = this.mayControl && !caller.jobs;
     this.mayStart = this.mayControl || has("start");
     /** It is true while the caller is unknown, so that a failing GET /whoami does not hide the jobs. */
     this.mayView = caller === null || this.mayControl || has("view");

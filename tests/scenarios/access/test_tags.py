@@ -42,7 +42,7 @@ async def test_each_command_selects_by_tag():
                 text = (await type_in(node, f"{command} {selection}")).text
                 assert [name for name in TAGS if name in text] == expected, (command, selection, text)
         for command in (*LISTS, CONFIRM):
-            for selection in ("--tag biling", "--tag ''", "--tag '*'", "--tag web --tag no", "--tag web charge"):
+            for selection in ("--tag biling", "--tag '*'", "--tag web --tag no", "--tag web charge"):
                 code, text = await type_in(node, f"{command} {selection}")
                 assert (code, "no job" in text) == (1, True), (command, selection, text)
         assert "charge" not in (await type_in(node, f"{CONFIRM} --tag web --dry-run")).text

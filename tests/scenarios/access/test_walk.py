@@ -19,14 +19,14 @@ MARK = "zebra"
 TOKENS = {"admin": CONTROL, "team": {**CONTROL, "jobs": ["web-*"]}}
 RETRY = {"retry": {"maximumRetries": 3, "initialDelay": 3000, "maximumDelay": 3000, "backoffMultiplier": 1}}
 HIDDEN = [
-    job("zebra-running"),
-    job("zebra-failed", onMissed="run-all", command="same"),
+    job("zebra-running", tags=["shared", "zebra-tag"], description="zebra's text"),
+    job("zebra-failed", onMissed="run-all", tags=["shared"], command="same"),
     job("zebra-retrying", onFailure=RETRY, command="same"),
-    job("zebra-paused", onMissed="run-all"),
+    job("zebra-paused", onMissed="run-all", tags=["shared"]),
     job("zebra-done", "*/5 * * * *"),
 ]
 REMOVED = job("zebra-removed")
-OWN = [job("web-running"), job("web-failed", "0 */2 * * *")]
+OWN = [job("web-running"), job("web-failed", "0 */2 * * *", tags=["shared"])]
 
 LOGS = {f"/jobs/{{name}}/{end}" for end in ("logs", "logs/page", "logs/search", "logs/text", "output")}
 OF_ONE_JOB = {
@@ -67,7 +67,7 @@ async def prepare(site):
     site.script = script
     nodes = await site.start_all()
     await site.wait_until(-5)
-    await nodes[0].do(Pause("zebra-paused", DUE + 3000, "zebra's note"))
+    await nodes[0].do(Pause("zebra-paused", DUE + 9000, "zebra's note", protect=True))
     await site.wait_until(5)
     await nodes[1].do(StartRun("zebra-running"))
     for jobs in ([*OWN, *HIDDEN], [*OWN, *HIDDEN, job("zebra-invalid", "61 * * * *")]):
@@ -106,6 +106,25 @@ async def test_a_limited_token_reaches_no_other_job_on_any_route(kind):
         for node in nodes:
             await walk_gets(site, node, [path for path in paths if "get" in paths[path] and path != "/events"])
             await walk_posts(site, node, [path for path in paths if "post" in paths[path]])
+            await walk_tags(site, node, paths)
+
+
+async def walk_tags(site, node, paths):
+    """A tag that two teams share selects only the token's jobs. Another team's tag looks like an unknown one."""
+
+    async def ask(token, path, tag):
+        if path in BODIES:
+            return await site.ask(node, token, path, {"tags": [tag], "dryRun": True})
+        return await read(site, node, token, f"{path}?tag={tag}")
+
+    parameters = {path: paths[path].get("get", {}).get("parameters", ()) for path in paths}
+    gets = [path for path in paths if any(each.get("name") == "tag" for each in parameters[path])]
+    assert len(gets) == 6
+    for path in (*gets, "/pause", "/resume"):
+        assert MARK in (await ask("admin", path, "shared")).text, path
+        own, other, unknown = [await ask("team", path, tag) for tag in ("shared", "zebra-tag", "web-x-tag")]
+        assert (own.status, MARK in own.text) == (200, False), path
+        assert (other.status, other.text.replace(MARK, "web-x")) == (404, unknown.text), path
 
 
 async def walk_gets(site, node, paths):

@@ -66,7 +66,7 @@ def _shrink_to_fit(changes: list[PauseChange], floor: float, now: float) -> Paus
     excess = sum(map(measure, changes)) - PAUSE_SET_BYTES
     kept: list[PauseChange] = []
     for index, change in enumerate(changes):
-        if excess > 0 and any(_replaces(later, change) for later in changes[index + 1 :]):
+        if excess > 0 and _is_replaced(change, kept, changes[index + 1 :]):
             excess -= measure(change)
         elif excess > 0 and not (change.is_in_force(now) or _ends_any(change, kept) or change is changes[-1]):
             # A node that missed this change may still offer the pause that it ended. The floor keeps that out.
@@ -78,6 +78,15 @@ def _shrink_to_fit(changes: list[PauseChange], floor: float, now: float) -> Paus
 
 def _ends_any(change: PauseChange, earlier: Sequence[PauseChange]) -> bool:
     return any(each.is_in_force(change.at) and may_overlap(each, change) for each in earlier)
+
+
+def _is_replaced(change: PauseChange, earlier: Sequence[PauseChange], later: Sequence[PauseChange]) -> bool:
+    """Return True if the jobs have the same pauses and the same protection without ``change``."""
+    lifted = (each for each in earlier if each.is_protected and change.shortens(each.pause))
+    if change.is_protected or any(may_overlap(each, change) for each in lifted):
+        # Any other change keeps the protection that it finds.
+        later = [each for each in later if each.is_protected or (each.pause is None and not each.limited)]
+    return any(_replaces(each, change) for each in later)
 
 
 def _replaces(later: PauseChange, change: PauseChange) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -11,6 +12,9 @@ from msgspec.structs import asdict, replace
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
+
+PROTECTED_MARK: Final = "-protected"
+"""Ends the id of a protected pause. A node before 2.8 would drop a field when it passes the change on."""
 
 
 class PauseInterval(Struct, frozen=True):
@@ -34,6 +38,7 @@ class PauseChange(
 
     Of two changes to one job, the one with the higher ``order`` wins. ``id`` is empty if only the job's stream has it.
     ``lines`` is empty, or has the line key of each name. That is an empty text unless the job is in a crontab.
+    ``limited``: the caller reaches only some jobs.
     """
 
     id: str
@@ -43,6 +48,17 @@ class PauseChange(
     names: tuple[str, ...] = ()
     patterns: tuple[str, ...] = ()
     lines: tuple[str, ...] = ()
+    limited: bool = False
+
+    @property
+    def is_protected(self) -> bool:
+        """True for a pause that a ``limited`` change cannot shorten."""
+        return self.id.endswith(PROTECTED_MARK)
+
+    def shortens(self, earlier: PauseInterval | None) -> bool:
+        """Return True if this change lets a job run before the end of its ``earlier`` pause."""
+        end = self.at if self.pause is None else self.pause.until
+        return earlier is not None and end < earlier.until
 
     def is_in_force(self, at: float) -> bool:
         """Return True for a pause that has not expired by the wall time ``at``."""
@@ -85,6 +101,8 @@ def encode_change(change: PauseChange) -> dict[str, Json]:
         record["order"] = change.order
     if change.lines:
         record["lineKey"] = change.lines[0]
+    if change.limited:
+        record["limited"] = True
     return record
 
 
@@ -99,7 +117,8 @@ def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[PauseChange, 
             key, order = decode_as(str, data.get("id")) or "", decode_as(float, data.get("order")) or at
             highest = max(highest, order)
             lines = (line,) if (line := decode_as(str, data.get("lineKey"))) else ()
-            changes.append(PauseChange(key, order if key else highest, at, pause, lines=lines))
+            limited = data.get("limited") is True
+            changes.append(PauseChange(key, order if key else highest, at, pause, lines=lines, limited=limited))
     return tuple(changes)
 
 

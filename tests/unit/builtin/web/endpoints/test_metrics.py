@@ -53,7 +53,8 @@ OPEN = {"Accept": "application/openmetrics-text; version=1.0.0, text/plain;q=0.5
 def fill(host: Any, make_job: Any) -> None:
     """Give the host data for every metric family."""
     host.add(
-        make_job("a", raw={"sla": {"lateAfterSeconds": 5, "maxRuntimeSeconds": None}}), make_job("off", enabled=False)
+        make_job("a", raw={"sla": {"lateAfterSeconds": 5, "maxRuntimeSeconds": None}, "tags": ["t"]}),
+        make_job("off", enabled=False),
     )
     used = Resources(cpu_user=1.0, cpu_system=0.5, max_rss=4096, taken=1)
     last = RunRecord(RunKey("r", "a", None), Outcome.SUCCESS, 0, NOON - 2, NOON, 2.0, resources=used)

@@ -1,7 +1,10 @@
 import random
 
+from msgspec.structs import replace
+
 from cronstable.engine.gate.rules.pause_set import KEPT_FOR, PAUSE_SET_BYTES, PauseSet, applies_to, measure, merge
-from cronstable.engine.gate.rules.pauses import PauseChange, PauseInterval
+from cronstable.engine.gate.rules.pauses import PROTECTED_MARK, PauseChange, PauseInterval
+from cronstable.engine.gate.rules.protection import apply_protection
 
 
 def make_change(order, job, until=None):
@@ -38,3 +41,18 @@ def test_an_old_resume_stays_as_long_as_the_pause_that_it_ended():
     pause_set = PauseSet((make_change(1, "job", 3 * KEPT_FOR), make_change(2, "job"), make_change(3, "other")))
     assert merge(pause_set, PauseSet(), 2 * KEPT_FOR).changes == pause_set.changes[:2]
     assert merge(pause_set, PauseSet(), 4 * KEPT_FOR) == PauseSet()
+
+
+def test_shrinking_neither_ends_a_protection_nor_brings_one_back():
+    rng, pause_set, everything = random.Random(1), PauseSet(), []
+    for now in range(1, 400):
+        if now % 40 == 1:
+            change = replace(make_change(now, "job", 5000), id=f"{now}{PROTECTED_MARK}")
+        elif now % 40 == 2:
+            change = make_change(now, "job", rng.choice([None, 4000, 6000]))
+        else:
+            change = replace(make_change(now, "job", 7000 + now), limited=True)
+        everything.append(change)
+        pause_set = merge(pause_set, PauseSet((change,)), now)
+        assert apply_protection(pause_set.changes).protected == apply_protection(everything).protected, now
+        assert sum(map(measure, pause_set.changes)) <= PAUSE_SET_BYTES

@@ -1,0 +1,134 @@
+"""A pause names the pause that it shortens and the children that it stops. A team cannot end a protected pause."""
+
+import math
+from unittest.mock import patch
+
+import pytest
+
+from cronstable.api import Actor, Pause, PauseJobs, Refused, Resume, ResumeJobs
+from cronstable_builtin.remote import control
+from tests.daemons import DUE, virtual
+from tests.scenarios.access.sites import CONTROL, SITES, StoreSite, job
+from tests.setups import SETUPS, GossipCluster, Guide, OneMachine
+from tests.terminal import type_in
+
+TOKENS = {"ops": CONTROL, "web": {**CONTROL, "jobs": ["web-*"]}}
+JOBS = job("web-sync", "0 8 * * *", tags=["web"]), job("zebra", "0 8 * * *", tags=["web"])
+FREEZE = {"all": True, "durationSeconds": 7200, "note": "migration"}
+SELECTIONS = [{"all": True}, {"patterns": ["web-*"]}, {"jobs": ["web-sync"]}, {"tags": ["web"]}]
+TEAM = Actor("web", "api", limited=True)
+IN_CI = (Guide, GossipCluster, OneMachine)
+
+
+@pytest.mark.parametrize("kind", SITES)
+@virtual
+async def test_another_node_at_once_names_the_pause_that_a_team_shortens(kind):
+    async with SITES[kind](*JOBS, tokens=TOKENS).running() as site:
+        one, other, *_ = await site.start_all()
+        await site.wait_until(-5)
+        requests = [(f"/{verb}", body) for verb in ("pause", "resume") for body in SELECTIONS]
+        for path, body in (*requests, ("/jobs/web-sync/pause", {}), ("/jobs/web-sync/resume", {})):
+            await site.ask(one, "ops", "/pause", FREEZE)
+            answer = await site.ask(other, "web", path, body)
+            assert [(each["jobs"], each["by"]) for each in answer.json["shortens"]] == [(["web-sync"], "ops")]
+            assert "(migration)" in answer.json["warning"]
+            assert "zebra" not in answer.text
+            await site.ask(one, "ops", "/pause", FREEZE | {"protect": True})
+            answer = await site.ask(other, "web", path, body)
+            assert (answer.status, "(migration)" in answer.text, "zebra" in answer.text) == (409, True, False)
+            await site.ask(other, "ops", "/resume", {"all": True})
+            assert not other.snapshot().paused
+        assert (await site.ask(one, "web", "/pause", FREEZE | {"protect": True})).status == 409
+
+
+@pytest.mark.parametrize(
+    "setup", [each if each in IN_CI else pytest.param(each, marks=pytest.mark.release) for each in SETUPS]
+)
+@virtual
+async def test_protection_outlasts_longer_pauses_and_a_restart(setup):
+    async with setup(*JOBS).running() as site:
+        await site.start_all()
+        node = await site.wait_for_leader()
+        await node.do(Pause("web-sync", DUE + 120, "migration", by="ops", protect=True))
+        for extra in range(20):
+            await node.host.do(Pause("web-sync", DUE + 9000 + extra), TEAM)
+        await site.restart(node)
+        node = site.nodes[-1]
+        for command in (Resume("web-sync"), ResumeJobs((), ("web-*",)), Pause("web-sync", DUE + 119)):
+            assert "by ops until 2027-01-15T08:02:00Z (migration)" in (await node.host.do(command, TEAM)).reason
+        await site.wait_until(121)
+        assert not isinstance(await node.host.do(Resume("web-sync"), TEAM), Refused)
+        assert ([each.job for each in site.starts], dict(node.snapshot().paused)) == (["zebra"], {})
+
+
+@virtual
+async def test_a_resume_on_a_node_that_has_missed_the_protected_pause_has_no_effect():
+    async with GossipCluster(*JOBS).running() as site:
+        await site.start_all()
+        leader = await site.wait_for_leader()
+        cut_off = next(each for each in site.nodes if each is not leader)
+        site.disconnect(cut_off)
+        await leader.do(PauseJobs((), ("*",), DUE + 7200, protect=True))
+        assert (await cut_off.host.do(Resume("web-sync"), TEAM)).confirmed is False
+        site.reconnect_all()
+        await site.wait_until(60)
+        assert all("web-sync" in each.snapshot().paused for each in site.nodes)
+        assert not site.starts
+
+
+@virtual
+async def test_only_a_terminal_asks_and_only_before_it_shortens():
+    async with StoreSite(*JOBS, tokens=TOKENS, election=None, state=None).running() as site:
+        node = await site.start()
+        for options, is_terminal, reply, until, words, is_changed in [
+            ("--for 3s", True, False, DUE + 7200, "shortens", False),
+            ("--for 3s", True, True, DUE + 7200, "shortens", True),
+            ("--for 3s -y", True, False, DUE + 7200, "shortens", True),
+            ("--for 3s", False, False, DUE + 7200, "shortens", True),
+            ("--for 3h", True, False, DUE + 7200, "takes the place of", True),
+            ("--for 30d", True, False, math.inf, "until further notice", False),
+        ]:
+            await node.do(Pause("web-sync", until, "\x1b[2Jmigration", by="ops"))
+            with patch.object(control, "can_ask", return_value=is_terminal), patch("click.confirm", return_value=reply):
+                code, text = await type_in(node, f"pause web-sync {options}")
+            assert (text.count(words), "\x1b" in text) == (1, False), text
+            assert (code == 0, node.snapshot().paused["web-sync"].until != until) == (is_changed, is_changed)
+
+
+@virtual
+async def test_a_pause_names_the_children_that_stop_and_their_why_names_the_pause():
+    children = [
+        job("web-child", None, after="web-sync"),
+        job("web-later", "1 8 * * *", after="web-child"),
+        job("web-cleanup", None, after=[{"job": "web-sync", "when": "always"}]),
+        job("zebra", None, after="web-child"),
+    ]
+    async with StoreSite(JOBS[0], *children, tokens=TOKENS).running() as site:
+        nodes = await site.start_all()
+        assert "after it: web-child, web-later, zebra\n" in (await type_in(nodes[0], "pause web-sync")).text
+        answer = await site.ask(nodes[0], "web", "/jobs/web-sync/pause", {"note": "deployment"})
+        assert (answer.json["blocks"], answer.json["hidden_blocks"]) == (["web-child", "web-later"], 1)
+        assert "zebra" not in answer.text
+        assert "the pause of web-sync by web until" in (await type_in(nodes[0], "why web-later")).text
+        await site.wait_until(20)
+        await nodes[0].do(Resume("web-sync"))
+        await site.wait_until(80)
+        assert [each.job for each in site.starts] == ["web-cleanup"]
+        for node in nodes:
+            for name in ("web-child", "web-later"):
+                assert "web-sync was paused by web (deployment)" in (await type_in(node, f"why {name}")).text
+
+
+@virtual
+async def test_a_tag_pauses_more_jobs_than_one_command_takes():
+    many = [job(f"web-{index:0>90}", "@yearly", tags=["many"]) for index in range(120)]
+    async with StoreSite(*JOBS, *many, tokens=TOKENS).running() as site:
+        node = await site.start()
+        for line in ("pause --tag none", "pause --tag ''", "pause --tag many zebra", "pause --tag many --all"):
+            assert ((await type_in(node, line)).code > 0, len(node.snapshot().paused)) == (True, 0)
+        await type_in(node, f"pause {many[-1]['name']} --for 2h --protect")
+        assert (await site.ask(node, "web", "/pause", {"tags": ["many"]})).status == 409
+        assert len(node.snapshot().paused) == 1
+        for verb, count in (("pause", 120), ("resume", 0)):
+            code, text = await type_in(node, f"{verb} --tag many --strict")
+            assert (code, "120 jobs" in text, len(node.snapshot().paused)) == (0, True, count), text
