@@ -4,12 +4,13 @@ import asyncio
 import json
 import logging
 from contextlib import asynccontextmanager
-from unittest.mock import AsyncMock, Mock, patch
+from unittest.mock import create_autospec, patch
 
 import anyio
 
 from cronstable_builtin.web import service
 from cronstable_builtin.web.server.connection import Connection
+from cronstable_builtin.web.server.listeners import Listeners
 from tests.daemons import DUE, Fleet
 from tests.gossip import Gossip
 
@@ -59,7 +60,7 @@ class Web:
     async def running(self):
         def listen(_settings, server, host, _tls):
             self._servers[host] = server
-            return Mock(open=AsyncMock(), rotate_tls=AsyncMock())
+            return create_autospec(Listeners, instance=True)
 
         with patch.object(service, "Listeners", listen):
             async with super().running():
