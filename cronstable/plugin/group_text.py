@@ -158,7 +158,10 @@ def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterato
         facts = {"reason": cause.reason, "error": cause.error}
         if cause.news not in (_News.DISMISSED, _News.RECOVERED):
             facts["since"] = _format_beginning(reports)
-        if cause.news is not _News.PASSED and cause.news is not _News.DISMISSED:
+        if cause.news is _News.OPEN:
+            latest = max(reports, key=lambda report: report.record.finished_at)
+            facts["last failure"] = format_time(latest.record.finished_at, latest.job.schedule.zone)
+        if cause.news not in (_News.PASSED, _News.DISMISSED):
             blocked = {name: None for report in reports for name in report.blocked}
             facts["blocks"] = format_names([*blocked], min(detail.names, NAMED_JOBS))
         yield from (f"  {label}: {text}" for label, text in facts.items() if text)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -57,6 +57,11 @@ class _Destination(Struct, frozen=True):
     def section(self) -> Json:
         section: Json = json.loads(self.settings)
         return section
+
+    def select(self, jobs: Iterable[Job]) -> set[str]:
+        """Return the names of those jobs whose alerts have this section."""
+        section = self.section
+        return {job.name for job in jobs if _find_section(job, self.reporter) == section}
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -109,6 +114,9 @@ class AlertGrouper:
     async def run(self, wait_for_alerts: Callable[[], Awaitable[None]]) -> None:
         """Send each group at its time, with the alerts that are just being prepared, until cancelled."""
         while True:
+            if any(window.has_only_good_news for window in self._windows.values()):
+                await self._clock.sleep(GATHER_TIME)  # One look at the incidents serves a burst of recoveries.
+                self._end_settled_waits()
             self._changed.clear()
             due_at = min((window.due_at for window in self._windows.values()), default=math.inf)
             if (left := due_at - self._clock.now().boot) > 0:
@@ -118,6 +126,14 @@ class AlertGrouper:
             for destination, window in self._windows.items():
                 if window.due_at <= self._clock.now().boot:
                     self._flush(destination, window)
+
+    def _end_settled_waits(self) -> None:
+        """Recoveries wait only while another can follow, so that the end of a repair is told at once."""
+        alerted = (each.job for each in self._incidents.known.values() if each.is_open and each.messages)
+        jobs = [self._current.jobs[name] for name in alerted if name in self._current.jobs]
+        for destination, window in self._windows.items():
+            if window.has_only_good_news and not destination.select(jobs):
+                window.hurry(self._clock.now().boot)
 
     def hurry(self) -> None:
         """Send all groups soon, because a crash would lose some of their alerts."""
@@ -169,8 +185,8 @@ class AlertGrouper:
         reports = [self._follow_rename(report) for alert in alerts for report in alert.reports]
         message = reports[0]
         if len(reports) > 1:
-            jobs, section = self._current.jobs, destination.section
-            own = {name for name, job in jobs.items() if _find_section(job, destination.reporter) == section}
+            jobs = self._current.jobs
+            own = destination.select(jobs.values())
             earlier = self._list_recent_failures(own, destination.interval)
             advised = [self._reports.add_advice(_drop_unmasked(report)) for report in reports]
             message = make_group(advised, earlier, own=own, configured=jobs)

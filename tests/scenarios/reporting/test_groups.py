@@ -159,7 +159,7 @@ async def test_a_group_of_one_is_the_ordinary_message_and_a_recovery_delays_no_f
             (0, "Cron job 'x' has failed"),
             (60, "Cron job 'y' has failed"),
             (180, "Cron job 'z' has failed"),
-            (230, "Cron job 'x' has recovered"),
+            (232, "Cron job 'x' has recovered"),
         ]
 
 
@@ -174,6 +174,19 @@ async def test_a_failure_is_told_although_the_job_has_recovered_within_the_inter
         assert (group["subject"], group["success"]) == ("1 cron job failed and has recovered: y", True)
         assert ERROR in group["message"]
         assert "repair" not in group["message"]
+
+
+@virtual
+async def test_the_recoveries_go_out_when_the_last_job_of_the_destination_is_repaired():
+    async with make_site(OneMachine, *trio(), job("other", report=chat("data"))) as site:
+        [node] = await site.start_all()
+        await site.wait_until(INTERVAL + 1)
+        site.failing.clear()
+        for name in "xyz":
+            assert list_told(site) == ["x", "y z"]
+            await type_in(node, f"rerun {name}")
+            await anyio.sleep(5)
+        assert site.read[-1]["subject"] == "3 cron jobs have recovered: x, y, z"
 
 
 @pytest.mark.parametrize("setup", [Fleet, OneMachine])

@@ -62,6 +62,11 @@ class Window(Struct):
     due_at: float = math.inf
     quiet_at: float = -math.inf
 
+    @property
+    def has_only_good_news(self) -> bool:
+        """True if alerts wait, and each ends an incident whose failure has gone out."""
+        return bool(self.waiting) and all(alert.reports[0].event == "onSuccess" for alert in self.waiting.values())
+
     def is_quiet(self, now: float) -> bool:
         """Return True if no failure has gone out for an interval."""
         is_about_to_send = self.due_at <= now
