@@ -161,7 +161,7 @@ class ClosesIncidents(HasReceivers, Protocol):
 
 
 @runtime_checkable
-class HasPagers(ClosesIncidents, Protocol):
+class HasPagers(Protocol):
     """A ``ClosesIncidents`` that can tell its paging services from its other receivers. Only the others get groups."""
 
     async def is_pager(self, receiver: str) -> bool:
