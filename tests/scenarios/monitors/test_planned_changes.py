@@ -70,13 +70,20 @@ async def test_with_the_gossip_guides_files_only_a_dead_node_sends_a_message(pac
         assert await site.take(45) == ["node b is back"]
 
 
-@pytest.mark.parametrize("members", ["bcd", *(pytest.param(each, marks=pytest.mark.release) for each in ("ab", "abd"))])
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("abc", "bcd"),
+        *(pytest.param(*each, marks=pytest.mark.release) for each in [("abc", "ab"), ("abc", "abd"), ("abcde", "cde")]),
+    ],
+)
 @virtual
-async def test_a_removed_member_is_not_called_silent_without_min_duration(members):
+async def test_a_removed_member_is_not_called_silent_without_min_duration(before, after):
     async with Site(NIGHTLY, notify={**REPORT, "events": ["node_silence", "node_recovery"]}).running() as site:
+        site.members = site.machines = before
         await site.start_all()
         await anyio.sleep(30)
-        await site.change_members(members, 45)
+        await site.change_members(after, 45)
         assert await site.take(100) == []
 
 
