@@ -6,6 +6,7 @@ import anyio
 import pytest
 
 from cronstable.api import StartRun
+from cronstable.engine.state.rules.records import decode
 from cronstable_builtin.web.documents.encoding import format_time
 from tests.audits import ask
 from tests.daemons import DUE, virtual
@@ -100,15 +101,11 @@ async def test_a_new_daemon_finds_the_last_runs_behind_late_rows():
 
 
 @virtual
-async def test_the_unmarked_late_rows_of_an_older_node_hide_no_scheduled_run(monkeypatch):
-    monkeypatch.setattr("cronstable.engine.state.queue_writer.mark_if_late", lambda stream, raw, now: raw)
+async def test_the_unmarked_late_rows_of_an_older_node_hide_no_scheduled_run():
     async with Guide(JOBS[0] | {"schedule": "* * * * * * *"}).running() as site:
-        nodes = [*await site.start_all()]
-        await anyio.sleep(5)
-        nodes[0].state_down = True
-        await anyio.sleep(45)
-        nodes[0].state_down = False
-        await anyio.sleep(35)
-        query = {"to": int(site.clock.now().wall) - 2}
-        pages = await follow_next(random.Random(0), nodes, query)
-        assert pages == (await ask(nodes[1], "/runs", {**query, "limit": 100_000}))["runs"]
+        late, healthy, _ = await site.start_all()
+        await site.wait_until(50.5)
+        stream = site.get_contents().streams["runs/each"]
+        rows = sorted(stream.values(), key=lambda raw: decode(raw)["node"] == late.name)
+        stream.update(zip(list(stream), rows, strict=True))
+        assert len((await ask(healthy, "/runs", {"since": 30}))["runs"]) == 3 * 30
