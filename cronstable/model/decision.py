@@ -184,6 +184,8 @@ NEW_CLUSTER: Final = "the cluster was new"
 """The detail with which 2.6 and 2.7 recorded a cluster's first seconds. Such a skip causes no alert."""
 ROLLED_BACK: Final = "the store went back in time, as after a restore"
 """The detail of an unknown fate after a rollback."""
+IN_CHANGE: Final = "no node could start it during a rolling edit or restart"
+"""The detail of a miss that an orderly change of a gossip cluster has caused."""
 _SAID_BY_DETAIL: Final = frozenset(
     {Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.PAUSED, Reason.FATE_UNKNOWN, STUCK}
 )
@@ -194,7 +196,7 @@ def because(reason: str, detail: str | None = None) -> str:
 
     ``detail`` is the explanation of an admission rule or a pause. It replaces a clause that says less.
     """
-    if detail and reason in _SAID_BY_DETAIL:
+    if detail and (reason in _SAID_BY_DETAIL or detail == IN_CHANGE):
         return detail
     clause = REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
     return f"{clause}: {detail}" if detail else clause

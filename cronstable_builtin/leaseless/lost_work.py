@@ -15,7 +15,7 @@ from attrs import define
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.downtime import Downtime, LostTimes
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.occurrences.ranges import subtract
 from cronstable.engine.recovery.interruptions import Interruptions
@@ -25,7 +25,7 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import ClusterView, PeerStatus
-from cronstable.model.decision import Verdict
+from cronstable.model.decision import IN_CHANGE, Verdict
 from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
 from cronstable.model.policies import ClusterPolicy
@@ -41,7 +41,7 @@ from cronstable_builtin.leaseless.former_owners import FormerOwners
 from cronstable_builtin.leaseless.open_work import OpenWorkList
 from cronstable_builtin.leaseless.other_owners import OtherOwners
 from cronstable_builtin.leaseless.peer_runs import PeerRuns
-from cronstable_builtin.leaseless.rules.fates import Losses, find_losses
+from cronstable_builtin.leaseless.rules.fates import Losses, find_losses, intersect
 from cronstable_builtin.leaseless.rules.messages import AskFates, Fates, OpenWork, OrphanedRun
 
 CHECK_INTERVAL: Final[Seconds] = 5.0
@@ -125,7 +125,7 @@ class LostWork:
         if (exchange := self._notices.exchange) is not None:
             with anyio.move_on_after(LAST_TIMEOUT):
                 for question in _split(await self._list_work(0.0, 0.0)):
-                    await self._ask(exchange, question)
+                    await self._ask(exchange, AskFates(question.work, self._open.find_ended_absences()))
 
     async def _check(self) -> None:
         if not self._cluster.has_peers:
@@ -197,7 +197,7 @@ class LostWork:
             own = self._open.tell(AskFates((work,)), is_own=True)
             members = [own.node, *(peer.node_name for peer in view.peers if peer.status is not PeerStatus.SELF)]
             if (losses := find_losses(self._open.narrow(work), (own, *answers), members)) is not None:
-                self._report_missed(job, losses)
+                self._report_missed(job, losses, IN_CHANGE if work.circumstances.is_in_change else None)
                 for orphan in losses.orphans:
                     self._report_orphan(job, orphan)
 
@@ -209,9 +209,16 @@ class LostWork:
             self._open.close(work.job, list_known(rows, (run.key for run in runs.listed.get(work.job, ()))))
             read.append(work)
 
-    def _report_missed(self, job: Job, losses: Losses) -> None:
+    def _report_missed(self, job: Job, losses: Losses, detail: str | None) -> None:
         times = (*losses.unstarted, *losses.unknown)
-        if times and self._downtime.decide_lost(job, losses.unstarted, losses.unknown):
+        lost = LostTimes(
+            unstarted=subtract(losses.unstarted, losses.early),
+            # After a change of the schedule, the majority may have done the same work at the old time.
+            only_missed=intersect(losses.unstarted, losses.early),
+            unknown=subtract(losses.unknown, losses.early),
+            detail=detail,
+        )
+        if times and self._downtime.decide_lost(job, lost):
             self._open.close(job.name, subtract(times, self._open.list_held(job.name)))
 
     def _report_orphan(self, job: Job, orphan: OrphanedRun) -> None:

@@ -17,7 +17,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
-from cronstable.engine.scope import JobScopes
+from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import ClusterView
@@ -31,9 +31,18 @@ from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.self_description import SETTLING_TIME, SelfDescription
 from cronstable_builtin.leaseless.rollout import Rollout
+from cronstable_builtin.leaseless.rules.circumstances import is_made_up_soon, merge_circumstances
 from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
 from cronstable_builtin.leaseless.rules.fates import add_times, intersect, is_over, keep_single_times
-from cronstable_builtin.leaseless.rules.messages import LEFT, AskFates, Fates, JobFates, OpenWork, OrphanedRun
+from cronstable_builtin.leaseless.rules.messages import (
+    LEFT,
+    AskFates,
+    Circumstances,
+    Fates,
+    JobFates,
+    OpenWork,
+    OrphanedRun,
+)
 
 REMOVED_JOBS_KEPT: Final = 86_400
 """For so many seconds a node remembers which occurrences of a removed job have run."""
@@ -68,6 +77,7 @@ class OpenWorkList(RunObserver):
     def __attrs_post_init__(self) -> None:
         self._jobs = self._gate.jobs
         self._open: dict[str, list[TimeRange]] = {}
+        self._circumstances: dict[str, Circumstances] = {}  # of the open times
         self._known: dict[str, list[TimeRange]] = {}  # the times that have a run or a row, here or elsewhere
         self._deferred: dict[str, dict[EpochSeconds, float]] = {}  # each until a boot time
         self._agreed_at: list[EpochSeconds] = []  # for each job set, when this node first saw a quorum with it
@@ -82,7 +92,7 @@ class OpenWorkList(RunObserver):
         for name, times in tuple(self._open.items()):
             job, old = self._find_job(name), before.get(name)
             if old is not None and name not in self._jobs:
-                removed.append(OpenWork(name, identify_schedule(old), tuple(times), ()))
+                removed.append(OpenWork(name, identify_schedule(old), tuple(times), (), self._get_circumstances(name)))
             is_same = job is not None and old is not None and job.schedule.is_written_like(old.schedule)
             self._set_open(name, times if is_same else keep_single_times(times))
         oldest = self._clock.now().wall - REMOVED_JOBS_KEPT
@@ -127,10 +137,39 @@ class OpenWorkList(RunObserver):
         if decision.verdict is Verdict.DEFER:
             self._deferred.setdefault(name, {})[at] = self._clock.now().boot + LONGEST_DEFERRAL
         self.find_quorum()
+        due = TimeRange(int(decision.evidence.get("first") or at) - 1, at)
         other = decision.evidence.get("leader") or decision.evidence.get("owner")
-        if not isinstance(other, str) or other == self._replica.node or self._shares_runs(other):
-            times = clip([TimeRange(int(decision.evidence.get("first") or at) - 1, at)], self._counts_after(name))
-            self._set_open(name, add_times(self._open.get(name, ()), times))
+        if not isinstance(other, str) or other == self._replica.node:
+            self._leave(name, due, ())
+        elif self._shares_runs(other):
+            self._leave(name, due, (other,))
+
+    def _leave(self, name: str, due: TimeRange, owners: tuple[str, ...]) -> None:
+        """Open the times that this node leaves to the election, if they count."""
+        circumstances = Circumstances(self._is_in_change(), owners=owners)
+        if times := clip([due], self._counts_after(name)):
+            self._add_open(name, times, circumstances)
+        elif self._counts_early(name, due.until):
+            self._add_open(name, [due], replace(circumstances, early=(due,)))
+
+    def _is_in_change(self) -> bool:
+        """Return True if the nodes have different files, or a member has stopped in order."""
+        view = self._own.get_view()
+        if view is None:
+            return False
+        if self._cluster.has_other_job_set or view.conflicting_sizes or view.conflicting_policies:
+            return True
+        stopped = filter(self._departures.is_stopped, self._departures.absences)
+        return not all(map(self._replica.has_left, stopped))
+
+    def _counts_early(self, name: str, at: EpochSeconds) -> bool:
+        """Return True if a time can be missed although the job's edit has not reached a quorum yet."""
+        job = self._find_job(name)
+        if job is None or not self._cluster.has_other_job_set or is_made_up_soon(job, at):
+            return False
+        # A node before 2.8 would catch up on that time.
+        updates = filter(None, map(self._replica.get_last_update, self._replica.members))
+        return all(each.sender.lifetime and each.sender.lifetime.idle_after for each in updates)
 
     def _shares_runs(self, node: str) -> bool:
         """Return True if ``node`` sends updates.
@@ -144,6 +183,10 @@ class OpenWorkList(RunObserver):
         """Return True if a daemon that sends no messages has appeared on a node since its last orderly stop."""
         absence = self._departures.absences.get(node)
         return absence is not None and self._rollout.unannounced.get(node, 0) >= absence.after
+
+    def on_admitted(self, job: Job, key: RunKey) -> None:
+        if key.nominal_time is not None and not is_every_node(job):
+            self._description.note_start(key.nominal_time)
 
     def on_recorded(self, record: RunRecord) -> None:
         if self._cluster.has_peers:
@@ -161,6 +204,7 @@ class OpenWorkList(RunObserver):
             self._departures.orphans.clear()
         if not self._cluster.has_peers:
             self._open.clear()
+            self._circumstances.clear()
         # A peer that lacks a rename knows the open times only under the former name.
         names = (name for job in self._open for name in self._current.names.list_all(job))
         return [*dict.fromkeys((*names, *self._departures.orphans))]
@@ -173,6 +217,14 @@ class OpenWorkList(RunObserver):
             self._known[name] = add_times(self._known.get(name, ()), times, job.schedule if job else None)
             self._set_open(name, self._open.get(name, ()))
 
+    def _get_circumstances(self, name: str) -> Circumstances:
+        return self._circumstances.get(name, Circumstances())
+
+    def _add_open(self, name: str, times: Sequence[TimeRange], circumstances: Circumstances) -> None:
+        before = self._open.get(name, ())
+        self._circumstances[name] = merge_circumstances(self._get_circumstances(name), before, circumstances, times)
+        self._set_open(name, add_times(before, times))
+
     def _set_open(self, name: str, times: Sequence[TimeRange]) -> None:
         job = self._find_job(name) if times else None
         left = subtract(times, self._known.get(name, ()))
@@ -180,6 +232,7 @@ class OpenWorkList(RunObserver):
             self._open[name] = left
         else:
             self._open.pop(name, None)
+            self._circumstances.pop(name, None)
 
     def update(self, name: str) -> None:
         """Close the job's work for which the replica has a run or a row, and the times that do not count as missed."""
@@ -219,7 +272,8 @@ class OpenWorkList(RunObserver):
         times = subtract(intersect(self._open.get(job.name, ()), [TimeRange(0, until)]), self.list_held(job.name))
         found = self._departures.orphans.get(name, {}).items()
         orphans = (each for each, at in found if at <= found_by or each.instance.endswith(LEFT))
-        work = OpenWork(name, identify_schedule(job), tuple(times), tuple(islice(orphans, ORPHANS_PER_QUESTION)))
+        listed = tuple(islice(orphans, ORPHANS_PER_QUESTION))
+        work = OpenWork(name, identify_schedule(job), tuple(times), listed, self._get_circumstances(job.name))
         return work if work.times or work.orphans else None
 
     def narrow(self, work: OpenWork) -> OpenWork:
@@ -241,6 +295,7 @@ class OpenWorkList(RunObserver):
         """Answer another node, and keep its work open here too."""
         if any(work.orphans for work in question.work):
             await self._feed.refresh()
+        self._departures.absences = question.absences | self._departures.absences
         for work in question.work:
             self._add(work)
         return self.tell(question, is_own=False)
@@ -248,7 +303,7 @@ class OpenWorkList(RunObserver):
     def _add(self, work: OpenWork) -> None:
         if (job := self._gate.find_job(work.job)) is not None and self._cluster.has_peers:
             times = work.times if work.schedule == identify_schedule(job) else keep_single_times(work.times)
-            self._set_open(job.name, add_times(self._open.get(job.name, ()), times))
+            self._add_open(job.name, times, work.circumstances)
             for orphan in work.orphans:
                 self._departures.add(orphan, self._clock.now().boot)
             self.update(work.job)
@@ -268,11 +323,21 @@ class OpenWorkList(RunObserver):
             is_owner = job is not None and not is_own and self._find_job(job.name) and self._gate.may_start(job)
             over = tuple(each for each in work.orphans if job is not None and (each.key, each.has_failed) not in left)
             found = add_times((), intersect(work.times, self._list_known(work.job)))
-            jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner))
+            jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner), self._list_agreed(work))
         watched = TimeRange(self._due.since, self._due.through or 0)
+        return Fates(self._replica.node, watched, self._find_absences(), jobs, adopts=True)
+
+    def _find_absences(self) -> dict[str, TimeRange]:
         absent = self._departures.absences.items()
-        absences = {node: each for node, each in absent if not self._has_unannounced_daemon(node)}
-        return Fates(self._replica.node, watched, absences, jobs, adopts=True)
+        return {node: each for node, each in absent if not self._has_unannounced_daemon(node)}
+
+    def find_ended_absences(self) -> dict[str, TimeRange]:
+        """Return the absences of the nodes that have returned. No later event can shorten those."""
+        return {node: each for node, each in self._find_absences().items() if not self._departures.is_stopped(node)}
+
+    def _list_agreed(self, work: OpenWork) -> tuple[TimeRange, ...]:
+        agreed = subtract(self._open.get(work.job, ()), self._get_circumstances(work.job).early)
+        return tuple(intersect(work.circumstances.early, agreed))
 
     def _list_known(self, job: str) -> list[TimeRange]:
         """Return the job's times that have a run or a row, under any of its names."""

@@ -64,6 +64,15 @@ class _StoredProgress(Struct, frozen=True):
     forgot_until: EpochSeconds = 0  # a rollback may have removed the starts up to this time
 
 
+class LostTimes(Struct, frozen=True, kw_only=True):
+    """The occurrences of a job for which no peer has a run or a row."""
+
+    unstarted: Sequence[TimeRange]  # ``onMissed`` applies
+    only_missed: Sequence[TimeRange]  # not started either, but never caught up
+    unknown: Sequence[TimeRange]  # a lost node may have started them
+    detail: str | None  # why no node has started the first two kinds
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Downtime:
     """The loop that decides the gaps of the jobs that need no claim.
@@ -152,23 +161,22 @@ class Downtime:
         """Return True if the job has no gap that is still to be decided."""
         return self._down is not None and name not in self._down and name not in self._late
 
-    def decide_lost(self, job: Job, unstarted: Sequence[TimeRange], unknown: Sequence[TimeRange]) -> bool:
-        """Decide the occurrences that a lost peer has left. Return False, and do nothing, while other gaps come first.
-
-        The ``unstarted`` times are caught up or skipped. The ``unknown`` ones may have started, and are skipped.
-        """
+    def decide_lost(self, job: Job, lost: LostTimes) -> bool:
+        """Decide the times that the peers have left. Return False, and do nothing, while other gaps come first."""
         needs_checkpoint = has_checkpoint(job) and not self._checkpoints.is_held(job.name)
         if not self.is_decided(job.name) or (needs_checkpoint and self._scopes.is_cluster_wide(job)):
             return False
-        until = max((gap.until for gap in (*unstarted, *unknown)), default=0)
+        until = max((gap.until for gap in (*lost.unstarted, *lost.only_missed, *lost.unknown)), default=0)
         if not self._advisers.occurrences.release(job.name, until):
             return False
         if needs_checkpoint:
             # A local store's backlog is not continued, because another node may have taken it over.
             with self._checkpoints.adopt(job, NO_CHECKPOINT, self._due.get_loaded_at(job.name)):
                 pass
-        self._missed.catch_up_or_skip(job, unstarted, Reason.OUTSIDE_WINDOW, self._clock.now().wall)
-        self._missed.skip(job, unknown, Reason.FATE_UNKNOWN)
+        now = self._clock.now().wall
+        self._missed.catch_up_or_skip(job, lost.unstarted, Reason.OUTSIDE_WINDOW, now, detail=lost.detail)
+        self._missed.skip(job, lost.only_missed, Reason.OUTSIDE_WINDOW, lost.detail)
+        self._missed.skip(job, lost.unknown, Reason.FATE_UNKNOWN)
         return True
 
     def end_lost(self) -> None:

@@ -63,12 +63,19 @@ class MissedRuns(RunObserver):
         self._unnamed: dict[str, int] = {}  # missed occurrences without a warning, by job
 
     def catch_up_or_skip(
-        self, job: Job, gaps: Sequence[TimeRange], reason: Reason, now: float, window: Window | None = None
+        self,
+        job: Job,
+        gaps: Sequence[TimeRange],
+        reason: Reason,
+        now: float,
+        window: Window | None = None,
+        *,
+        detail: str | None = None,
     ) -> bool:
         """Decide occurrences that are known not to have started. Return False, and do nothing, if the backlog is full.
 
         Paused times are skipped. ``onMissed``, or else the catch-up ``window``, picks the times that run late. The
-        others are recorded as missed, with ``reason``.
+        others are recorded as missed, with ``reason`` and ``detail``.
         """
         is_overtaken = bool(gaps) and self._catch_up.is_overtaken(job, span(gaps).until, now)
         policy = MissedPolicy(OnMissed.SKIP if is_overtaken else job.options.on_missed, job.options.starting_deadline)
@@ -82,7 +89,7 @@ class MissedRuns(RunObserver):
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), policy.mode)
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
-        self._record(job, plan, reason, None)
+        self._record(job, plan, reason, detail)
         return True
 
     def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, detail: str | None = None) -> None:

@@ -156,6 +156,8 @@ def _is_before_first_start(history: Past, row: RunRecord) -> bool:
     first = row.key.scheduled_at
     if first is None or row.skip_reason != Reason.FATE_UNKNOWN or history.origin != "new":
         return False
+    if row.skip_detail is None and (history.added_at or history.former is not None):
+        return False  # The schedule has begun with an edit, in a cluster that was already running.
     is_early = (row.skipped_until or first) <= history.due_after + FIRST_MINUTE < math.inf
     return is_early and first <= history._index.first_result and not is_forgotten(row)
 

@@ -41,7 +41,7 @@ class SelfDescription:
         """When this daemon began to stop."""
         self.formed_at: EpochSeconds | None = None
         """When an election without a lease first had a quorum. The nodes pass it on, so it outlasts their restarts."""
-        self._started_at = int(self._clock.now().wall)
+        self._started_at = self._idle_after = int(self._clock.now().wall)
         self._waits: View = ({}, {}, {})
         self._waits_read_at = 0.0
 
@@ -53,11 +53,15 @@ class SelfDescription:
         """Note a time at which the cluster had a quorum."""
         self.formed_at = min(at, self.formed_at or at)
 
+    def note_start(self, at: EpochSeconds) -> None:
+        """Note that this daemon starts an elected job for a scheduled time."""
+        self._idle_after = max(self._idle_after, at)
+
     def describe_sender(self) -> Sender:
         """Return this daemon as the sender of a message."""
         current = self._current
         address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
-        lifetime = Lifetime(self._started_at, self.stopped_at, self.formed_at)
+        lifetime = Lifetime(self._started_at, self.stopped_at, self.formed_at, self._idle_after)
         drained, problem, place = self._own.is_drained, self._log_stores.problem, self._log_stores.place
         return Sender(current.node, self._instance, __version__, address, self.term, drained, lifetime, problem, place)
 

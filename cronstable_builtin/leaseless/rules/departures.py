@@ -19,7 +19,8 @@ class Departures:
 
     def __init__(self) -> None:
         self.absences: dict[str, TimeRange] = {}
-        """By node, the times after its last orderly stop and before its next start."""
+        """By node, the times around its last orderly stop that it has not started. They end at its next start."""
+        self._stopped_at: dict[str, EpochSeconds] = {}
         self.orphans: dict[str, dict[OrphanedRun, float]] = {}
         """By job, each with the boot time at which it was found."""
 
@@ -31,8 +32,14 @@ class Departures:
         if lifetime.stopped_at is None:
             if absence is not None:
                 self.absences[sender.name] = TimeRange(absence.after, min(absence.until, lifetime.started_at))
-        elif absence is None or absence.after < lifetime.stopped_at:
-            self.absences[sender.name] = TimeRange(lifetime.stopped_at, FOR_EVER)
+        elif self._stopped_at.get(sender.name, 0) < lifetime.stopped_at:
+            self._stopped_at[sender.name] = lifetime.stopped_at
+            idle_after = min(lifetime.idle_after or FOR_EVER, lifetime.stopped_at)
+            self.absences[sender.name] = TimeRange(idle_after, FOR_EVER)
+
+    def is_stopped(self, node: str) -> bool:
+        """Return True if a node has stopped in order, and has not returned."""
+        return node in self.absences and self.absences[node].until == FOR_EVER
 
     def note_update(self, update: Update) -> None:
         """Note the latest update of a daemon. Its runs and retries are no longer orphans."""

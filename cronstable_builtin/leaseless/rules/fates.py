@@ -70,11 +70,13 @@ class Losses(Struct, frozen=True):
     """The lost work of a job.
 
     Every node says that it has not started the ``unstarted`` times. A lost node may have started the ``unknown`` ones.
+    The ``early`` times, which are among those, were due before a quorum had the job.
     """
 
     unstarted: Sequence[TimeRange]
     unknown: Sequence[TimeRange]
     orphans: Sequence[OrphanedRun]
+    early: Sequence[TimeRange] = []
 
 
 def find_losses(work: OpenWork, answers: Sequence[Fates], members: Iterable[str | None]) -> Losses | None:
@@ -90,9 +92,10 @@ def find_losses(work: OpenWork, answers: Sequence[Fates], members: Iterable[str 
     times = subtract(work.times, (known for each in found for known in each.known))
     # A node whose clock or scheduler is behind may still start the later times.
     times = unstarted = intersect(times, [TimeRange(0, min(answer.watched.until for answer in answers))])
-    for member in members:
+    for member in (*members, *work.circumstances.owners):  # An owner may have left the cluster since.
         watched = [answer.watched for answer in answers if answer.node == member]
         absent = [answer.absences[member] for answer in answers if member in answer.absences]
         unstarted = intersect(unstarted, (*watched, *absent))
     orphans = {(each.key.run_id, each.has_failed): each for each in work.orphans if each not in over}
-    return Losses(unstarted, subtract(times, unstarted), [*orphans.values()])
+    early = subtract(intersect(times, work.circumstances.early), (agreed for each in found for agreed in each.agreed))
+    return Losses(unstarted, subtract(times, unstarted), [*orphans.values()], early)

@@ -29,6 +29,18 @@ class OrphanedRun(Struct, frozen=True):
     cancelled_by: str | None = None
 
 
+class Circumstances(Struct, frozen=True, omit_defaults=True):
+    """How the open occurrences of a job came due. Nodes before 2.8 neither send nor read this.
+
+    ``is_in_change``: the nodes had different files, or one had stopped in order.
+    ``early``: the times that were due before a quorum had the job. ``owners``: the nodes that were to start them.
+    """
+
+    is_in_change: bool = False
+    early: tuple[TimeRange, ...] = ()
+    owners: tuple[str, ...] = ()
+
+
 class OpenWork(Struct, frozen=True):
     """The occurrences and orphans of a job whose fate a node does not know. ``schedule`` identifies its schedule."""
 
@@ -36,12 +48,17 @@ class OpenWork(Struct, frozen=True):
     schedule: str
     times: tuple[TimeRange, ...]
     orphans: tuple[OrphanedRun, ...] = ()
+    circumstances: Circumstances = Circumstances()
 
 
 class AskFates(Struct, frozen=True, tag="fates"):
-    """A request for ``Fates``. The receiver also keeps the work open, in case it comes to own the job."""
+    """A request for ``Fates``. The receiver also keeps the work open, in case it comes to own the job.
+
+    A stopping node also passes on the ``absences`` that have ended, so that they outlast a rolling restart.
+    """
 
     work: tuple[OpenWork, ...]
+    absences: dict[str, TimeRange] = {}
 
 
 class JobFates(Struct, frozen=True, omit_defaults=True):
@@ -49,18 +66,20 @@ class JobFates(Struct, frozen=True, omit_defaults=True):
 
     The ``known`` times have a run or a row. The orphans in ``over`` need no report. ``is_held`` is True if the node may
     still start some of the work, or is about to learn more. The caller must then ask again.
+    ``agreed`` has the caller's early times that this node saw come due under a quorum's job set.
     """
 
     known: tuple[TimeRange, ...] = ()
     over: tuple[OrphanedRun, ...] = ()
     is_held: bool = False
+    agreed: tuple[TimeRange, ...] = ()
 
 
 class Fates(Struct, frozen=True):
     """The answer of ``node`` to ``AskFates``.
 
     Its scheduler has seen the times in ``watched``, and has started only the known ones among them. ``absences`` has,
-    by node, the times after its last orderly stop and before its next start.
+    by node, the times around its last orderly stop that it has not started.
     ``adopts`` is False for a node before 2.7, which records every orphan as interrupted.
     """
 

@@ -1,0 +1,35 @@
+"""What the nodes saw when a job's open occurrences came due. It decides how a miss is recorded."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from cronstable.engine.occurrences.ranges import TimeRange, subtract
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import Job
+from cronstable.model.policies import OnMissed
+from cronstable_builtin.leaseless.rules.fates import add_times
+from cronstable_builtin.leaseless.rules.messages import Circumstances
+
+SOON: Final = 3600
+
+
+def is_made_up_soon(job: Job, at: EpochSeconds) -> bool:
+    """Return True if the job's next run makes up for an occurrence within ``SOON`` seconds."""
+    if job.options.on_missed is OnMissed.RUN_ALL:
+        return False
+    following = job.schedule.next_after(at)
+    return following is not None and following - at <= SOON
+
+
+def merge_circumstances(
+    old: Circumstances, old_times: Sequence[TimeRange], new: Circumstances, new_times: Sequence[TimeRange]
+) -> Circumstances:
+    """Return the circumstances of both lists of times. A time stays early only if neither side counts it as agreed."""
+    agreed = [*subtract(old_times, old.early), *subtract(new_times, new.early)]
+    return Circumstances(
+        is_in_change=old.is_in_change or new.is_in_change,
+        early=tuple(subtract(add_times(old.early, new.early), agreed)),
+        owners=tuple(sorted({*old.owners, *new.owners})),
+    )
