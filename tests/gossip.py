@@ -142,6 +142,8 @@ class Gossip(Fleet):
     """Three nodes. ``up`` has the latest daemon of each. ``exchanged`` lists the host's messages between them."""
 
     node_class = GossipNode
+    members = NAMES
+    """The names in the list of peers."""
 
     def __init__(self, *jobs, seed=0, at=DUE - 30, interval=30, timeout=10, distribution="single-leader", **keys):
         super().__init__(*jobs, at=at, **keys)
@@ -156,7 +158,7 @@ class Gossip(Fleet):
         }
 
     def load(self, hostname):
-        peers = [{"host": f"{name}:8443"} for name in NAMES if name != hostname]
+        peers = [{"host": f"{name}:8443"} for name in self.members if name != hostname]
         self.sections["cluster"] = {**self.cluster, "nodeName": hostname, "peers": peers}
         return super().load(hostname)
 
@@ -165,7 +167,7 @@ class Gossip(Fleet):
         return node
 
     async def start_all(self):
-        return [await self.start(name) for name in NAMES]
+        return [await self.start(name) for name in self.members]
 
     def list_starts(self, job):
         """Return the node and the scheduled second of each start of ``job``."""

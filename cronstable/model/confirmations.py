@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing, is_repairable
+from cronstable.model.account import MEMBER_LEFT, NO_HISTORY, JobHistory, Series, Standing, is_repairable
 from cronstable.model.account.ancestors import judge_newest
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_facts import ClusterFacts
@@ -70,7 +70,7 @@ class ConfirmationPlanner:
         if not parts and (first, last) == (series.first, series.last):
             yield series
         for part in parts:
-            if part.cause == NO_HISTORY:  # The list outlasts the rows.
+            if part.cause in (NO_HISTORY, MEMBER_LEFT):  # The list outlasts the rows.
                 yield replace(series, first=part.first, last=part.last, count=part.count)
             elif part.standing in (Standing.NOT_DONE, Standing.UNKNOWN):
                 yield part

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from attrs import evolve
 
 from cronstable.daemon.components.components import Components
@@ -17,9 +19,11 @@ from cronstable_builtin.audit.own_history import LongRowReader, OwnHistory
 from cronstable_builtin.audit.pause_watch import PauseWatch
 from cronstable_builtin.audit.peer_repairs import PeerRepairs
 from cronstable_builtin.audit.rollbacks import Rollbacks
+from cronstable_builtin.audit.roster_keeper import RosterKeeper
 from cronstable_builtin.audit.rules.messages import AskHistory
 from cronstable_builtin.audit.stored_order import StoredOrder
 from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.audit.undone_copier import UndoneCopier
 from cronstable_builtin.audit.undone_watch import UndoneWatch
 from cronstable_builtin.audit.unrecorded import UnrecordedWatch
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
@@ -32,6 +36,7 @@ class AuditFeature:
         self._versions = core.job_versions
         self.undone_list = UndoneList(current=core.current, versions=self._versions, clock=core.clock)
         self._alert_sharer = AlertSharer(alerts=core.alerts, statuses=view.status_exchange, host=core.daemon_host)
+        self._build_roster(core, view)
         self._build_histories(core, view)
         self._build_unrecorded_watch(core, view)
         self._build_rollbacks(core, view)
@@ -41,6 +46,7 @@ class AuditFeature:
             undone=self.undone_list,
             histories=self.cluster_histories,
             peer_repairs=PeerRepairs(current=core.current, state=core.state_client, history=core.run_history),
+            copier=self._copier,
             alerts=core.alerts,
             threads=core.daemon_host.threads,
             clock=core.clock,
@@ -102,6 +108,21 @@ class AuditFeature:
             log=core.log,
         )
 
+    def _build_roster(self, core: Components, view: ClusterViewFeature) -> None:
+        self._roster = RosterKeeper(
+            state=core.state_client,
+            snapshots=core.job_set_snapshots,
+            replica=view.replica,
+            undone=self.undone_list,
+            exchange=core.daemon_host.find_exchange,
+            clock=core.clock,
+            log=core.log,
+        )
+        view.replica.observers.append(self._roster)
+        self._copier = UndoneCopier(
+            current=core.current, state=core.state_client, roster=self._roster, clock=core.clock
+        )
+
     def _build_histories(self, core: Components, view: ClusterViewFeature) -> None:
         self._stored_order = StoredOrder(state=core.state_client, clock=core.clock)
         own_history = OwnHistory(
@@ -111,6 +132,7 @@ class AuditFeature:
                 names=core.current.names, state=core.state_client, clock=core.clock, threads=core.daemon_host.threads
             ),
             order=self._stored_order,
+            copier=self._copier,
             versions=self._versions,
             due=core.due_queue,
             snapshots=core.job_set_snapshots,
@@ -120,7 +142,7 @@ class AuditFeature:
             replica=view.replica,
             clock=core.clock,
         )
-        view.request_handlers.serve(AskHistory, own_history.answer)
+        view.request_handlers.serve(AskHistory, partial(self._roster.answer, own_history.answer))
         self.cluster_histories = ClusterHistories(
             current=core.current,
             state=core.state_client,
@@ -131,6 +153,7 @@ class AuditFeature:
             catch_up=core.catch_up,
             own=view.own_work,
             own_history=own_history,
+            roster=self._roster,
             undone=self.undone_list,
             replica=view.replica,
             runs=view.shared_runs,
@@ -150,6 +173,7 @@ class AuditFeature:
             scheduling_loops=[
                 self._undone_watch.plan,
                 self._pause_watch.run,
+                self._roster.run,
                 self._unrecorded_watch.run,
             ],
         )

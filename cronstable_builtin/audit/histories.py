@@ -35,6 +35,7 @@ from cronstable.model.runs import RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange
 from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
 from cronstable_builtin.audit.pause_watch import find_pause_start
+from cronstable_builtin.audit.roster_keeper import RosterKeeper
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.rules.nodes import NodeShare, divide
 from cronstable_builtin.audit.rules.rechecks import SETTLING_TIME
@@ -90,6 +91,7 @@ class ClusterHistories:
     _catch_up: CatchUp
     _own: OwnWork
     _own_history: OwnHistory
+    _roster: RosterKeeper
     _undone: UndoneList
     _replica: Replica
     _runs: ClusterRuns
@@ -179,6 +181,7 @@ class ClusterHistories:
         """Return the histories of the jobs that are known, and add the ``links`` to their parents."""
         if not (jobs := [*filter(None, map(self._versions.find_job, names))]):
             return []
+        request = replace(request, roster=await self._roster.refresh())
         members = {each.name: each for each in self._runs.list_members()}
         reading = _Reading(request, self._runs.version, members, {job.name: {} for job in jobs})
         if not self._versions.is_read:
@@ -239,14 +242,18 @@ class ClusterHistories:
     ) -> None:
         exchange, view = self._exchange(), self._own.get_view()
         reached = () if exchange is None else exchange.list_peers()
+        listed: set[str] = set()  # the members that the peers have
 
         async def ask(node: str) -> None:
             try:
                 if exchange is None or node not in reached:
                     raise OSError("it is not in contact")
                 with anyio.fail_after(timeout):
-                    parts = await _fetch(exchange, node, request)
-                found = [await self._parse_part(job, node, part) for job, part in zip(jobs, parts, strict=True)]
+                    page = await _fetch(exchange, node, request)
+                if page.roster is not None:
+                    self._roster.learn(page.roster)
+                    listed.update(page.roster.seen)
+                found = [await self._parse_part(job, node, part) for job, part in zip(jobs, page.parts, strict=True)]
             except (OSError, ValueError) as error:
                 problem = f"{node} cannot be asked for its runs: {describe_error(error)}"
                 found = [ReachedRows(problem=problem)] * len(jobs)
@@ -257,8 +264,13 @@ class ClusterHistories:
         async with anyio.create_task_group() as tasks:
             for node in nodes:
                 tasks.start_soon(ask, node)
-        if view is not None and view.lease is None and view.cluster_size > len(nodes) + 1:
+        if view is None or view.lease is not None:
+            return
+        if view.cluster_size > len(nodes) + 1:
             reading.problems.append("a node cannot be asked for its runs: it has never been in contact")
+        else:
+            for node in sorted(listed - {self._replica.node, *nodes}):
+                reading.problems.append(f"{node} cannot be asked for its runs: only other nodes list it as a peer")
 
     async def _parse_part(self, job: Job, node: str, part: HistoryPart) -> ReachedRows:
         await anyio.lowlevel.checkpoint()  # The rows of many jobs at once would delay the start of runs.
@@ -330,6 +342,8 @@ class ClusterHistories:
             joined_at=joined_at,
             repairs_paused_after=self._versions.index.get_repairs_paused_after(job.name),
             paused_after=math.inf if self._pauses is None else find_pause_start(self._pauses, job.name, now),
+            lost_until=self._roster.lost_until if node is None else 0,
+            may_begin_unknown=not (self._roster.is_in_use or self._own_history.get_beginning(job)),
         )
 
     def _add_versions(self, history: JobHistory, share: NodeShare, reading: _Reading, links: list[_Link]) -> JobHistory:
@@ -391,7 +405,7 @@ class ClusterHistories:
         return min([settled, *active]) if has_backlog else settled
 
 
-async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> list[HistoryPart]:
+async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> HistoryPage:
     """Return a peer's answer for each job, from as many pages as it takes."""
     parts: list[HistoryPart] = []
     begun: tuple[dict[str, object], ...] = ()
@@ -401,7 +415,7 @@ async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> list
         parts += [replace(part, rows=(*begun, *part.rows)) for part in page.parts[:1]] + [*page.parts[1:]]
         begun = parts.pop().rows if page.more and parts else ()
         if len(parts) >= len(request.jobs):
-            return parts
+            return HistoryPage(tuple(parts), roster=page.roster)
     raise ValueError("its answer does not end")
 
 

@@ -33,6 +33,7 @@ from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
 from cronstable_builtin.audit.stored_order import StoredOrder
+from cronstable_builtin.audit.undone_copier import UndoneCopier
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
 from cronstable_builtin.cluster_view.runs.replica import Replica
@@ -82,6 +83,7 @@ class OwnHistory:
     _state: StateClient
     _rows: RowReader
     _order: StoredOrder
+    _copier: UndoneCopier
     _versions: JobVersions
     _due: DueQueue
     _snapshots: JobSetSnapshots
@@ -94,17 +96,19 @@ class OwnHistory:
     async def read(self, job: Job, since: EpochSeconds, limit: int) -> ReachedRows:
         """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones."""
         stored = await self._read_stored(job, since, limit) if self._state.configured else ()
+        copies = await self._copier.read_lost(job.name)
         rows = list(stored or ())
         # An older failure in memory may have outlived the row of its repair.
         first = rows[0].order if rows and self._state.shared else -math.inf
         for run in tuple(self._active.list_runs(job.name)):
             self._active.ends.flush(run.key.job)
         rows += [row for row in self._replica.table.list_newest(job.name) if row.order >= first]
+        rows += copies or ()
         if self._scopes.is_elected(job):
             await self._beginning.refresh()
             rows = self._drop_early_refusals(rows)
         due_after = self._find_start(job) if job.name in self._due else None
-        if stored is None:
+        if stored is None or copies is None:
             return ReachedRows(rows, math.inf, due_after, problem="the state store does not answer")
         stream = [row for row in stored if row.former_name is None]  # The store trims the rows of each name apart.
         if due_after is not None and self._state.shared and len(stored) < limit:

@@ -25,6 +25,7 @@ from cronstable_builtin.audit.peer_repairs import PeerRepairs
 from cronstable_builtin.audit.rules.blocked import has_recovered, update_blocked
 from cronstable_builtin.audit.rules.undone import find_reach, is_repair, is_trimmed, list_rowless, update_undone
 from cronstable_builtin.audit.undone import ByNode, UndoneList
+from cronstable_builtin.audit.undone_copier import UndoneCopier
 
 FIRST_PAUSE: Final[Seconds] = 5.0
 MAX_PAUSE: Final[Seconds] = 900.0
@@ -42,6 +43,7 @@ class UndoneWatch:
     _undone: UndoneList
     _histories: Histories
     _peer_repairs: PeerRepairs
+    _copier: UndoneCopier
     _alerts: Alerts
     _threads: Threads
     _clock: Clock
@@ -124,6 +126,7 @@ class UndoneWatch:
         self._alerts.review_undone(job, own, has_changed=has_changed)
         for history in histories:
             await self._peer_repairs.store(history)
+            await self._copier.store(history, found[history.node], reach)
 
     async def _read_histories(self, name: str, since: EpochSeconds) -> Sequence[JobHistory]:
         """Most children have succeeded last time. Their first read then needs only that row."""

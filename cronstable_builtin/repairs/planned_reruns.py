@@ -10,6 +10,7 @@ from msgspec import Struct
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import (
     DISMISSED,
+    MEMBER_LEFT,
     NO_HISTORY,
     JobHistory,
     Series,
@@ -85,6 +86,8 @@ def choose_status(job: Job, known: OccurrenceStatus, series: Series | None) -> O
         return known
     if series.cause == INTERRUPTED:
         return known if known is OccurrenceStatus.UNKNOWN else OccurrenceStatus.INTERRUPTED
+    if series.cause == MEMBER_LEFT:
+        return OccurrenceStatus.UNKNOWN  # This node's own skip says nothing about the node that has left.
     is_doubtful = series.row is not None and known is OccurrenceStatus.SKIPPED and not job.options.rerun_unfinished
     return OccurrenceStatus.UNKNOWN if is_doubtful else known
 

@@ -9,7 +9,7 @@ from typing import Final
 from attrs import define
 
 from cronstable.config.current import Current
-from cronstable.model.account import JobHistory, Series, Standing
+from cronstable.model.account import MEMBER_LEFT, JobHistory, Series, Standing
 from cronstable.model.admission import ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
@@ -70,7 +70,12 @@ class Standings:
         ]
 
     def _judge(self, history: JobHistory, at: EpochSeconds) -> Series | None:
-        return find_series(recall(history, self._undone.get(history.job.name).get(history.node, ())), at)
+        name = history.job.name
+        found = find_series(recall(history, self._undone.get(name).get(history.node, ())), at)
+        if found is None and at <= min(history.lost_until, history.due_after):
+            # Only a member that has left may know that the job existed then.
+            return Series(name, Standing.UNKNOWN, MEMBER_LEFT, at, at)
+        return found
 
     def _choose(self, histories: Sequence[JobHistory], since: EpochSeconds) -> JobHistory:
         def rank(history: JobHistory) -> tuple[float, bool]:

@@ -9,6 +9,7 @@ from cronstable.model.account.own_rows import FIRST_MINUTE
 from cronstable.model.account.series import (
     DISMISSED,
     DUE,
+    MEMBER_LEFT,
     NO_HISTORY,
     NO_RECORD,
     RULED_OUT,
@@ -24,6 +25,7 @@ __all__ = [
     "DISMISSED",
     "DUE",
     "FIRST_MINUTE",
+    "MEMBER_LEFT",
     "NO_HISTORY",
     "NO_RECORD",
     "RULED_OUT",

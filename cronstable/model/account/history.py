@@ -40,6 +40,9 @@ class JobHistory:
     ``needs_each``: the job or an ancestor has ``onMissed: run-all``, so that no occurrence makes up for another.
     ``added_at``: when the job was added. ``joined_at``: when it became a step of its chain. 0 stands for unknown.
     ``repairs_paused_after``: since when it has ``onPaused: repair``. ``paused_after``: when its present pause began.
+
+    ``lost_until``: rows up to this time may have left with a member's store, so a time without one is unknown.
+    ``may_begin_unknown``: an older release may have recorded the cluster's first seconds as an unknown fate.
     """
 
     job: Job
@@ -60,6 +63,8 @@ class JobHistory:
     joined_at: EpochSeconds = field(default=0, repr=False)
     repairs_paused_after: float = field(default=math.inf, repr=False)
     paused_after: float = field(default=math.inf, repr=False)
+    lost_until: EpochSeconds = field(default=0, repr=False)
+    may_begin_unknown: bool = field(default=True, repr=False)
 
     @property
     def is_removed(self) -> bool:

@@ -13,6 +13,7 @@ from cronstable.model.account.row_index import Gap, Span, find_span
 from cronstable.model.account.series import (
     DISMISSED,
     DUE,
+    MEMBER_LEFT,
     NO_HISTORY,
     NO_RECORD,
     RULED_OUT,
@@ -55,7 +56,7 @@ def iter_pieces(
 def _iter_edges(history: Past) -> Iterator[EpochSeconds]:
     """Yield each time at which other rows or limits begin to apply."""
     limits = history.due_after, history.due_until, history.complete_after, history.settled_until
-    for limit in (*limits, history.repairs_paused_after, history.paused_after):
+    for limit in (*limits, history.repairs_paused_after, history.paused_after, history.lost_until):
         if math.isfinite(limit):
             yield math.floor(limit) + 1
     for at in history._index.times:
@@ -156,8 +157,8 @@ def _is_before_first_start(history: Past, row: RunRecord) -> bool:
     first = row.key.scheduled_at
     if first is None or row.skip_reason != Reason.FATE_UNKNOWN or history.origin != "new":
         return False
-    if row.skip_detail is None and (history.added_at or history.former is not None):
-        return False  # The schedule has begun with an edit, in a cluster that was already running.
+    if row.skip_detail is None and (history.former is not None or not history.may_begin_unknown):
+        return False  # Only the job or its schedule may have been new.
     is_early = (row.skipped_until or first) <= history.due_after + FIRST_MINUTE < math.inf
     return is_early and first <= history._index.first_result and not is_forgotten(row)
 
@@ -182,6 +183,8 @@ def _judge_without_result(history: Past, rows: Sequence[RunRecord], at: EpochSec
     was_refused = any(row.kind is RowKind.NOT_HERE for row in rows)
     if not (was_refused or _was_due(history, at)):
         return None
+    if at <= history.lost_until:
+        return Series(name, Standing.UNKNOWN, MEMBER_LEFT, at, at)
     if at <= history.complete_after:
         return Series(name, Standing.UNKNOWN, NO_HISTORY, at, at)
     if at > history.settled_until:

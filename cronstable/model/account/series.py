@@ -16,14 +16,18 @@ DISMISSED: Final = Reason.DISMISSED.value
 """The reason in the row with which an operator gives occurrences up."""
 NO_RECORD: Final = "no-record"
 NO_HISTORY: Final = "no-history"
+MEMBER_LEFT: Final = "member-left"
 DUE: Final = "due"
 _TEXTS: Final = {
     NO_RECORD: "it was due, and no run or skip is recorded",
     NO_HISTORY: "the history does not cover it",
+    MEMBER_LEFT: "its result has left the cluster with a removed or reinstalled node",
     DUE: "it may still start",
     Outcome.SUCCESS: "succeeded",
 }
-_DOUBTFUL: Final = frozenset({INTERRUPTED, NO_RECORD, NO_HISTORY, Reason.FATE_UNKNOWN, Reason.CLAIMED_NOT_STARTED})
+_DOUBTFUL: Final = frozenset(
+    {INTERRUPTED, NO_RECORD, NO_HISTORY, MEMBER_LEFT, Reason.FATE_UNKNOWN, Reason.CLAIMED_NOT_STARTED}
+)
 RULED_OUT: Final = (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
 """The skips that a parent may have caused."""
 
@@ -46,7 +50,7 @@ class Series:
     """``count`` consecutive occurrences of ``job``, from ``first`` to ``last``, with one standing and cause.
 
     ``cause``: an outcome, ``interrupted``, a skip's reason, a value of ``JobHistory.active``, or one of ``due``,
-    ``no-record`` and ``no-history``. ``row``: the row that decides the last of them, if any.
+    ``no-record``, ``no-history`` and ``member-left``. ``row``: the row that decides the last of them, if any.
     ``blocked_by``: the occurrences of an ancestor for which they were skipped, if those need a repair first.
     ``left_out_with``: the same, if those were left out.
     """

@@ -7,6 +7,7 @@ from typing import Any
 from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds
+from cronstable_builtin.audit.rules.roster import Roster
 
 
 class AskHistory(Struct, frozen=True, tag="history"):
@@ -14,7 +15,7 @@ class AskHistory(Struct, frozen=True, tag="history"):
 
     ``limit``: the most stored rows to read per job. ``skip``: the rows of the first job that the caller already has.
     ``former_names``: by job, for a node that lacks a rename. ``until``: see ``select_period``.
-    Nodes before 2.8 neither send nor read these two.
+    Nodes before 2.8 neither send nor read these two, or a ``roster``.
     """
 
     jobs: tuple[str, ...]
@@ -23,6 +24,7 @@ class AskHistory(Struct, frozen=True, tag="history"):
     skip: int = 0
     former_names: dict[str, list[str]] = {}
     until: EpochSeconds | None = None
+    roster: Roster | None = None
 
 
 class HistoryPart(Struct, frozen=True, omit_defaults=True):
@@ -45,3 +47,4 @@ class HistoryPage(Struct, frozen=True):
 
     parts: tuple[HistoryPart, ...]
     more: bool = False
+    roster: Roster | None = None

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.model.account import Series, Standing
+from cronstable.model.account import MEMBER_LEFT, Series, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.repairs import RepairEntry
@@ -53,6 +53,7 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
     ``success``: the id of the run that has done the work. ``skip``: why an admission rule has skipped it.
     ``unchecked``: what could not be found out, and why. ``interrupted``: the id of a run that may have done the work.
     ``dismissal``: how an operator has given the work up. ``date_doubt``: why the run may get a wrong date.
+    ``has_left``: its result has left the cluster with a member.
     """
 
     at: EpochSeconds | None
@@ -65,6 +66,7 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
     interrupted: str | None = None
     dismissal: str | None = None
     date_doubt: str | None = None
+    has_left: bool = False
 
     def merge(self, own: WorkFacts) -> WorkFacts:
         """Add to the leader's facts what only the asking node may know, which are its own runs."""
@@ -123,6 +125,8 @@ def add_series(job: Job, found: WorkFacts, series: Series, *, is_named: bool) ->
     """Add the audit's standing, which also knows dismissals, the peers' stores and the job's former names."""
     if series.is_dismissed:
         return replace(found, dismissal=(series.left_out_with or series).text)
+    if series.cause == MEMBER_LEFT and not (is_named or found.has_retry):
+        return replace(found, has_left=True)
     if is_named or series.row is None or found.has_retry:
         return found
     if series.standing is Standing.DONE:
@@ -158,6 +162,8 @@ def explain_repeat(found: WorkFacts) -> str | None:
     """Return why a manual run may do the work a second time, or None."""
     if found.success is not None:
         return f"{_name(found)} has already succeeded, in run {found.success}"
+    if found.has_left:
+        return f"{_name(found)} may have succeeded on a node that was removed or reinstalled since"
     if found.is_retrying:
         return f"a retry of {_name(found)} is running"
     return f"another run for {_name(found)} waits or is running" if found.is_open else None

@@ -24,7 +24,18 @@ from cronstable.model.job import Json
 MANIFEST_INTERVAL: Final[Seconds] = 6 * 3600.0
 MAX_MANIFEST_GAP: Final[Seconds] = 24 * 3600.0
 """The longest time without a manifest from any node that still counts as covered."""
-JOB_STREAM_PREFIXES: Final = ("runs", "results", "logs", "catchup", "retries", "reboot", "inflight", "slots", "paused")
+JOB_STREAM_PREFIXES: Final = (
+    "runs",
+    "results",
+    "logs",
+    "catchup",
+    "retries",
+    "reboot",
+    "inflight",
+    "slots",
+    "paused",
+    "undone",
+)
 """The prefixes of the streams that belong to a job."""
 
 _TIME_KEYS: Final = ("finishedAt", "at", "startedAt", "armedAt", "notBefore", "until", "decidedAt", "scheduledAt")

@@ -38,6 +38,7 @@ _BEGINNINGS: Final = {
     "trimmed": "no older rows are kept",
     "new": "the job is new",
     "new-cluster": "the cluster was new, and could not start the earlier occurrences yet",
+    "member-left": "earlier results have left the cluster with a removed or reinstalled node",
     "restart": "the daemon started then, and has no state store",
     "disabled": "the job is disabled",
     "edited": "an edit has lost the earlier rows of the job or of a parent",
@@ -149,8 +150,7 @@ def describe_beginning(
     schedule, text = history.job.schedule, None
     due = schedule.next_after(first - 1)
     if (lost := [each for each in unknown if each.row is None]) and not history.problems:
-        is_edited = _is_lost_by_edit(snapshot, history, lost[-1].last)
-        reason, begins = "edited" if is_edited else "trimmed", schedule.next_after(lost[-1].last)
+        reason, begins = _name_loss(snapshot, history, lost[-1].last), schedule.next_after(lost[-1].last)
     elif early := [each for each in unknown if each.cause == Reason.FATE_UNKNOWN]:
         reason, begins = "new-cluster", early[-1].last + 1
     elif unknown and any(unknown[-1].last < parent.due_after < math.inf for parent in history.parents):
@@ -163,6 +163,13 @@ def describe_beginning(
     else:
         return None
     return {"begins": format_time(begins), "reason": reason, "text": text or _BEGINNINGS[reason]}
+
+
+def _name_loss(snapshot: HostSnapshot, history: JobHistory, at: int) -> str:
+    """Return why the row for a time is gone."""
+    if at <= history.lost_until:
+        return "member-left"
+    return "edited" if _is_lost_by_edit(snapshot, history, at) else "trimmed"
 
 
 def _is_lost_by_edit(snapshot: HostSnapshot, history: JobHistory, at: int) -> bool:

@@ -78,7 +78,7 @@ class ToRepairDocument:
             return
         found = history.judge(self._first, self._now)
         beginning = describe_beginning(self._snapshot, history, found, self._first, self._now)
-        if beginning is not None and beginning["reason"] in ("trimmed", "restart", "edited"):
+        if beginning is not None and beginning["reason"] in ("trimmed", "restart", "edited", "member-left"):
             job = history.job
             self._short.append(
                 {"name": job.name, "node": history.node, "timezone": name_zone(job), "history": beginning}

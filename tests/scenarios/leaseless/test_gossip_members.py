@@ -1,0 +1,150 @@
+"""A gossip member leaves with its store. Its finished work is not done again, and its failures stay listed."""
+
+import anyio
+import pytest
+
+from tests.daemons import DUE, virtual
+from tests.gossip import Gossip, every
+from tests.terminal import type_in
+
+pytestmark = pytest.mark.slow
+
+NIGHTS = 26
+"""More than the peers keep in memory. Each second stands for one night."""
+FINISHED, FAILED = "2027-01-15T08:00:01+00:00", "2027-01-15T08:00:02+00:00"
+
+
+async def set_members(world, names):
+    world.members = names
+    for name in sorted(set(names) - world.up.keys()):
+        await world.start(name)
+    for node in world.up.values():
+        if node.is_running:
+            await node.reload()
+    await anyio.sleep(8)
+
+
+async def restart_together(world):
+    """Nothing stays in any node's memory."""
+    running = [node for node in world.up.values() if node.is_running]
+    for node in running:
+        await node.stop()
+    for node in running:
+        await world.start(node.name)
+    await anyio.sleep(20)
+
+
+async def remove(world, owner):
+    await set_members(world, world.members.replace(owner.name, ""))
+    await owner.stop()
+
+
+async def remove_dead(world, owner):
+    owner.kill()
+    await restart_together(world)
+    assert "cannot be asked" in (await type_in(world.up["c"], "audit --to-repair")).text
+    await set_members(world, world.members.replace(owner.name, ""))
+
+
+async def reinstall(world, owner):
+    owner.kill()
+    del world.stores[owner.name]
+    await anyio.sleep(1)
+    await world.start(owner.name)
+    await anyio.sleep(8)
+
+
+async def replace(world, owner, name="d"):
+    await owner.stop()
+    await set_members(world, world.members.replace(owner.name, name))
+
+
+async def replace_all(world, owner):
+    for old, new in zip("abc", "def", strict=True):
+        await replace(world, world.up[old], new)
+
+
+async def reinstall_all(world, owner):
+    for name in "abc":
+        await reinstall(world, world.up[name])
+
+
+async def rename(world):
+    for name in world.members:
+        await world.up[name].reload(world.jobs[0] | {"name": "charge"})
+    await anyio.sleep(2)
+
+
+async def list_commands(world):
+    results = [await type_in(world.up[name], "audit --to-repair") for name in world.members]
+    assert not any("cannot be asked" in each.text for each in results), results
+    assert all(each.commands == results[0].commands for each in results), results
+    return results[0].commands
+
+
+def again(*values):
+    return pytest.param(*values, marks=pytest.mark.release)
+
+
+@pytest.mark.parametrize(
+    ("change", "variant"),
+    [
+        (remove, "spread"),
+        (reinstall, "renamed before"),
+        (replace_all, "plain"),
+        again(remove_dead, "plain"),
+        again(replace, "renamed after"),
+        again(replace, "spread"),
+        again(reinstall_all, "plain"),
+    ],
+)
+@virtual
+async def test_only_the_failure_of_a_member_that_has_left_is_to_repair(change, variant):
+    name = "old" if "renamed" in variant else "charge"
+    job = every(name, f"0-{NIGHTS - 1} 0 8 * * * *", onMissed="run-all", concurrencyPolicy="Queue")
+    distribution = "spread" if variant == "spread" else "single-leader"
+    world = Gossip(job, state="local", interval=5, timeout=2, lasts=0.1, at=DUE - 15, distribution=distribution)
+    world.members = "abcd" if change in (remove, remove_dead) else "abc"
+    async with world.running():
+        await world.start_all()
+        await world.wait_until(1.5)
+        world.failing = {name}
+        await world.wait_until(2.5)
+        world.failing = set()
+        await world.wait_until(NIGHTS + 5)
+        if variant == "renamed before":
+            await rename(world)
+        await change(world, world.up[world.starts[0].node])
+        if variant == "renamed after":
+            await rename(world)
+        repair = f"rerun charge --scheduled-at {FAILED}"
+        assert await list_commands(world) == [repair]
+        await restart_together(world)
+        assert await list_commands(world) == [repair]
+
+        node = world.up[world.members[-1]]
+        for line, refusal in {
+            f"rerun charge --scheduled-at {FINISHED}": "may have succeeded",
+            f"run charge --scheduled-at {FINISHED} --repair": "removed or reinstalled",
+            f"backfill charge --from {FINISHED} --to {FAILED}": "--force",
+        }.items():
+            assert refusal in (await type_in(node, line)).text
+        await type_in(node, "rerun --to-repair")
+        await anyio.sleep(2)
+        await reinstall(world, world.up[world.starts[-1].node])  # The repair leaves too.
+        await restart_together(world)
+        result = await type_in(world.up[node.name], "audit --to-repair")
+        assert result.code == 0, result.text
+        assert [each.at - DUE for each in world.starts] == [*range(NIGHTS), 2]
+        assert not world.list_missed("charge")
+
+
+@virtual
+async def test_new_members_and_restarts_lose_no_history():
+    async with (world := Gossip(every("charge", "0 9 * * *"), state="local", interval=5, timeout=2)).running():
+        await world.start_all()
+        await anyio.sleep(5)
+        await set_members(world, "abcd")
+        await restart_together(world)
+        rosters = [world.read_stream("roster/members", name)[-1] for name in world.members]
+        assert {(len(each["seen"]), each["lost_until"]) for each in rosters} == {(3, 0)}
