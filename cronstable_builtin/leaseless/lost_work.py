@@ -215,7 +215,7 @@ class LostWork:
             unstarted=subtract(losses.unstarted, losses.early),
             # After a change of the schedule, the majority may have done the same work at the old time.
             only_missed=intersect(losses.unstarted, losses.early),
-            unknown=subtract(losses.unknown, losses.early),
+            unknown=losses.unknown,
             detail=detail,
         )
         if times and self._downtime.decide_lost(job, lost):
