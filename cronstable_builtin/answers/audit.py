@@ -70,7 +70,7 @@ class OmittedJson(SpanJson, _With):
 
 class BeginningJson(TypedDict):
     begins: Time | None
-    reason: Annotated[str, one_of("trimmed", "new", "new-cluster", "restart", "disabled", "edited")]
+    reason: Annotated[str, one_of("trimmed", "new", "new-cluster", "restart", "disabled", "edited", "member-left")]
     text: str
 
 
