@@ -26,17 +26,18 @@ class LeaselessFeature:
     """The components that ask the peers before a start, and after the loss of a node. With a lease, they are idle."""
 
     def __init__(self, core: Components, view: ClusterViewFeature) -> None:
-        self._build_rollout(core)
+        self._build_rollout(core, view)
         self._build_open_work(core, view)
         self._build_lost_work(core, view)
         view.request_handlers.serve(Question, self._rollout.answer)
         view.request_handlers.serve(AskFates, self._open_work.answer)
 
-    def _build_rollout(self, core: Components) -> None:
+    def _build_rollout(self, core: Components, view: ClusterViewFeature) -> None:
         self._rollout = Rollout(
             current=core.current,
             cluster=core.cluster_manager,
             exchange=core.daemon_host.find_exchange,
+            is_unlisted=view.replica.is_unlisted,
             clock=core.clock,
         )
         self._rollout_starts = RolloutStarts(

@@ -31,7 +31,7 @@ from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.self_description import SETTLING_TIME, SelfDescription
 from cronstable_builtin.leaseless.rollout import Rollout
-from cronstable_builtin.leaseless.rules.circumstances import is_made_up_soon, merge_circumstances
+from cronstable_builtin.leaseless.rules.circumstances import get_owner, is_made_up_soon, merge_circumstances
 from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
 from cronstable_builtin.leaseless.rules.fates import add_times, intersect, is_over, keep_single_times
 from cronstable_builtin.leaseless.rules.messages import (
@@ -138,8 +138,8 @@ class OpenWorkList(RunObserver):
             self._deferred.setdefault(name, {})[at] = self._clock.now().boot + LONGEST_DEFERRAL
         self.find_quorum()
         due = TimeRange(int(decision.evidence.get("first") or at) - 1, at)
-        other = decision.evidence.get("leader") or decision.evidence.get("owner")
-        if not isinstance(other, str) or other == self._replica.node:
+        other = get_owner(decision)
+        if other is None or other == self._replica.node:
             self._leave(name, due, ())
         elif self._shares_runs(other):
             self._leave(name, due, (other,))

@@ -28,6 +28,7 @@ from cronstable.model.job import Job
 from cronstable.model.policies import ClusterPolicy
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.leaseless.rules.circumstances import get_owner
 from cronstable_builtin.leaseless.rules.rollout import (
     KEPT_FOR,
     MAX_LISTED,
@@ -51,7 +52,7 @@ class OpenOccurrence(Struct):
 
     ``is_deferred``: its latest decision is a DEFER, and not the skip of a follower.
     ``was_own``: the election let this node start it when it was due.
-    ``is_inherited``: it was due before this process had its job.
+    ``is_inherited``: it was due before this process had its job. ``owner``: the peer to which it was left.
     """
 
     job: Job
@@ -59,6 +60,7 @@ class OpenOccurrence(Struct):
     is_deferred: bool = False
     was_own: bool = False
     is_inherited: bool = False
+    owner: str | None = None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -68,6 +70,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
     _current: Current
     _cluster: ClusterManager
     exchange: Callable[[], PeerExchange | None]
+    _is_unlisted: Callable[[str], bool]
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -151,6 +154,8 @@ class Rollout(RunObserver, OccurrenceAdviser):
             wait = RESTART_WAIT if self._awaits_restart else ROLLOUT_WAIT
             self.open[key] = OpenOccurrence(job, boot + _limit_wait(job, wait), was_own=is_run)
         found = self.open[key]
+        if is_silent:
+            found.owner = found.owner or get_owner(decision)
         found.is_deferred = not is_silent and boot < found.deadline
         if found.is_deferred:
             self.woken.set()
@@ -284,9 +289,16 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     def describe(self, asked: Collection[OccurrenceId]) -> Answer:
         """Return what this node knows of these occurrences."""
-        decided = [key for key in asked if self._is_decided(key)]
+        removed = self._list_removed()
+        abandoned = {key for key in asked if key in self.open and self.open[key].owner in removed}
+        decided = [key for key in asked if self._is_decided(key) or key in abandoned]
         waiting = [key for key in asked if key in self.open and not self.open[key].is_inherited]
         return Answer(self._uptime, self._horizon, list(self._list_uptimes()), decided, waiting=waiting)
+
+    def _list_removed(self) -> set[str]:
+        """Return the former members that have not stopped in order. They cannot be asked what they have started."""
+        former = (each for node in filter(self._is_unlisted, self._uptimes) for each in self._uptimes[node].values())
+        return {each.node for each in former if each.until is None}
 
     def learn(self, sender: Uptime, decided: Collection[OccurrenceId]) -> bool:
         """Record a peer's process and decisions. Return True if its start or its stop is news."""

@@ -292,8 +292,10 @@ class Replica:
 
     def has_left(self, node: str) -> bool:
         """Return True if a gossip cluster no longer lists ``node``, and that node sends no more updates."""
-        if self.get_update(node) is not None:
-            return False
+        return self.get_update(node) is None and self.is_unlisted(node)
+
+    def is_unlisted(self, node: str) -> bool:
+        """Return True if a gossip cluster no longer lists ``node``, even if that node still runs."""
         self._follow_peers()
         return self._peer_list.has_left(node)
 

@@ -7,12 +7,19 @@ from typing import Final
 
 from cronstable.engine.occurrences.ranges import TimeRange, subtract
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import Decision
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
 from cronstable_builtin.leaseless.rules.fates import add_times
 from cronstable_builtin.leaseless.rules.messages import Circumstances
 
 SOON: Final = 3600
+
+
+def get_owner(decision: Decision) -> str | None:
+    """Return the node to which a decision leaves its occurrence, if it names one."""
+    owner = decision.evidence.get("leader") or decision.evidence.get("owner")
+    return owner if isinstance(owner, str) else None
 
 
 def is_made_up_soon(job: Job, at: EpochSeconds) -> bool:

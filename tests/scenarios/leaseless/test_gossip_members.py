@@ -91,7 +91,7 @@ def again(*values):
     [
         (remove, "spread"),
         (reinstall, "renamed before"),
-        (replace_all, "plain"),
+        again(replace_all, "plain"),
         again(remove_dead, "plain"),
         again(replace, "renamed after"),
         again(replace, "spread"),
@@ -139,6 +139,20 @@ async def test_only_the_failure_of_a_member_that_has_left_is_to_repair(change, v
         assert not world.list_missed("charge")
 
 
+@pytest.mark.parametrize("members", ["bcd", again("bc")])
+@virtual
+async def test_the_removal_of_a_running_leader_does_not_repeat_its_last_start(members):
+    world = Gossip(every("charge", "0 8 * * *", onMissed="run-all"), state="local", interval=5, timeout=2, lasts=0.1)
+    world.members = "a" + members
+    async with world.running():
+        await world.start_all()
+        await world.wait_until(2)
+        await set_members(world, members)
+        await world.wait_until(30)
+        assert world.list_starts("charge") == [("a", 0)]
+
+
+@pytest.mark.release
 @virtual
 async def test_new_members_and_restarts_lose_no_history():
     async with (world := Gossip(every("charge", "0 9 * * *"), state="local", interval=5, timeout=2)).running():
