@@ -325,8 +325,10 @@ def _note_dates(history: JobHistory, series: Series) -> str:
     ends = series.first, series.last
     shown = {at: compute_date(history.job.schedule, at).day for at in ends}
     dates = {at: compute_date(history.get_version(at).job.schedule, at).day for at in ends}
-    if series.row is not None and series.row.key.scheduled_date:
-        dates[series.last] = series.row.key.scheduled_date
+    recorded = None if series.row is None else series.row.key.scheduled_date
+    if recorded and recorded != dates[series.last]:  # The history lacks the version, so only this date is certain.
+        which = "the" if series.count == 1 else "the last"
+        return f"; {which} scheduled date is {recorded}"
     if dates == shown:
         return ""
     return f"; the scheduled date is {' to '.join(dict.fromkeys(dates.values()))}"

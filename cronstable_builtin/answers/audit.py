@@ -100,6 +100,7 @@ class ParentCheckJson(TypedDict):
 
 class AuditOccurrenceJson(TypedDict):
     scheduled_at: Time
+    scheduled_date: NotRequired[str]
     standing: StandingName | None
     cause: str
     text: str

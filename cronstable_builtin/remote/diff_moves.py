@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
+from typing import NamedTuple
 
 from cronstable.cron.counting import count_occurrences
 from cronstable.cron.expression import Schedule
@@ -12,22 +13,42 @@ from cronstable.model.printable import format_count
 from cronstable.model.run_date import compute_date
 
 
-def explain_move(old: Schedule, new: Schedule, now: EpochSeconds) -> str | None:
-    """Return a warning if a change ``now`` gives a period more runs than either schedule has in it, or fewer.
+class _UnevenPeriod(NamedTuple):
+    """A period that gets ``runs`` instead of ``expected``. ``last`` is its last time under either schedule."""
 
-    Each schedule has the dates of its own zone. A week or a month counts only for a job that runs once in it.
-    """
+    name: str
+    runs: int
+    expected: int
+    last: EpochSeconds
+
+
+def explain_move(old: Schedule, new: Schedule, now: EpochSeconds) -> str | None:
+    """Return a warning if a change ``now`` gives a period more runs than either schedule has in it, or fewer."""
     if not (old.timed and new.timed):
         return None
+    if (period := _find_uneven(old, new, now)) is None:
+        return None
+    if _find_uneven(old, new, period.last) is None:
+        later = datetime.fromtimestamp(period.last, new.zone)
+        remedy = f"deploy it just after {later.isoformat()}, or settle that by hand"
+    else:
+        remedy = "waiting for the end of that period does not help, so settle that by hand"
+    count = format_count(period.runs, "run") if period.runs else "no run"
+    return f"if deployed now, the new schedule gives {period.name} {count} instead of {period.expected}; {remedy}"
+
+
+def _find_uneven(old: Schedule, new: Schedule, now: EpochSeconds) -> _UnevenPeriod | None:
+    """Each schedule has the dates of its own zone. A week or a month counts only for a job that runs once in it."""
     for today in sorted({datetime.fromtimestamp(now, each.zone).date() for each in (old, new)}):
         for name, first, end in _list_periods(today):
-            (past, dropped), (passed, coming) = (_count_around(each, first, end, now) for each in (old, new))
-            runs, (fewest, most) = past + coming, sorted((past + dropped, passed + coming))
-            if not fewest <= runs <= most and (most == 1 or (end - first).days == 1):
+            past, dropped = _count_around(old, first, end, now)
+            passed, coming = _count_around(new, first, end, now)
+            fewest, most = sorted((past + dropped, passed + coming))
+            if fewest <= past + coming <= most:
+                continue
+            if most == 1 or (end - first).days == 1:
                 last = max(each.prev_before(_find_midnight(each, end)) or now for each in (old, new))
-                count, later = format_count(runs, "run") if runs else "no run", datetime.fromtimestamp(last, new.zone)
-                remedy = f"deploy it just after {later.isoformat()}, or settle that by hand"
-                return f"if deployed now, the new schedule gives {name} {count} instead of {past + dropped}; {remedy}"
+                return _UnevenPeriod(name, runs=past + coming, expected=past + dropped, last=last)
     return None
 
 

@@ -12,9 +12,10 @@ from cronstable.model.account import NO_HISTORY
 from cronstable.model.runs import INTERRUPTED
 from cronstable.system.clock import SystemClock
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import NodeClient, NodeError, to_object
+from cronstable_builtin.remote.client import NodeClient, to_object
+from cronstable_builtin.remote.date_check import resolve_moment
 from cronstable_builtin.remote.repair.backfill_account import OTHER_SCHEDULE, Account, Judged
-from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
+from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone
 from cronstable_builtin.remote.why_not_due import fetch_not_due_reason, format_not_due
 
@@ -48,16 +49,9 @@ def choose_run_time(
         return at
     if entry is None or has_params:  # With parameters, the run may be other work than the occurrence.
         return at
-    if (judged := _fetch_judgement(node, job, at, now)) is not None:
+    if (judged := Account(node, job, now).try_fetch(at, at, 1).get(at)) is not None:
         _check_judgement(judged, shown, is_date=moment.day is not None, ask=ask)
     return at
-
-
-def _fetch_judgement(node: NodeClient, job: str, at: int, now: float) -> Judged | None:
-    try:
-        return Account(node, job, now).fetch(at, at, 1).get(at)
-    except NodeError:
-        return None  # A node that is too old or too busy for an audit can still start a run.
 
 
 def _check_judgement(judged: Judged, shown: str, *, is_date: bool, ask: bool) -> None:

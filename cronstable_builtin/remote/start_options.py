@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from datetime import datetime, tzinfo
-from functools import partial
 from typing import Final
 
 import click
 
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import parse_time
-from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.answers.schedules import PreviewJson
 from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.node_options import build_query
-from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone
+from cronstable_builtin.remote.time_of_day import TimeArgument
 
 PAGE: Final = 1000
 """The most occurrences that a node lists in one answer."""
@@ -58,11 +56,6 @@ def list_occurrences(node: NodeClient, job: str, first: int, last: int, limit: i
         if len(inside) < count:
             break
     return times
-
-
-def resolve_moment(node: NodeClient, job: str, entry: ZonedJson, moment: TimeArgument, now: float) -> tuple[int, bool]:
-    """Call ``choose_occurrence`` with the occurrences that a node lists."""
-    return choose_occurrence(job, get_job_zone(entry), moment, now, partial(list_occurrences, node, job))
 
 
 def choose_occurrence(

@@ -24,7 +24,9 @@ from cronstable_builtin.answers.runs import DecisionsJson, NodeAskedJson, RunsJs
 from cronstable_builtin.answers.schedules import ExcludedJson, WhyJson
 from cronstable_builtin.answers.summary import ConditionJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
+from cronstable_builtin.remote.date_check import explain_other_date
 from cronstable_builtin.remote.node_options import JOB, node_options
+from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, get_job_zone, parse_moment
 from cronstable_builtin.remote.waiting import (
     HistoryRow,
@@ -137,6 +139,8 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
     """
     moment = None if when is None else parse_moment(when)
     facts = _fetch_facts(node, job, read_clock(context))
+    if moment is not None and moment.day is not None:
+        _warn_of_other_date(facts, moment)
     found = _find_latest(facts) if moment is None else _find_at(facts, moment)
     if moment is not None and (schedule := _check_not_due(facts, found, moment)) is not None:
         if as_json:
@@ -155,6 +159,12 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
     else:
         _print_lines(facts, _format_answer(facts, found))
         _print_lines(facts, notes)
+
+
+def _warn_of_other_date(facts: _JobFacts, moment: TimeArgument) -> None:
+    zone, now = get_job_zone(facts.entry), read_node_time(facts.node)
+    if warning := explain_other_date(facts.node, facts.job, zone, moment, now):
+        click.echo(f"cronstable: warning: {warning}", err=True)
 
 
 def _fetch_facts(node: NodeClient, job: str, now: float) -> _JobFacts:

@@ -34,6 +34,7 @@ class Judged(Struct, frozen=True, array_like=True):
     may_have_run: bool
     dismissed: bool
     parents: list[ParentCheckJson] | None = None  # None if the node is older than 2.8
+    scheduled_date: str | None = None  # likewise, or if the job was not due
 
     @property
     def has_own_dismissal(self) -> bool:
@@ -65,11 +66,18 @@ class Account:
                 )
             self.added_at, self.joined_at = (int(read_time(entry.get(key)) or 0) for key in ("added_at", "joined_at"))
             for row in to_rows(entry["occurrences"]):
-                fields = [row.get(key) for key in ("standing", "cause", "text", "may_have_run", "dismissed", "parents")]
+                fields = [row.get(key) for key in Judged.__struct_fields__]
                 at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, fields)
                 if judged is not None and _RANKS[judged.standing] <= _RANKS[found.get(at, judged).standing]:
                     found[at] = judged
         return dict(sorted(found.items())[:limit])
+
+    def try_fetch(self, first: EpochSeconds, last: EpochSeconds, limit: int) -> dict[EpochSeconds, Judged]:
+        """Like ``fetch``, for a command that also works with a node that is too old or too busy for an audit."""
+        try:
+            return self.fetch(first, last, limit)
+        except NodeError:
+            return {}
 
     def check_as_parent(self, when: str, child_time: EpochSeconds) -> ParentCheckJson:
         """Return the item of a child's ``parents`` that a node before 2.8 does not send."""

@@ -20,12 +20,13 @@ from cronstable_builtin.answers.audit import AuditJobJson, AuditJson
 from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
+from cronstable_builtin.remote.date_check import check_date, resolve_moment
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, tag_option
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.confirm_list import confirm_listed
 from cronstable_builtin.remote.selection import Selection
-from cronstable_builtin.remote.start_options import read_node_time, read_time, resolve_moment
+from cronstable_builtin.remote.start_options import read_node_time, read_time
 from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment
 
 YEAR: Final = 365 * DAY
@@ -116,6 +117,8 @@ def dismiss_command(
     zone = get_job_zone(entry)
     if when is None or entry.get("removed"):
         begin, end = _parse_range(*period, now, zone)
+        for text in period:
+            check_date(node, job, zone, parse_moment(text), now)
     else:
         begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
     body |= {"from": format_rfc3339(begin), "to": format_rfc3339(end), "dryRun": dry_run}

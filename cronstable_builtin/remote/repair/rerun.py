@@ -17,6 +17,7 @@ from cronstable_builtin.answers.actions import RerunBatchJson, RerunsJson
 from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
+from cronstable_builtin.remote.date_check import resolve_moment
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.rerun_list import rerun_listed
@@ -34,7 +35,7 @@ from cronstable_builtin.remote.repair.rerun_plans import (
 )
 from cronstable_builtin.remote.repair.rerun_selection import list_requested, select_jobs
 from cronstable_builtin.remote.selection import Selection
-from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
+from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 
 

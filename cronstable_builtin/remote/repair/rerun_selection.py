@@ -12,8 +12,9 @@ from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.model.job import Json
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.date_check import resolve_moment
 from cronstable_builtin.remote.selection import Selection
-from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
+from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument
 
 MAX_JOBS: Final = 200

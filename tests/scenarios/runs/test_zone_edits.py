@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from cronstable.engine.state.rules import records
-from tests.daemons import DUE, virtual
+from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.crontabs import Crontabs
 from tests.scenarios.flows import HOURLY, Flow, child, job
 from tests.setups import SETUPS, WITH_SERVERS, GossipCluster, Guide, OneMachine
@@ -225,6 +225,34 @@ async def test_a_date_that_had_another_time_is_not_run_again(setup, edit):
         assert list_dates(site) == [IN_UTC]
         _, text = await type_in(site.nodes[-1], "rerun charge --scheduled-at 2027-01-14")
         assert "has no known result" in text  # The job did not exist on that date.
+
+
+@virtual
+async def test_a_date_does_not_select_the_next_night_after_a_zone_that_keeps_the_instant(tmp_path):
+    keys = {"onMissed": "run-all", "alert": {"repeatAfter": 3600, **REPORT}}
+    moved = job("charge", "0 22 * * *", timezone=HAWAII, **keys)
+    (tmp_path / "new.yaml").write_text(json.dumps({"jobs": [moved]}))
+    async with OneMachine(job("charge", DAILY, **keys)).running() as site:
+        site.failing.add("charge")
+        node = await site.start()
+        await site.wait_until(86_400 + 10)
+        assert "does not help" in (await type_in(node, f"diff {tmp_path}/new.yaml")).text
+        await deploy(site, moved)
+        await anyio.sleep(3700)
+        assert "the last scheduled date is 2027-01-16" in site.messages[-1].alert.to_repair[0].text
+        for command, expected in [
+            ("run charge --scheduled-at DATE", 1),
+            ("rerun charge --scheduled-at DATE --force", 1),
+            ("rerun char* --scheduled-at DATE", 1),
+            ("backfill charge --from DATE --to DATE", 1),
+            ("dismiss charge --scheduled-at DATE --reason waived", 1),
+            ("dismiss charge --from DATE --to DATE --reason waived", 1),
+            ("why charge DATE", 0),
+        ]:
+            code, text = await type_in(node, command.replace("DATE", "2027-01-15"))
+            assert "2027-01-15 selects the occurrence of 2027-01-16" in text, (command, text)
+            assert (code, "was 2027-01-14T22:00:00-10:00" in text) == (expected, True), (command, text)
+        assert len(site.starts) == 2
 
 
 @virtual

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 
 from cronstable.api import JobHistory, Series, Standing
 from cronstable_builtin.answers.audit import AuditOccurrenceJson
@@ -12,15 +13,23 @@ from cronstable_builtin.web.documents.encoding import format_time
 
 def describe_occurrences(history: JobHistory, first: int, last: int, limit: int) -> list[AuditOccurrenceJson]:
     """Return the oldest ``limit`` times of a period: the occurrences, and the other times of the present schedule."""
-    known = {each.first: _describe(each) for each in history.judge_each(first, last, limit)}
+    known = {each.first: _describe(history, each) for each in history.judge_each(first, last, limit)}
     others = [at for at in history.job.schedule.fires(first - 1, last, limit) if at not in known]
     found = known | dict(explain_others(history, others))
     return [found[at] for at in sorted(found)[:limit]]
 
 
-def _describe(series: Series) -> AuditOccurrenceJson:
+def _find_date(history: JobHistory, series: Series) -> str:
+    if series.row is not None and series.row.key.scheduled_date:
+        return series.row.key.scheduled_date
+    zone = history.get_version(series.first).job.schedule.zone
+    return datetime.fromtimestamp(series.first, zone).date().isoformat()
+
+
+def _describe(history: JobHistory, series: Series) -> AuditOccurrenceJson:
     return {
         "scheduled_at": format_time(series.first),
+        "scheduled_date": _find_date(history, series),
         "standing": series.standing.value,
         "cause": str(series.cause),
         "text": series.text,
