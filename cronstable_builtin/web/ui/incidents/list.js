@@ -33,7 +33,7 @@ export class IncidentList {
     this.#selection = new Selection(buttons, () => this.#drawCards());
     this.bar = this.#selection.bar;
     // Without names, the node repairs all jobs, also those that the chosen tag hides.
-    const listAll = () => (model.tag ? listNames(this.#incidents) : []);
+    const listAll = () => (model.tag ? listNames(model.listTagged().filter((job) => job.to_repair)) : []);
     this.confirmAll = renderButton("ok", "Confirm all…", () => actions.confirmListed(listAll()), { hidden: true });
     this.rerunAll = renderButton("again", "Rerun all…", () => actions.rerunListed(listAll()), { hidden: true });
   }
