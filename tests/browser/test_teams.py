@@ -96,6 +96,7 @@ def test_the_scope_start_offers_only_a_start_and_never_force(open_as, page_error
     expect(page.get_by_role("dialog")).to_have_count(0)
     page.get_by_role("link", name="To repair").click()
     page.locator('[data-name="web-own"] .name').first.click()
+    page.get_by_role("tab", name="History").click()
     expect(page.locator("#panel tbody tr").last).to_contain_text("exit 3")
     expect(page.get_by_role("button", name="Run now")).to_have_count(1)
     expect(page.get_by_role("button", name=CONTROLS)).to_have_count(0)
