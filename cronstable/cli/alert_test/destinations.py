@@ -127,6 +127,17 @@ def _identify(backend: NotifierBackend, section: Section) -> str:
     return json.dumps([backend.name, keys], sort_keys=True, default=str)
 
 
+def _make_sample_job(job: Job) -> Job:
+    """Rename a job, and give it a description and a tag if it has none."""
+    options = job.options
+    raw: dict[str, Json] = {
+        **options.raw,
+        "description": options.description or "A sample job.",
+        "tags": [*options.tags] or ["test"],
+    }
+    return replace(job, name=SAMPLE_NAME, options=replace(options, raw=raw))
+
+
 class Samples(Struct, frozen=True):
     """Builds sample messages. They have a name of their own, so they touch no incident of a real job or node.
 
@@ -145,7 +156,7 @@ class Samples(Struct, frozen=True):
         key, jobs = next(iter(destination.users.items()))
         if not jobs:
             return self._build_node_events()
-        job = replace(jobs[0], name=SAMPLE_NAME)
+        job = _make_sample_job(jobs[0])
         if key == "alert":
             failing = Alert("failing", 1, self.now, last_success_at=self.now - 3600)
             sample = replace(self._build_report(job, "onFailure"), alert=failing)
