@@ -25,7 +25,7 @@ class _RunningService(Struct, eq=False):
     settings: object
     scope: anyio.CancelScope
     ended: anyio.Event
-    service: Service | None = None
+    service: object = None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -95,8 +95,8 @@ class Services:
 
         try:
             with running.scope:
-                running.service = self._make(self._providers[name], running.settings, self._host)
-                await running.service.run(self._host, task_status=Ready())
+                running.service = service = self._make(self._providers[name], running.settings, self._host)
+                await service.run(self._host, task_status=Ready())
         except Exception:  # noqa: BLE001 - a service comes from a plugin and never takes the daemon down
             self._log.exception("service %s failed; retrying at the next pass", name)
         finally:

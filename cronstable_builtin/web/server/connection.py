@@ -22,7 +22,9 @@ LINGER_TIMEOUT: Final = 1.0
 class Connection(web.RequestHandler):
     """One client connection. The middleware calls ``begin_request`` and ``end_request`` around each request."""
 
-    def __init__(self, server: web.Server, log: logging.Logger, is_stopped: Callable[[], bool]) -> None:
+    def __init__(
+        self, server: web.Server, log: logging.Logger, is_stopped: Callable[[], bool], on_progress: Callable[[], None]
+    ) -> None:
         super().__init__(
             server,
             loop=asyncio.get_running_loop(),
@@ -32,6 +34,7 @@ class Connection(web.RequestHandler):
         )
         self._service_log = log
         self._is_stopped = is_stopped
+        self._on_progress = on_progress  # after each response, and at the end
         self._between_requests = False
         self._deadline = _Deadline()
         self.has_answered = False
@@ -54,6 +57,7 @@ class Connection(web.RequestHandler):
         """Cancel the deadline when the connection closes."""
         self._deadline.close()
         super().connection_lost(exc)
+        self._on_progress()
 
     def data_received(self, data: bytes) -> None:
         """Pass ``data`` to aiohttp, and start the deadline if it begins a new request."""
@@ -73,6 +77,7 @@ class Connection(web.RequestHandler):
     def end_request(self) -> None:
         """Record that the response was sent, so that the next byte starts a new deadline."""
         self._between_requests = self.has_answered = True
+        self._on_progress()
         self._deadline.clear()
 
     def log_exception(self, *args: Any, **options: Any) -> None:

@@ -28,7 +28,6 @@ IO_TIMEOUT: Final = 10.0
 """Seconds allowed for reading certificates or binding a unix socket."""
 FIRST_ANSWER_TIMEOUT: Final = 1.0
 """Seconds for a new connection to get its answer before connections are closed."""
-POLL_INTERVAL: Final = 0.01
 OLD_CERTIFICATE_TIMEOUT: Final = 35.0
 """Seconds for requests to finish after their certificate was replaced. Commands and streams need less."""
 
@@ -60,6 +59,7 @@ class Listeners:
         self._logged_errors: dict[Tcp | Unix, str] = {}
         self._tls: LoadedTls | None = None
         self._lock = anyio.Lock()
+        self._progress = asyncio.Event()
 
     async def configure(self, settings: WebSettings) -> bool:
         """Take new settings for the next ``refresh``. Return False if a listener and its connections must close."""
@@ -155,7 +155,8 @@ class Listeners:
             # Only the limit also counts the connections that are in their TLS handshake.
             if len(answered) >= self._limit.count:
                 return
-            await anyio.sleep(POLL_INTERVAL)
+            self._progress.clear()
+            await self._progress.wait()
 
     def remove_sockets(self) -> None:
         """Remove the unix socket files, except those that another process has replaced."""
@@ -199,7 +200,7 @@ class Listeners:
         return acceptor
 
     def _create_connection(self) -> asyncio.Protocol:
-        return Connection(self._server, self._log, lambda: self._stopped)
+        return Connection(self._server, self._log, lambda: self._stopped, self._progress.set)
 
     async def _load_tls(self, tls: Tls) -> LoadedTls:
         self._tls = await self._threads.run(lambda: load_tls(tls), timeout=IO_TIMEOUT, lane="web")
