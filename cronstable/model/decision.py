@@ -187,7 +187,15 @@ ROLLED_BACK: Final = "the store went back in time, as after a restore"
 IN_CHANGE: Final = "no node could start it during a rolling edit or restart"
 """The detail of a miss that an orderly change of a gossip cluster has caused."""
 _SAID_BY_DETAIL: Final = frozenset(
-    {Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.PAUSED, Reason.FATE_UNKNOWN, STUCK}
+    {
+        Reason.WAITING,
+        Reason.NOT_ADMITTED,
+        Reason.MISSED_BY_RULE,
+        Reason.PAUSED,
+        Reason.DISABLED,
+        Reason.FATE_UNKNOWN,
+        STUCK,
+    }
 )
 
 

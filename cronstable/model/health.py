@@ -147,9 +147,20 @@ class HealthJudge:
             if node is None or self._node in (None, node):
                 retried = self._list_retried(job, node, self._facts.get_runs(job, self._node))
                 for each in series:
-                    if each.count > 1 or each.first not in retried:
+                    is_retried = each.count == 1 and each.first in retried
+                    if not (is_retried or self._is_resumed(job, node, each)):
                         listed.append(PlacedSeries(node, each))
         return tuple(sorted(listed, key=lambda each: each.series.first))
+
+    def _is_resumed(self, job: Job, node: str | None, series: Series) -> bool:
+        """Return True if an edit has skipped the times, and they all wait or run again, as after a rename."""
+        if series.row is None or series.row.skip_reason != Reason.DISABLED:
+            return False
+        members = (member for member in self._members if node in (None, member.name))
+        times = {each.scheduled_at for member in members for each in member.waiting.get(job.name, ())}
+        running = self._facts.get_runs(job, self._node).running
+        times |= {run.key.scheduled_at for place, run in running if node in (None, place)}
+        return len([at for at in times if at and series.first <= at <= series.last]) >= series.count
 
     def _has_lost_run_all(self, job: Job) -> bool:
         """Return True for a job with undone work whose newer failures count like those of any other job."""

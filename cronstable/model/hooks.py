@@ -39,7 +39,7 @@ class Alert:
     ``event`` of such a message is ``onFailure``, and its ``record`` is the row of the first.
     ``to_repair``: those occurrences with their repairs. A reminder also has them if the job has not succeeded since.
     ``repair``: that of the ``record``, if it is a skip, or a failure whose retry may have run.
-    ``retries``: how many runs of the ``streak`` were retries.
+    ``retries``: how many runs of the ``streak`` were retries. ``missed``: how many were missed.
     """
 
     kind: Literal["failing", "reminder", "recovered"]
@@ -50,6 +50,7 @@ class Alert:
     to_repair: tuple[RepairEntry, ...] = field(default=(), repr=False)
     repair: Repair | None = field(default=None, repr=False)
     retries: int = field(default=0, repr=False)
+    missed: int = field(default=0, repr=False)
 
 
 def select_hooks(outcome: Outcome, *, will_retry: bool) -> tuple[JobEvent, ...]:

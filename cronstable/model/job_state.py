@@ -72,19 +72,28 @@ def judge_job(rows: Sequence[RunRecord], *, needs_time: bool = False, holds: boo
     return JobState(failure, missed, _find_open(_iter_for_hold(rows), needs_time=False) if holds else None)
 
 
-def count_failed(rows: Sequence[RunRecord], *, with_missed: bool = False, needs_time: bool = False) -> int:
-    """Return how many occurrences and manual runs have failed since the job last recovered.
+def list_failed(rows: Sequence[RunRecord], *, with_missed: bool = False, needs_time: bool = False) -> list[RunRecord]:
+    """Return the rows that have gone wrong since the job last recovered.
 
-    ``rows`` are oldest first. A success ends the count only if it ``covers`` them all, as it must to end an alert.
+    ``rows`` are oldest first. A success ends the list only if it ``covers`` them all, as it must to end an alert.
     """
-    count, failed_time = 0, None
+    failed: list[RunRecord] = []
+    failed_time = None
     for row in rows:
         if row.kind in CLOSING and covers(row, failed_time, needs_time=needs_time):
-            count, failed_time = 0, None
+            failed, failed_time = [], None
         elif row.kind in FAILED or (with_missed and row.missed):
             failed_time = add_failed_time(failed_time, row)
-            if not row.key.attempt or not count:  # A further attempt counts only if it begins the failures.
-                count += row.occurrences
+            failed.append(row)
+    return failed
+
+
+def count_failed(rows: Sequence[RunRecord], *, with_missed: bool = False, needs_time: bool = False) -> int:
+    """Return how many occurrences and manual runs ``list_failed`` has."""
+    count = 0
+    for row in list_failed(rows, with_missed=with_missed, needs_time=needs_time):
+        if not row.key.attempt or not count:  # A further attempt counts only if it begins the failures.
+            count += row.occurrences
     return count
 
 

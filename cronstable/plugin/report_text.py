@@ -74,7 +74,7 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
     if record.skip_reason == STUCK:
         return "is stuck" if is_first else "has not succeeded since it got stuck"
     if record.outcome is Outcome.SKIPPED or is_dropped(record):
-        runs = format_count(max(record.occurrences, alert.streak - alert.retries), "run")
+        runs = format_count(max(record.occurrences, alert.missed), "run")
         return f"missed {runs}" if is_first else "has not succeeded since it missed a run"
     if record.kind is RowKind.CANCELLED:
         return "is held after a cancelled run" if is_first else "is still held"

@@ -275,9 +275,9 @@ def _get_evidence(row: AnyDecision) -> JsonObject:
 
 
 def _get_words(row: AnyDecision) -> Json:
-    """Return an admission rule's explanation. Other decisions may have a ``detail`` too."""
-    is_by_rule = str(row["reason"]) in {*RULE_SKIPS, Reason.WAITING, Reason.STARTING_DEADLINE, Reason.CANCELLED}
-    return _get_evidence(row).get("detail") if is_by_rule else None
+    """Return the explanation of an admission rule or an edit. Other decisions may have a ``detail`` too."""
+    explained = {*RULE_SKIPS, Reason.WAITING, Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.DISABLED}
+    return _get_evidence(row).get("detail") if str(row["reason"]) in explained else None
 
 
 def _explain(row: AnyDecision) -> str:

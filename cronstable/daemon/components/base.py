@@ -126,6 +126,7 @@ def build_history(parts: Components, deps: Dependencies) -> None:
     """Build what keeps the records of jobs and runs in the state store."""
     _build_run_history(parts)
     parts.pauses = Pauses(
+        versions=parts.job_versions,
         current=parts.current,
         state=parts.state_client,
         line_records=parts.line_records,

@@ -29,6 +29,7 @@ def build_catch_up(parts: Components) -> None:
     parts.job_set_snapshots = JobSetSnapshots(
         current=parts.current,
         state=parts.state_client,
+        versions=parts.job_versions,
         scopes=parts.job_scopes,
         gate=parts.gate,
         admissions=parts.admissions,
@@ -51,6 +52,7 @@ def build_catch_up(parts: Components) -> None:
         state=parts.state_client,
         scopes=parts.job_scopes,
         snapshots=parts.job_set_snapshots,
+        checkpoints=parts.checkpoints,
         lists=parts.run_lists,
         active=parts.active_runs,
         journal=parts.journal,

@@ -31,6 +31,7 @@ from cronstable.engine.gate.rules.pauses import (
 )
 from cronstable.engine.gate.rules.protection import apply_protection
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -66,8 +67,16 @@ class Pauses:
     """Holds the pauses of jobs, and keeps them in step with the state store."""
 
     def __init__(
-        self, *, current: Current, state: StateClient, line_records: LineRecords, clock: Clock, log: logging.Logger
+        self,
+        *,
+        current: Current,
+        state: StateClient,
+        line_records: LineRecords,
+        versions: JobVersions,
+        clock: Clock,
+        log: logging.Logger,
     ) -> None:
+        self._versions = versions
         self._line_records = line_records
         self._log = log
         self._state = state
@@ -367,9 +376,10 @@ class Pauses:
             if not self._state.is_open:
                 return None
             unread += 1
-        names = {
-            make_stream_name("paused", name): name for name in (*self._current.jobs, *self._current.names.lines.history)
-        }
+        await self._versions.wait_current()
+        # A catch-up leaves out the times that were paused under a former name.
+        jobs = (name for job in self._current.jobs for name in self._current.names.list_all(job))
+        names = {make_stream_name("paused", name): name for name in (*jobs, *self._current.names.lines.history)}
         for name in known:
             if name != GROUP_STREAM and name not in names:
                 continue

@@ -101,9 +101,13 @@ class Journal:
         return row
 
     def add_row(self, record: RunRecord) -> None:
-        """Add a row to the history of its job. The skip of a pause gets who has asked for it."""
+        """Add a row to the history of its job. The skip of a pause or a rename gets its explanation."""
         if record.skip_reason == Reason.PAUSED and (at := record.key.scheduled_at) is not None:
             record = replace(record, skip_detail=self._explain_pause(record.key.job, at))
+        if record.skip_reason == Reason.DISABLED:
+            job = self._current.find_job(record.key.job)
+            if job is not None and job.name != record.key.job:
+                record = replace(record, skip_detail="the job was renamed before it started")
         self.recent.add(record)
         self.publish_row(record)
 

@@ -29,7 +29,7 @@ from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
+from cronstable.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
@@ -112,8 +112,15 @@ class CatchUp(RunObserver):
                 self._journal.record(job, at, Decision(Verdict.SKIP, reason, evidence))
 
     def list_pauses(self, job: Job) -> list[TimeRange]:
-        """Return the times that the job's pauses cover."""
-        pauses = self._pauses.list_intervals(job.name)
+        """Return the times that the job's pauses cover. The pause of a former name ends with the rename."""
+        names = self._snapshots.list_former_names(job)
+        former = [each for name in names for each in self._list_paused(name)]
+        if former:
+            former = subtract(former, clip(former, self._snapshots.find_start(job)))
+        return [*former, *self._list_paused(job.name)]
+
+    def _list_paused(self, name: str) -> list[TimeRange]:
+        pauses = self._pauses.list_intervals(name)
         return [TimeRange(math.ceil(each.since) - 1, math.ceil(each.until) - 1) for each in pauses]
 
     # -- the backlog and the due occurrences --------------------------------------------------------------------------

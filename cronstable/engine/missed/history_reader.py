@@ -13,6 +13,7 @@ from cronstable.config.current import Current
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.missed.checkpoints import Checkpoints
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, has_occurrence, read_past
@@ -47,6 +48,7 @@ class HistoryReader:
     _state: StateClient
     _scopes: JobScopes
     _snapshots: JobSetSnapshots
+    _checkpoints: Checkpoints
     _lists: RunLists
     _active: ActiveRuns
     _journal: Journal
@@ -75,6 +77,25 @@ class HistoryReader:
         """
         if not self._state.configured:
             return self.recall(job, runs)
+        if (past := await self._read_name(job, runs, gap, is_tail_enough=is_tail_enough)) is None:
+            return None
+        for name in self._snapshots.list_former_names(job):
+            if (former := await self._read_former(restore_name(job, name), runs, gap)) is None:
+                return None
+            complete_after = max(past.complete_after, former.complete_after)
+            past = KnownOccurrences(past.known + former.known, past.on_time + former.on_time, complete_after)
+        return past
+
+    async def _read_former(self, job: Job, runs: RunsSnapshot, gap: TimeRange) -> KnownOccurrences | None:
+        """Read what is known under a former name. Its checkpoint shows a start whose row a crash has lost."""
+        past = await self._read_name(job, runs, gap, is_tail_enough=False)
+        if past is None or (checkpoint := await self._checkpoints.read(job)) is None:
+            return None
+        return replace(past, on_time=(*past.on_time, TimeRange.of(checkpoint.through)))
+
+    async def _read_name(
+        self, job: Job, runs: RunsSnapshot, gap: TimeRange, *, is_tail_enough: bool
+    ) -> KnownOccurrences | None:
         past = None
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
             if not runs.has_lists or (rows := await self.read_rows(job, limit)) is None:
@@ -97,19 +118,7 @@ class HistoryReader:
             has_tail = frontier > gap.after and 2 * sum(row.finished_at < gap.until + 1 for row in rows) > len(rows)
             if past.complete_after <= gap.after or (is_tail_enough and has_tail):
                 break
-        if past is None or (former := await self._read_former_starts(job, runs)) is None:
-            return None
-        return replace(past, known=(*past.known, *former))
-
-    async def _read_former_starts(self, job: Job, runs: RunsSnapshot) -> list[TimeRange] | None:
-        """Return the latest times that have run under a former name. A node uses that name until it gets the edit."""
-        keys = []
-        for name in () if job.options.from_crontab else self._current.names.list_former(job.name):
-            if (rows := await self.read_rows(restore_name(job, name), HISTORY_LENGTH)) is None:
-                return None
-            found: list[RunRecord | OpenRun] = [*rows, *runs.listed.get(name, ())]
-            keys += [each.key for each in found if each.key.run_id and self.is_own(job, each)]
-        return [TimeRange.of(key.scheduled_at) for key in keys if key.scheduled_at is not None]
+        return past
 
     async def read_rows(self, job: Job, limit: int) -> list[RunRecord] | None:
         """Return the job's newest stored rows, or None if the store did not answer."""

@@ -33,6 +33,7 @@ from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, clip, subtract
 from cronstable.engine.scope import JobScopes, StreamChoice, is_every_node
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -91,6 +92,7 @@ class JobSetSnapshots:
 
     _current: Current
     _state: StateClient
+    _versions: JobVersions
     _scopes: JobScopes
     _gate: Gate
     _admissions: Admissions
@@ -173,7 +175,7 @@ class JobSetSnapshots:
             return Presence(loaded_at, loaded_at)
         if stored is None or (former := self._find_former(job)) is None:
             return self._find_since(job, None if stored is None else stored.since.get(identify_job(job)), checkpoint)
-        since = stored.since[hash_definition(job.name, former.definition, is_every_node(job))]
+        since = stored.since[hash_definition(former.name, former.definition, is_every_node(job))]
         return replace(self._find_since(job, since, checkpoint), former=former, edited_at=loaded_at)
 
     def find_through(self, job: Job, found: Checkpoint) -> EpochSeconds | None:
@@ -185,15 +187,19 @@ class JobSetSnapshots:
             found = replace(found, definition=identify_schedule(job))
         return found.get_through(job, self._clock.now().wall)
 
+    def list_former_names(self, job: Job) -> Sequence[str]:
+        """Return the names whose undecided times pass to the job. A crontab's line that has moved counts as new."""
+        return () if job.options.from_crontab else self._current.names.list_former(job.name)
+
     def _find_former(self, job: Job) -> FormerSchedule | None:
-        """Return the schedule that the last daemon had for the job, if a restart has changed it."""
+        """Return the schedule that the last daemon had for the job, if a restart has changed it or the name."""
         stored = self.get_stored(job) if self._due.is_original(job.name) else None
         if stored is None or identify_job(job) in stored.since:
             return None
-        former = stored.schedules.find_former(job, find_zone)
+        former = stored.schedules.find_former(job, find_zone, self.list_former_names(job))
         return (
             former
-            if former and hash_definition(job.name, former.definition, is_every_node(job)) in stored.since
+            if former and hash_definition(former.name, former.definition, is_every_node(job)) in stored.since
             else None
         )
 
@@ -301,6 +307,7 @@ class JobSetSnapshots:
 
     async def _restore(self) -> bool:
         """Read the stored snapshots. Return False if the store did not answer."""
+        await self._versions.wait_current()  # The snapshots may have a job under a former name.
         found = [await self._state.newest(stream) for stream in self._list_streams()]
         snapshots = [JobSetSnapshot.decode(newest.record) for newest in found if newest is not None]
         if len(snapshots) < len(found):

@@ -296,7 +296,8 @@ class LogGaps(RunObserver):
         The state store may lack the schedule before an edit, so the last leader's record in the log comes first.
         """
         is_new = gap.kind is GapKind.UNLISTED and term.log.is_new_job(job.name)
-        if not is_new or (former := term.schedules.find_former(job, find_zone)) is None:
+        names = self._snapshots.list_former_names(job)
+        if not is_new or (former := term.schedules.find_former(job, find_zone, names)) is None:
             return self._snapshots.find(job, through)
         loaded_at = self._due.get_loaded_at(job.name)
         # Another daemon may have had the present schedule before this one.

@@ -37,6 +37,7 @@ from cronstable.engine.reporting.rules.alerts import (
     confirm,
     note_failed_time,
     note_waits,
+    recount,
     resend_if_lost,
     send_if_due,
 )
@@ -50,7 +51,7 @@ from cronstable.model.health import judge_incident
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.job_names import Moves
-from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, select_deciding
+from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, list_failed, select_deciding
 from cronstable.model.output import shorten_output
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.repairs import Repair, RepairEntry
@@ -333,7 +334,39 @@ class Alerts(RunObserver):
         """Return the incident of the job's present streak, or a new one."""
         if incident is not None and incident.is_failing:
             return incident
-        return Incident(job.name, {}, since, self._now(), await self._find_last_success(job, since))
+        rows = await self._read_to_success(job, since)
+        opened = Incident(job.name, {}, since, self._now(), _find_last_success(rows, since))
+        if failed := self._list_renamed_failures(job, rows):
+            opened = replace(opened, since=min(since, failed[0].finished_at))
+            return recount(opened, failed, encode_run(failed[-1], self._current.node))
+        return opened
+
+    def _list_renamed_failures(self, job: Job, rows: Sequence[RunRecord]) -> list[RunRecord]:
+        """Return the streak up to its last row under another name. No update has counted that row for this name."""
+        policy = self._find_policy(job)
+        failed = list_failed(rows, with_missed=bool(policy and policy.on_missed), needs_time=self._needs_time(job))
+        while failed and failed[-1].former_name is None:
+            failed.pop()
+        return failed
+
+    async def _follow_renames(self, incident: Incident) -> Incident | None:
+        """Drop an incident whose name has passed to another job. If a rename was undone, add the results since."""
+        if (last := decode_run(incident.job, incident.run)) is None:
+            return incident
+        if not self._current.names.select(incident.job, incident.job, [last]):
+            return None
+        job = self._gate.jobs.get(incident.job)
+        if job is None or not incident.is_failing or not self._is_own(job, last):
+            return incident
+        rows = [row for row in self._gate.list_rows(job) if self._is_own(job, row)]
+        later = [row for row in rows if row.former_name and row.finished_at > last.finished_at]
+        if not later or not self._gate.may_start(job) or (policy := self._find_policy(job)) is None:
+            return incident
+        failed = self._list_renamed_failures(job, rows)
+        if failed and failed[-1] in later:
+            return recount(incident, failed, encode_run(failed[-1], self._current.node))
+        successes = [row for row in later if row.outcome is Outcome.SUCCESS]
+        return await self._add_success(job, incident, successes[-1], policy) if successes else incident
 
     async def run(self) -> None:
         """Send reminders and resend undelivered messages, until cancelled."""
@@ -386,7 +419,7 @@ class Alerts(RunObserver):
 
     def _submit(self, name: str, change: Change, record: RunRecord | None = None, job: Job | None = None) -> None:
         async def change_own(incident: Incident | None) -> Incident | None:
-            return await change(None if incident is None or self._is_of_other_job(incident) else incident)
+            return await change(incident and await self._follow_renames(incident))
 
         async def update() -> None:
             before, after = await self._incidents.update(name, change_own)
@@ -398,11 +431,6 @@ class Alerts(RunObserver):
         # A later row of missed runs must not overtake this update.
         self._missed.pop(name, None)
         self._queue.submit(name, update)
-
-    def _is_of_other_job(self, incident: Incident) -> bool:
-        """Return True if the incident's job was renamed, and another job has its name now."""
-        row = decode_run(incident.job, incident.run)
-        return row is not None and not self._current.names.select(incident.job, incident.job, [row])
 
     def _review_names(self, moves: Moves) -> None:
         for name, incident in self._incidents.known.items():
@@ -453,6 +481,7 @@ class Alerts(RunObserver):
             to_repair=self._advise(listed),
             repair=await self._advise_row(job, record) if incident.is_failing else None,
             retries=incident.retries,
+            missed=incident.missed,
         )
         # Receivers close a paging incident at a success, so an open incident sends none.
         report = Report("onFailure" if incident.is_open else "onSuccess", job, record, alert=alert)
@@ -527,16 +556,15 @@ class Alerts(RunObserver):
         rows = (row for name in names for row in self._dismissals.get(name, ()) if row.finished_at >= incident.since)
         return max(rows, key=lambda row: (row.key.job == job.name, row.finished_at), default=None)
 
-    async def _find_last_success(self, job: Job, before: float) -> float | None:
+    async def _read_to_success(self, job: Job, before: float) -> list[RunRecord]:
+        """Return the latest rows that count on this node, oldest first. They reach a success, if there is one."""
         for limit in SEARCHED_ROWS:
-            rows = await self._host.runs(job.name, limit)
-            for row in rows:
-                counts = self._scopes.get(job).all_runs or row.node in (None, self._current.node)
-                if counts and row.outcome is Outcome.SUCCESS and row.finished_at <= before:
-                    return row.finished_at
-            if len(rows) < limit:
+            found = await self._host.runs(job.name, limit)
+            counts_all = self._scopes.get(job).all_runs
+            rows = [row for row in reversed(found) if counts_all or row.node in (None, self._current.node)]
+            if len(found) < limit or _find_last_success(rows, before) is not None:
                 break
-        return None
+        return rows
 
     def _find_policy(self, job: Job | None) -> AlertPolicy | None:
         """A job in a chain with ``run-all`` alerts at its first failure, whatever its ``afterFailures``."""
@@ -553,6 +581,11 @@ class Alerts(RunObserver):
 
     def _now(self) -> float:
         return self._host.clock.now().wall
+
+
+def _find_last_success(rows: Sequence[RunRecord], before: float) -> float | None:
+    ends = (row.finished_at for row in reversed(rows) if row.outcome is Outcome.SUCCESS)
+    return next((at for at in ends if at <= before), None)
 
 
 def _choose_row(listed: Sequence[Series], own: RunRecord, *, takes_first: bool) -> RunRecord:

@@ -66,6 +66,10 @@ class JobChecks:
         view = self._cluster.view()
         return view is not None and view.is_leader
 
+    def is_renamed(self, name: str) -> bool:
+        """Return True if the job has another name now, which ends its retry."""
+        return name not in self._gate.jobs and self._gate.find_job(name) is not None
+
     def has_other_owner(self, name: str) -> bool:
         """Return True if the job exists, and the election has given it to another daemon."""
         job = self._gate.jobs.get(name)

@@ -132,6 +132,8 @@ class RunHistory:
 
     async def read_latest(self, job: str) -> Sequence[RunRecord] | None:
         """Return a job's latest stored and local rows, oldest first, or None if the store did not answer."""
+        if job not in self._current.jobs:
+            await self._versions.wait_current()  # It may only have been renamed.
         stored = await self._rows.read(job, HISTORY_LENGTH)
         return None if stored is None else self._recent.combine(job, stored, HISTORY_LENGTH)
 

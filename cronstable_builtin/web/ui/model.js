@@ -16,7 +16,7 @@ const HANDOVER_WATCH_MS = 120_000; // late starts are collected for this long af
 const MAX_HANDOVER_ROWS = 100;
 
 // For these reasons, the detail says it all.
-const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule", "fate-unknown", "stuck"]);
+const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule", "disabled", "fate-unknown", "stuck"]);
 const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded,remote";
 
 /** The icon and colour tone of each state of a job or a run. */

@@ -46,6 +46,8 @@ async def roll_out(site, jobs, how="reload"):
 
 
 async def expect_runs(site, *names):
+    await site.wait_until(70)
+    await expect(site.running_nodes[-1], 0)
     await site.wait_until(200)
     assert [each.job for each in site.starts] == ["invoice", *names]
     assert site.starts[1].when >= DUE + 90
@@ -67,6 +69,9 @@ async def test_a_chain_goes_on_in_its_order(setup, how, names):
         await begin(site)
         await roll_out(site, make_chain(*names.split()), how)
         await expect_runs(site, *names.split()[1:], "tidy")
+        assert "renamed before it started" in (await type_in(site.running_nodes[0], "runs charge2")).text
+        for node in site.running_nodes:
+            assert "not configured" not in (await type_in(node, "why charge2")).text
 
 
 @pytest.mark.parametrize("keeps_edit", [False, True])

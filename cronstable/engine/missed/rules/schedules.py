@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from datetime import tzinfo
 from functools import cached_property
 from itertools import islice
@@ -28,11 +29,15 @@ MAX_COMMON_RANGES: Final = 100
 
 
 class FormerSchedule(Struct, frozen=True):
-    """The schedule that a job had before an edit, and the times that its calendars ``excluded``."""
+    """The schedule that a job had before an edit, and the times that its calendars ``excluded``.
+
+    ``name`` is the job's name in the record.
+    """
 
     definition: str
     schedule: Schedule
     excluded: Sequence[TimeRange] = ()
+    name: str = ""
 
     def keep_due(self, job: Job, gaps: Sequence[TimeRange], edited_at: EpochSeconds) -> list[TimeRange]:
         """Return ``gaps`` without the times up to ``edited_at`` that only the job's present schedule has."""
@@ -75,17 +80,24 @@ class Schedules(Struct, frozen=True, omit_defaults=True, dict=True):
         )
         return {self.jobs[definition][at : at + NAME_DIGITS]: definition for definition, at in starts}
 
-    def find_former(self, job: Job, find_zone: Callable[[str], tzinfo | None]) -> FormerSchedule | None:
-        """Return the job's recorded schedule, unless it is the present one or cannot be read."""
-        if (definition := self._by_name.get(_hash_name(job.name), "")) == identify_schedule(job):
+    def find_former(
+        self, job: Job, find_zone: Callable[[str], tzinfo | None], former_names: Sequence[str] = ()
+    ) -> FormerSchedule | None:
+        """Return the job's recorded schedule if the job has another schedule or name now, and it can be read."""
+        recorded = (name for name in (job.name, *former_names) if _hash_name(name) in self._by_name)
+        if (name := next(recorded, None)) is None:
             return None
-        if (found := read_schedule(definition, job, find_zone)) is None:
+        definition = self._by_name[_hash_name(name)]
+        if name == job.name and definition == identify_schedule(job):
+            return None
+        if (found := read_schedule(definition, replace(job, name=name), find_zone)) is None:
             return None
         schedule, calendars = found
         keys = [f"{each}|{get_zone_name(schedule)}" for each in calendars]
         if not all(key in self.excluded for key in keys):
             return None
-        return FormerSchedule(definition, schedule, [TimeRange(*each) for key in keys for each in self.excluded[key]])
+        excluded = [TimeRange(*each) for key in keys for each in self.excluded[key]]
+        return FormerSchedule(definition, schedule, excluded, name)
 
 
 def _hash_name(name: str) -> str:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import JobOptions, Json
-from cronstable.model.job_state import add_failed_time, is_tolerated
+from cronstable.model.job_state import add_failed_time, count_failed, is_tolerated
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.runs import RunRecord, Trigger
 
@@ -33,6 +33,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``waits_for_repair``: a success has ended the streak, but occurrences are still undone.
     ``retries``: how many runs of the ``streak`` were further attempts at an occurrence.
     ``waits_until``: by reporter, the time of the group that the latest message has joined.
+    ``missed``: how many of the streak's occurrences were missed.
     """
 
     job: str
@@ -51,6 +52,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     waits_for_repair: bool = False
     retries: int = 0
     waits_until: Mapping[str, float] = field(default_factory=dict)
+    missed: int = 0
 
     @property
     def occurrences(self) -> int:
@@ -125,7 +127,8 @@ def add_missed(
             gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
             is_retry = record.missed and record.key.trigger is Trigger.RETRY and incident.streak > 0
             streak, retries = incident.streak + new, incident.retries + is_retry
-            incident = replace(incident, run=row.stored, streak=streak, retries=retries, gaps=gaps)
+            missed = incident.missed if is_retry else incident.missed + new
+            incident = replace(incident, run=row.stored, streak=streak, retries=retries, gaps=gaps, missed=missed)
     # A stuck run has one row, however many occurrences it holds back.
     is_stuck = not all(row.record.missed for row in rows)
     if incident.kind is None and (
@@ -133,6 +136,14 @@ def add_missed(
     ):
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
+
+
+def recount(incident: Incident, failed: Sequence[RunRecord], latest: Mapping[str, Json]) -> Incident:
+    """Take the streak from the history's ``failed`` rows. ``latest`` is the last of them, as it is stored."""
+    for row in failed:
+        incident = note_failed_time(incident, row)
+    missed = sum(row.occurrences for row in failed if row.missed)
+    return replace(incident, run=latest, streak=count_failed(failed, with_missed=True), retries=0, missed=missed)
 
 
 def note_failed_time(incident: Incident, failed: RunRecord) -> Incident:

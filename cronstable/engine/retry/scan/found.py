@@ -161,7 +161,7 @@ class FoundRetries:
 
     def _report(self, name: str, planned: PlannedAttempt, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
         """Log why a retry will not be made, and report the failure before it if ``reason`` makes that permanent."""
-        job = self.get_job(name)
+        job = self._gate.find_job(name)  # A renamed job loses its retry, but still has reporters.
         if reason is SettleReason.OWNER_MOVED:
             is_lone = self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
             self._abandon(name, job, planned, NOT_LEFT if is_lone else OWNER_MOVED, runs)

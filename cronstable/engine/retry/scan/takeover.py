@@ -151,8 +151,8 @@ class RetryTakeover:
         )
         if is_offered and self._earlier_starts.is_logged_as_started(name, planned):
             return Settle(SettleReason.LAUNCHED)
-        if is_offered or record == self._found.get_unconfirmed_takeover(name):
-            # No other daemon holds the retry.
+        if is_offered or record == self._found.get_unconfirmed_takeover(name) or self._job_checks.is_renamed(name):
+            # No other daemon will make the retry.
             return decide_in_scan(record, facts, grace=None, now=now)
         # The daemon that holds the retry goes first, if it can still start it.
         grace = 0.0 if self._job_checks.is_only_claimant(name) else TAKEOVER_GRACE
