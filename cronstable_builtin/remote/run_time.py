@@ -8,7 +8,7 @@ import click
 
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import convert_times, format_time, sanitize
-from cronstable.model.account import NO_HISTORY
+from cronstable.model.account import MEMBER_LEFT, NO_HISTORY
 from cronstable.model.runs import INTERRUPTED
 from cronstable.system.clock import SystemClock
 from cronstable_builtin.answers.jobs import JobJson
@@ -61,8 +61,8 @@ def _check_judgement(judged: Judged, shown: str, *, is_date: bool, ask: bool) ->
         if is_date:
             raise click.ClickException(f"not started: {shown} was never due: {text}; give a full time")
         _warn(f"{shown} was never due: {text}", ask=ask)
-    # The node refuses an interrupted time itself. A time before the history is usual for a manual run.
-    elif judged.may_have_run and judged.cause not in (INTERRUPTED, NO_HISTORY):
+    # The node itself objects to the first two causes. A time before the history is usual for a manual run.
+    elif judged.may_have_run and judged.cause not in (INTERRUPTED, MEMBER_LEFT, NO_HISTORY):
         _warn(f"{shown} may have succeeded: {text}", ask=ask)
 
 
