@@ -25,7 +25,7 @@ PAGE: Final = 1000
 _RANKS: Final = {standing: rank for rank, standing in enumerate([*Standing, None])}
 
 
-class Judged(Struct, frozen=True, array_like=True):
+class Judged(Struct, frozen=True):
     """The audit's judgement of a time. ``standing`` is None if the job was not due then."""
 
     standing: Standing | None
@@ -66,8 +66,7 @@ class Account:
                 )
             self.added_at, self.joined_at = (int(read_time(entry.get(key)) or 0) for key in ("added_at", "joined_at"))
             for row in to_rows(entry["occurrences"]):
-                fields = [row.get(key) for key in Judged.__struct_fields__]
-                at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, fields)
+                at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, row)
                 if judged is not None and _RANKS[judged.standing] <= _RANKS[found.get(at, judged).standing]:
                     found[at] = judged
         return dict(sorted(found.items())[:limit])
