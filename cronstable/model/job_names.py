@@ -98,6 +98,10 @@ class JobNames:
             return ()
         return [name for name in self._former[job] if self._present.get(name) == job]
 
+    def find_rename_time(self, job: str) -> EpochSeconds:
+        """Return when a job last gave up one of its former names, or 0."""
+        return max((self._uses[name][-1].until for name in self.list_former(job)), default=0)
+
     def list_all(self, name: str) -> list[str]:
         """Return all names whose runs count for the job that has or had ``name``. The present one is the last."""
         present = self.get_present(name)

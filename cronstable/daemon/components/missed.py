@@ -84,6 +84,7 @@ def build_catch_up(parts: Components) -> None:
         log=parts.log,
     )
     parts.missed_runs = MissedRuns(
+        snapshots=parts.job_set_snapshots,
         state=parts.state_client,
         gate=parts.gate,
         catch_up=parts.catch_up,

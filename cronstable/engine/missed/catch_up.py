@@ -29,7 +29,7 @@ from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
+from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
@@ -115,9 +115,7 @@ class CatchUp(RunObserver):
         """Return the times that the job's pauses cover. The pause of a former name ends with the rename."""
         names = self._snapshots.list_former_names(job)
         former = [each for name in names for each in self._list_paused(name)]
-        if former:
-            former = subtract(former, clip(former, self._snapshots.find_start(job)))
-        return [*former, *self._list_paused(job.name)]
+        return [*self._snapshots.select_before_rename(job, former), *self._list_paused(job.name)]
 
     def _list_paused(self, name: str) -> list[TimeRange]:
         pauses = self._pauses.list_intervals(name)

@@ -191,6 +191,14 @@ class JobSetSnapshots:
         """Return the names whose undecided times pass to the job. A crontab's line that has moved counts as new."""
         return () if job.options.from_crontab else self._current.names.list_former(job.name)
 
+    def select_before_rename(self, job: Job, times: Sequence[TimeRange]) -> Sequence[TimeRange]:
+        """Return those of the times at which the job still had a former name."""
+        if not (times and self.list_former_names(job)):
+            return ()
+        # This node may have loaded the new name before the rename was stored.
+        renamed_at = min(self.find_start(job), self._current.names.find_rename_time(job.name))
+        return subtract(times, clip(times, renamed_at))
+
     def _find_former(self, job: Job) -> FormerSchedule | None:
         """Return the schedule that the last daemon had for the job, if a restart has changed it or the name."""
         stored = self.get_stored(job) if self._due.is_original(job.name) else None

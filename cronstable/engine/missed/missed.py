@@ -16,6 +16,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import (
     MAX_CATCH_UP_RUNS,
     GapPlan,
@@ -25,7 +26,7 @@ from cronstable.engine.missed.rules.missed import (
     plan_gap,
 )
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, span
+from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, span, subtract
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import ROLLED_BACK, Reason
@@ -51,6 +52,7 @@ class MissedRuns(RunObserver):
     _state: StateClient
     _gate: Gate
     _catch_up: CatchUp
+    _snapshots: JobSetSnapshots
     _journal: Journal
     _observers: Observers
     _background: BackgroundTasks
@@ -77,6 +79,10 @@ class MissedRuns(RunObserver):
         Paused times are skipped. ``onMissed``, or else the catch-up ``window``, picks the times that run late. The
         others are recorded as missed, with ``reason`` and ``detail``.
         """
+        # A rename is only inferred from the command, so a person decides about the work of the former name.
+        before_rename = self._snapshots.select_before_rename(job, gaps)
+        if before_rename:
+            gaps = subtract(gaps, before_rename)
         is_overtaken = bool(gaps) and self._catch_up.is_overtaken(job, span(gaps).until, now)
         policy = MissedPolicy(OnMissed.SKIP if is_overtaken else job.options.on_missed, job.options.starting_deadline)
         window = window if job.options.on_missed is OnMissed.SKIP else None
@@ -89,6 +95,7 @@ class MissedRuns(RunObserver):
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), policy.mode)
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
+        self.skip(job, before_rename, reason, detail)
         self._record(job, plan, reason, detail)
         return True
 

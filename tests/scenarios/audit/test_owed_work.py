@@ -122,19 +122,16 @@ async def test_a_step_that_is_added_before_a_failed_one_does_not_block_its_repai
         assert (list_successes(fleet), (await type_in(node, "audit")).code) == (["invoice", "charge", "receipts"], 0)
 
 
-@pytest.mark.parametrize(
-    ("jobs", "owed"), [([step("backup", "30 * * * *")], 1), ([step("copy", work="backup")], 0), ([step("other")], 1)]
-)
+@pytest.mark.parametrize("jobs", [[step("backup", "30 * * * *")], [step("copy", work="backup")], [step("other")]])
 @virtual
-async def test_a_night_that_passed_while_an_edit_was_deployed_is_owed_or_caught_up(jobs, owed):
+async def test_a_night_that_passed_while_an_edit_was_deployed_is_owed(jobs):
     async with running("alone", step("backup")) as (fleet, node):
         await fleet.wait_until(3000)
         await node.stop()
         await fleet.wait_until(3900)
         fleet.jobs = jobs
         audit = await type_in(await fleet.start("a", wait=10), "audit")
-        counts = f"{2 - owed} done, 0 left out on purpose, {owed} not done"
-        assert (audit.code, counts in audit.text, len(fleet.starts)) == (owed, True, 2 - owed), audit.text
+        assert (audit.code, "1 done, 0 left out on purpose, 1 not done" in audit.text) == (1, True), audit.text
 
 
 @virtual

@@ -8,6 +8,7 @@ from tests.daemons import DUE, REPORT, virtual
 from tests.gossip import Gossip
 from tests.scenarios.audit.cluster import expect, list_alerts
 from tests.setups import Containers, GossipCluster, OneMachine, SetUp
+from tests.terminal import type_in
 
 
 class SharingGossip(SetUp, Gossip):
@@ -109,7 +110,7 @@ async def test_an_alert_that_returns_with_its_name_knows_the_runs_since(setup, f
 @on_setups(SharingGossip)
 @pytest.mark.parametrize("how", ["stop", "kill"])
 @virtual
-async def test_an_outage_before_the_rename_is_caught_up_or_told(setup, how):
+async def test_an_outage_before_the_rename_is_told_and_needs_no_force(setup, how):
     def make_jobs(suffix):
         modes = ("run-all", "skip")
         return [make_job(mode + suffix, "0,5 8 * * *", command=mode, onMissed=mode) for mode in modes]
@@ -117,16 +118,26 @@ async def test_an_outage_before_the_rename_is_caught_up_or_told(setup, how):
     async with setup(*make_jobs("")).running() as site:
         await begin(site)
         await start_after_outage(site, *make_jobs("2"), how=how)
-        assert [(each.job, each.at - DUE) for each in site.starts[2:]] == [("run-all2", 300)]
-        assert (list_alerts(site, "run-all2"), list_alerts(site, "skip2")) == ([], ["missed 1 run"])
-        assert "--force" not in (await expect(site.running_nodes[-1], 1)).text
+        assert site.starts[2:] == []
+        assert list_alerts(site, "run-all2") == list_alerts(site, "skip2") == ["missed 1 run"]
+        assert "--force" not in (await expect(site.running_nodes[-1], 2)).text
+
+
+@pytest.mark.parametrize("setup", [OneMachine, Containers])
+@virtual
+async def test_an_outage_after_the_rename_is_caught_up(setup):
+    async with setup(make_job(schedule="0,5 8 * * *", onMissed="run-all")).running() as site:
+        await begin(site)
+        await rename(site, "new", "reload")
+        await start_after_outage(site, {**site.jobs[0], "schedule": "0,5,6 8 * * *"})
+        assert [(each.job, each.at - DUE) for each in site.starts] == [("old", 0), ("new", 300)]
 
 
 @pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Containers])
 @pytest.mark.parametrize("names", ["extract mail2", "extract2 mail"])
 @virtual
-async def test_a_chain_is_caught_up_in_its_order(setup, names):
+async def test_a_chain_is_repaired_in_its_order(setup, names):
     def make_chain(parent, child):
         keys = {"onMissed": "run-all"}
         return [make_job(parent, "5 8 * * *", **keys), {"name": child, "command": "mail", "after": parent, **keys}]
@@ -134,6 +145,8 @@ async def test_a_chain_is_caught_up_in_its_order(setup, names):
     async with setup(*make_chain("extract", "mail")).running() as site:
         await begin(site)
         await start_after_outage(site, *make_chain(*names.split()))
+        await type_in(site.running_nodes[-1], "rerun --to-repair")
+        await anyio.sleep(15)
         assert [each.job for each in site.starts] == names.split()
         await expect(site.running_nodes[-1], 0)
 
