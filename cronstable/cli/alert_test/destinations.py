@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.config.schema import fill_defaults
 from cronstable.engine.reporting.descriptions import name_page
-from cronstable.engine.reporting.rules.group_contents import make_group
+from cronstable.engine.reporting.group_contents import make_group
 from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import MASK_KEY, Job, Json, get_alert_policy
 from cronstable.model.printable import format_count

@@ -14,8 +14,8 @@ from cronstable.cli.alert_test.destinations import Destination, Samples
 from cronstable.config.report_sections import ADDRESS_KEYS
 from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.descriptions import describe_error
+from cronstable.engine.reporting.group_window import takes_groups
 from cronstable.engine.reporting.reports import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
-from cronstable.engine.reporting.rules.groups import takes_groups
 from cronstable.engine.runs.masking import Secrets
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier

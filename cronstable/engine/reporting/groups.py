@@ -17,10 +17,10 @@ from msgspec import Struct
 
 from cronstable.config.current import Current
 from cronstable.engine.reporting.audiences import Audience
+from cronstable.engine.reporting.group_contents import make_group
+from cronstable.engine.reporting.group_window import WaitingAlert, Window, is_new_failure
 from cronstable.engine.reporting.incidents import Incidents
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.reporting.rules.group_contents import make_group
-from cronstable.engine.reporting.rules.groups import WaitingAlert, Window, is_new_failure
 from cronstable.engine.state.rules.records import decode_run
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json, get_alert_policy

@@ -30,7 +30,7 @@ from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event, name_page
-from cronstable.engine.reporting.rules.groups import takes_groups
+from cronstable.engine.reporting.group_window import takes_groups
 from cronstable.engine.reporting.rules.pages import OpenPages
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered

@@ -9,8 +9,8 @@ import pytest
 
 from cronstable.api import Alert, NotifierBackend, Outcome, Report, RunKey, RunRecord, template_variables
 from cronstable.config.report_sections import parse_notifier_settings
-from cronstable.engine.reporting.rules.group_contents import format_repair, make_group
-from cronstable.engine.reporting.rules.groups import takes_groups
+from cronstable.engine.reporting.group_contents import format_repair, make_group
+from cronstable.engine.reporting.group_window import takes_groups
 from cronstable.model.runs import INTERRUPTED
 from tests.daemons import DUE, get_plugins, make_job
 

@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Final
 
-from cronstable.engine.reporting.rules.groups import is_new_failure
+from cronstable.engine.reporting.group_window import is_new_failure
 from cronstable.model.account import judge_row
 from cronstable.model.decision import STUCK
 from cronstable.model.repairs import Repair, advise_alone
