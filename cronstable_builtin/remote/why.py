@@ -162,8 +162,11 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
 
 
 def _warn_of_other_date(facts: _JobFacts, moment: TimeArgument) -> None:
-    zone, now = get_job_zone(facts.entry), read_node_time(facts.node)
-    if warning := explain_other_date(facts.node, facts.job, zone, moment, now):
+    try:
+        now = read_node_time(facts.node)
+    except NodeError:
+        return  # The answer does not depend on this check.
+    if warning := explain_other_date(facts.node, facts.job, get_job_zone(facts.entry), moment, now):
         click.echo(f"cronstable: warning: {warning}", err=True)
 
 
