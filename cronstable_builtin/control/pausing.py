@@ -60,7 +60,7 @@ class Pausing:
         """Apply the command, and wait for a bounded time until the cluster has it."""
         protects = isinstance(command, Pause | PauseJobs) and command.protect
         if protects and by.limited:
-            return Refused("only a token without `jobs` can protect a pause")
+            return Refused("only a caller with access to all jobs can protect a pause")
         await self._learn_of_pauses()
         change = _make_change(command, self._clock.now().wall, by)
         is_group = isinstance(command, PauseJobs | ResumeJobs)
@@ -108,7 +108,7 @@ class Pausing:
             return None
         last = max(jobs, key=lambda each: each.until)
         names, pause = format_names(jobs[last], MAX_JOBS_NAMED), Pause("", last.until, last.note, by=last.by)
-        return f"only a token without `jobs` can shorten or resume the protected pause of {names} {pause.describe()}"
+        return f"it takes access to all jobs to shorten or resume the protected pause of {names} {pause.describe()}"
 
     def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
         """Return the outcome of a change that is not yet applied."""

@@ -68,6 +68,24 @@ def test_a_job_that_is_not_done_opens_the_night_to_repair(site, open_page):
     expect(drawer.locator(".lines")).to_contain_text("no tax rates")
 
 
+def test_the_night_has_its_date_in_the_zone_of_the_job(daemons, open_page):
+    due = BAD_NIGHT.replace(hour=2, minute=30)
+    local = due - timedelta(hours=5)
+    node = daemons(
+        {"name": "export", "command": "exit 1", "schedule": f"30 21 {local.day} * *", "timezone": "America/Bogota"}
+    )
+    node.wait_until_ready()
+    body = {"scheduledAt": due.isoformat(), "force": True}
+    node.wait_until(lambda: node.request("POST", "jobs/export/rerun", body), lambda got: "error" not in got)
+    node.wait_for("jobs/export/runs", lambda got: got["runs"])
+    (run,) = node.get("jobs/export/runs")["runs"]
+    page = open_page(f"{node.url}#/jobs/job/export/log/{run['run_id']}", size=(390, 740))
+    expect(page.locator("#drawer .subject")).to_contain_text(f"{due:%F %R} UTC ({local:%a %F %R}")
+    assert page.evaluate(OVERFLOWING) == []
+    page.locator(".occurrence").get_by_role("button", name="Rerun").click()
+    expect(page.get_by_role("dialog", name="Rerun export?")).to_contain_text(f"({local:%a %F %R}")
+
+
 def test_a_blocked_job_shows_no_other_log_and_a_failed_job_its_error(site, open_page):
     page = open_page(f"{site.url}#/jobs/job/billing-mail/log")
     drawer = page.locator("#drawer")

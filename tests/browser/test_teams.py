@@ -199,4 +199,7 @@ def test_a_pause_names_what_it_stops_and_a_resume_names_the_pause_of_another(tea
     teams.request("POST", "jobs/web-sync/pause", {"protect": True})
     page.get_by_role("button", name="Resume web-sync").click()
     expect(page.locator("#toasts")).to_contain_text("the protected pause of web-sync by ops")
+    page.get_by_label("Select web-sync").check()
+    page.get_by_role("button", name=re.compile("^Pause")).first.click()
+    expect(page.get_by_role("dialog")).to_contain_text(re.compile("web-sync is already paused .* access to all jobs"))
     teams.request("POST", "resume", {"all": True})

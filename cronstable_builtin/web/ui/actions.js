@@ -102,7 +102,7 @@ export class JobActions {
     // A forced rerun can cover more descendants.
     const exact = force ? await send(`Looking up ${name}…`, { ...body, dryRun: true }) : plan;
     if (exact.error) return showFailure(name, exact.error);
-    const answer = await askRerun(name, { ...exact.response, repeats: force });
+    const answer = await askRerun(name, { ...exact.response, repeats: force }, this.#model.jobs);
     if (!answer) return;
     const { error } = await send(`Rerunning ${name}…`, { ...body, ...answer });
     if (error) showFailure(name, error);
@@ -191,7 +191,7 @@ export class JobActions {
     const send = (verb, body) => showProgress(`${verb} ${name}…`, this.#model.act([name], path, { ...keys, ...body }));
     const plan = await send("Looking up", { dryRun: true });
     if (plan.error) return plan.error.status === 409 && onRefusal ? onRefusal() : showFailure(name, plan.error);
-    const answer = await ask(name, plan.response, this.#model.rights.name);
+    const answer = await ask(name, plan.response, this.#model.rights.name, this.#model.jobs.get(name)?.timezone);
     if (!answer) return;
     const { response, error } = await send(subject.succeeded ? "Confirming" : "Dismissing", answer);
     if (error) return showFailure(name, error);
@@ -230,7 +230,14 @@ export class JobActions {
     if (this.#isRefused()) return;
     // No protected pause forbids the longest one.
     const plans = this.#planPause(names, "pause", { durationSeconds: MAX_PAUSE_SECONDS });
-    const body = await askPause(describeJobs(names), plans.then(describeBlocked), this.#model.rights.mayProtect);
+    const paused = names.map((name) => this.#model.jobs.get(name)).filter((job) => job?.paused);
+    const present = paused.find((job) => job.paused.protected_until) ?? paused[0];
+    const body = await askPause(
+      describeJobs(names),
+      plans.then(describeBlocked),
+      this.#model.rights.mayProtect,
+      present,
+    );
     if (body) await this.#changePause(names, "pause", body, ["Pausing", "Paused"]);
   }
 

@@ -1,8 +1,17 @@
 // Modal dialogs. The native <dialog> element traps the focus and closes on Escape.
 
 import { h, renderButton, renderHint, renderMessage } from "./dom.js";
-import { capitalize, formatCount, formatOccurrence, isInterrupted, renderTime } from "./format.js";
+import {
+  capitalize,
+  formatCount,
+  formatOccurrence,
+  formatTime,
+  isInterrupted,
+  renderDue,
+  renderTime,
+} from "./format.js";
 import { listRunningNodes } from "./health.js";
+import { describePause } from "./job/about.js";
 
 const MAX_LISTED_SERIES = 5;
 const MAX_NAMED_JOBS = 10;
@@ -94,12 +103,12 @@ export function askRun(job, node, earlier, undone) {
   });
 }
 
-function renderRerunOffer({ job, first, text, repair }) {
+function renderRerunOffer({ job, first, timezone, text, repair }) {
   const subject = repair.job === job ? "it" : `${repair.job} and then this job`;
   return h(
     "div",
     { class: "note" },
-    h("p", {}, h("b", {}, renderTime(first, formatOccurrence(first)), " is not done")),
+    h("p", {}, h("b", {}, renderDue(first, timezone), " is not done")),
     h("p", {}, `${capitalize(text)}.`),
     h("p", {}, `Rerun repeats ${subject} for that time. A new run has no scheduled time, and repairs nothing.`),
   );
@@ -146,11 +155,11 @@ export function askForce(name, refusal) {
 /** Ask whether to repeat the occurrences of a dry run. Resolves to {reason}, or to null.
  *
  * With `repeats`, the first has or may have succeeded. */
-export function askRerun(name, { node, occurrences, spared = [], warning, repeats: mustForce }) {
+export function askRerun(name, { node, occurrences, spared = [], warning, repeats: mustForce }, jobs) {
   const [first, ...later] = occurrences;
   const describe = ({ job, scheduled_at: at, status, detail, text }) => [
     `${job} for `,
-    renderTime(at),
+    renderDue(at, jobs.get(job)?.timezone, formatTime(at)),
     ` (${text ?? (detail ? `${status}: ${detail}` : status)})`,
   ];
   const doubt = first.standing === "left_out" ? "It was dismissed." : "It may already have succeeded.";
@@ -230,10 +239,9 @@ export function askConfirmations(plan) {
 }
 
 function renderPlan(items) {
-  const renderDue = (at) => renderTime(at, formatOccurrence(at));
   const renderItem = ({ first, last, rerun, reason, ...each }) => [
-    [h("b", {}, nameJob(each)), " for ", renderDue(first)],
-    first !== last && [" to ", renderDue(last)],
+    [h("b", {}, nameJob(each)), " for ", renderDue(first, each.timezone)],
+    first !== last && [" to ", renderDue(last, each.timezone)],
     rerun && rerun.job !== each.job && `, after a rerun of ${rerun.job}`,
     reason && [": ", renderMessage(reason)],
   ];
@@ -253,10 +261,10 @@ function nameJob({ job, node }) {
 }
 
 /** Ask why the occurrences of a dry run are given up. `who` is the user's label. Resolves to {reason}, or null. */
-export function askDismiss(name, { dismissed, count, blocks, warning }, who) {
+export function askDismiss(name, { dismissed, count, blocks, warning }, who, zone) {
   const renderSeries = ({ first, last, count: length, text }) => {
-    const end = length > 1 ? [" to ", renderTime(last, formatOccurrence(last))] : null;
-    return h("li", {}, renderTime(first, formatOccurrence(first)), end, ` (${text})`);
+    const end = length > 1 ? [" to ", renderDue(last, zone)] : null;
+    return h("li", {}, renderDue(first, zone), end, ` (${text})`);
   };
   const more = dismissed.length - MAX_LISTED_SERIES;
   const facts = [
@@ -296,12 +304,12 @@ function askReason(title, facts, warning, who) {
 }
 
 /** Ask whether the occurrence of a dry run has succeeded. `who` is the user's label. Resolves to {reason}, or null. */
-export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning }, who) {
+export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning }, who, zone) {
   const reason = h("input", { id: "confirm-reason", autofocus: true, maxlength: 300, autocomplete: "off" });
   return showDialog({
     title: `Has ${name} succeeded?`,
     body: [
-      h("p", {}, renderTime(first, formatOccurrence(first)), ` (${text})`),
+      h("p", {}, renderDue(first, zone), ` (${text})`),
       h(
         "p",
         {},
@@ -353,8 +361,8 @@ const PAUSE_LENGTHS = [
 
 /** Ask for the length and note of a pause. Resolves to the request body, or to null.
  *
- * `blocked` is the promise of a text that names the jobs that stop too. */
-export function askPause(name, blocked, mayProtect) {
+ * `blocked` is the promise of a text that names the jobs that stop too. `present` is a job that has a pause. */
+export function askPause(name, blocked, mayProtect, present) {
   const length = h(
     "select",
     { autofocus: true, id: "pause-length" },
@@ -369,6 +377,7 @@ export function askPause(name, blocked, mayProtect) {
     title: `Pause ${name}`,
     body: [
       renderHint("Scheduled runs are skipped during the pause. You can still start the job manually."),
+      present ? renderPresentPause(present) : null,
       children,
       h("label", { for: "pause-length" }, "For"),
       length,
@@ -383,6 +392,11 @@ export function askPause(name, blocked, mayProtect) {
       ...(protect.checked && { protect: true }),
     }),
   });
+}
+
+function renderPresentPause({ name, paused }) {
+  const rule = paused.protected_until && " Only somebody with access to all jobs can shorten a protected pause.";
+  return h("p", { class: "note" }, `${name} is already paused ${describePause(paused)}.`, rule);
 }
 
 /** Ask whether to end the `pauses` early. They are the `shortens` of a dry run, and `verb` is "pause" or "resume". */

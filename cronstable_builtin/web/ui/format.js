@@ -1,6 +1,6 @@
 // Formats times, durations and sizes. One time zone setting applies to the whole page.
 
-import { h } from "./dom.js";
+import { h, renderDim } from "./dom.js";
 
 const zones = { utc: true };
 const skew = { ms: 0 }; // the node's clock minus the browser's
@@ -68,6 +68,24 @@ export function formatClock(at) {
 export function formatOccurrence(at, zone = undefined) {
   const text = formatTime(at, zone);
   return `${formatWeekday(text.slice(0, 10))} ${text.replace(/:00 /, " ")}`;
+}
+
+/** Return a scheduled time as `text`, followed by the time in the job's `zone` if that differs. */
+export function renderDue(at, zone, text = formatOccurrence(at)) {
+  const own = formatInZone(at, zone);
+  if (!own) return renderTime(at, text);
+  const isSameDay = own.slice(0, 14) === formatOccurrence(at).slice(0, 14);
+  return h("span", {}, renderTime(at, text), renderDim(` (${isSameDay ? own.slice(15) : own})`));
+}
+
+/** Format a scheduled time in `zone`. Return null if the page's zone has the same time, or the browser lacks `zone`. */
+function formatInZone(at, zone) {
+  try {
+    const isSame = !zone || formatTime(at, zone).slice(0, 19) === formatTime(at).slice(0, 19);
+    return isSame ? null : formatOccurrence(at, zone);
+  } catch {
+    return null;
+  }
 }
 
 /** Return "Fri" for "2026-11-27". */

@@ -1,7 +1,7 @@
 // The card for the run or the occurrence in the page's address. It asks the node, so it works for any stored row.
 
 import { h, renderHint, renderLink, updateTree } from "../dom.js";
-import { capitalize, formatDuration, formatOccurrence, renderTime } from "../format.js";
+import { capitalize, formatDuration, renderDue, renderTime } from "../format.js";
 import { listPeople, nameAttempt } from "../health.js";
 import { renderChip } from "../table.js";
 import { describeVersion } from "./accounts.js";
@@ -81,9 +81,13 @@ export class OccurrenceCard {
     updateTree(this.element, parts.flat().filter(Boolean));
   }
 
+  #renderDue(at) {
+    return h("b", {}, renderDue(at, this.#model.jobs.get(this.#name)?.timezone));
+  }
+
   #renderRun(row, cell) {
     if (!row) return renderHint(`The history has no run ${this.#wanted.run}. It may have been trimmed.`);
-    const due = row.scheduled_at && h("b", {}, renderTime(row.scheduled_at, formatOccurrence(row.scheduled_at)));
+    const due = row.scheduled_at && this.#renderDue(row.scheduled_at);
     const facts = [
       row.started_at && ["started ", renderTime(row.started_at)],
       getSeconds(row) !== null && `${row.outcome ? "took" : "for"} ${formatDuration(getSeconds(row))}`,
@@ -119,7 +123,7 @@ export class OccurrenceCard {
       );
     };
     return [
-      h("p", { class: "subject" }, h("b", {}, renderTime(at, formatOccurrence(at)))),
+      h("p", { class: "subject" }, this.#renderDue(at)),
       ...(cells.length ? cells.map(describe) : [renderHint("No occurrence is known for this time.")]),
     ];
   }

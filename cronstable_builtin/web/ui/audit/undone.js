@@ -1,7 +1,7 @@
 // Series of undone occurrences, as the node lists them, with the buttons that repair or dismiss them.
 
 import { h, renderButton, renderDim, renderHint, renderIcon, renderLink } from "../dom.js";
-import { capitalize, formatCount, formatOccurrence, formatTime, renderTime } from "../format.js";
+import { capitalize, formatCount, renderDue } from "../format.js";
 
 const MAX_SUMMARY_SERIES = 3;
 const MAX_BLOCKED_NAMES = 6;
@@ -39,7 +39,8 @@ export function renderSeriesList(job, series, model, actions) {
 export function renderSeries(series, model, actions, { withName = false, withCommand = false, isOpen = false }) {
   const { job, node, first, last, count, text, blocked_by: root, repair, run_id: run } = series;
   const name = withName && renderLink(job, () => actions.open(job, "log"));
-  const times = count > 1 ? [`${count} times, `, renderDue(series, first), " to ", renderDue(series, last)] : null;
+  const { timezone } = series;
+  const times = count > 1 ? [`${count} times, `, renderDue(first, timezone), " to ", renderDue(last, timezone)] : null;
   const blocked = listBlocked(series, model);
   const facts = [
     isOpen ? null : `${capitalize(text)}.`,
@@ -48,7 +49,7 @@ export function renderSeries(series, model, actions, { withName = false, withCom
     (repair.force || repair.confirm) && `${nameSubject(series)} may have succeeded, so check before you repeat it.`,
     (repair.action === "dismiss" || model.needsOtherTeam(series)) && `${capitalize(repair.note)}.`,
   ];
-  const when = [times ?? renderDue(series, first), node && ` on ${node}`];
+  const when = [times ?? renderDue(first, timezone), node && ` on ${node}`];
   const heading = isOpen ? h("b", { class: "error" }, "Not done", node && ` on ${node}`) : [name, when];
   const open = () => (run ? actions.show(job, "log", run) : actions.show(job, "why", Date.parse(last) / 1000));
   const data = { key: JSON.stringify([job, node, first, last, run, repair]) };
@@ -97,24 +98,6 @@ function renderRepairs(series, model, actions) {
     renderButton(null, "Dismiss…", () => actions.dismiss({ ...series, node })),
     !confirm && isOneStep && renderButton(null, "Done by hand…", markDone, { quiet: true }),
   ].filter(Boolean);
-}
-
-/** Return a scheduled time, followed by the time on the job's own clock if that differs. */
-function renderDue({ timezone }, at) {
-  const text = formatOccurrence(at);
-  const own = formatInZone(at, timezone) ?? text;
-  const short = own.slice(0, 14) === text.slice(0, 14) ? own.slice(15) : own;
-  return [renderTime(at, text), own !== text && renderDim(` (${short})`)];
-}
-
-/** Format a scheduled time in `zone`. Return null if the page's zone has the same time, or the browser lacks `zone`. */
-function formatInZone(at, zone) {
-  try {
-    const isSame = !zone || formatTime(at, zone).slice(0, 19) === formatTime(at).slice(0, 19);
-    return isSame ? null : formatOccurrence(at, zone);
-  } catch {
-    return null;
-  }
 }
 
 /** Return the jobs that were skipped for a series. GET /audit may name them, and else their own entries do. */
