@@ -247,12 +247,17 @@ class JobSetSnapshots:
 
     def find_start(self, job: Job) -> EpochSeconds:
         """Return since when the job is known to have had its present schedule, also under earlier daemons."""
-        loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job)
-        if stored is None and self._scopes.is_elected(job):
-            stored = self._common
-        if stored is None or not self._due.is_original(job.name):
+        loaded_at, stored = self._due.get_loaded_at(job.name), self._get_inherited(job)
+        if stored is None:
             return loaded_at
         return min(stored.since.get(identify_job(job), loaded_at), loaded_at)
+
+    def _get_inherited(self, job: Job) -> JobSetSnapshot | None:
+        """Return the snapshot that says since when earlier daemons have had the job."""
+        if not self._due.is_original(job.name):
+            return None
+        # A local store does not show an elected job's downtime, but it does show the job's age.
+        return self._common if self._scopes.is_elected(job) else self.get_stored(job)
 
     async def read_node(self, node: str) -> JobSetSnapshot | None:
         """Return the latest snapshot of another node in a shared store, or None if it cannot be read."""
@@ -366,7 +371,7 @@ class JobSetSnapshots:
         since: dict[bytes, EpochSeconds] = {}
         early: dict[bytes, tuple[TimeRange, ...]] = {}
         for number, job in enumerate(islice((job for job in self._gate.jobs.values() if job.name in due), MAX_JOBS), 1):
-            key, stored = identify_job(job), self.get_stored(job) if due.is_original(job.name) else None
+            key, stored = identify_job(job), self._get_inherited(job)
             inherited = None if stored is None else stored.since.get(key)
             is_new = inherited is None or inherited > latest
             since[key] = _find_added_at(due.get_loaded_at(job.name), stored, latest) if is_new else inherited or 0

@@ -162,3 +162,21 @@ async def test_new_members_and_restarts_lose_no_history():
         await restart_together(world)
         rosters = [world.read_stream("roster/members", name)[-1] for name in world.members]
         assert {(len(each["seen"]), each["lost_until"]) for each in rosters} == {(3, 0)}
+
+
+@pytest.mark.parametrize("change", [replace, again(reinstall)])
+@virtual
+async def test_a_failure_without_a_copy_stays_unknown_over_restarts(change):
+    async with (
+        world := Gossip(every("charge", "0 8 * * *"), state="local", interval=5, timeout=2, lasts=0.1)
+    ).running():
+        world.failing = {"charge"}
+        await world.start_all()
+        await world.wait_until(5)
+        await change(world, world.up["a"])
+        for _ in range(2):
+            await restart_together(world)
+            result = await type_in(world.up["b"], "audit")
+            assert "1 due, 0 done, 0 left out on purpose, 0 not done, 1 unknown" in result.text
+        assert "charge: the history begins at 2027-01-15T08:00:" in result.text
+        assert (result.code, len(world.starts), world.list_missed("charge")) == (3, 1, [])

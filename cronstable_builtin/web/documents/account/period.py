@@ -151,6 +151,8 @@ def describe_beginning(
     due = schedule.next_after(first - 1)
     if (lost := [each for each in unknown if each.row is None]) and not history.problems:
         reason, begins = _name_loss(snapshot, history, lost[-1].last), schedule.next_after(lost[-1].last)
+        if reason == "member-left" and begins is not None:
+            begins = min(begins, history.lost_until + 1)  # A rare job's next time may be in the future.
     elif early := [each for each in unknown if each.cause == Reason.FATE_UNKNOWN]:
         reason, begins = "new-cluster", early[-1].last + 1
     elif unknown and any(unknown[-1].last < parent.due_after < math.inf for parent in history.parents):
