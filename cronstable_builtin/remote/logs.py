@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections import deque
-from collections.abc import Collection, Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, datetime, tzinfo
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final, TextIO
 
@@ -37,8 +37,8 @@ from cronstable_builtin.remote.log_search import TROUBLE, LogSearch, fetch_log_p
 from cronstable_builtin.remote.log_writer import LineWriter
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable_builtin.remote.polling import MAX_FAILURES, may_pass, poll, sleep
+from cronstable_builtin.remote.run_finder import ListedRun, RunFinder
 from cronstable_builtin.remote.run_ids import expand_run_id, require_run
-from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
 from cronstable_builtin.remote.waiting import AnyRun
 
@@ -110,7 +110,7 @@ class _RunPrinter(Struct, kw_only=True):
     options: _LogOptions
     writer: LineWriter
     summary: SummaryJson  # the node's, or empty with ``follow``
-    is_first: bool  # False for the later runs that ``follow`` shows
+    listed: ListedRun | None  # the row of a later run that ``follow`` shows
     zone: tzinfo | None  # for ``times``
     shown: str = ""  # the id of the run, once the stream has named it
     _has_ended: bool = False
@@ -119,6 +119,10 @@ class _RunPrinter(Struct, kw_only=True):
     _checked_time: str | None = None  # many lines in a row have the same time
     _hint: str = ""  # what the job does not keep
     _told: set[str] = field(default_factory=set)  # the sentences of hints that were printed
+
+    @property
+    def is_first(self) -> bool:
+        return self.listed is None
 
     def print_all(self, messages: Iterable[Message]) -> None:
         """Print the messages. Without ``follow``, stop at the first line that is newer than the command."""
@@ -210,7 +214,7 @@ class _RunPrinter(Struct, kw_only=True):
 
     def _fetch_handle(self, history: Sequence[RunRowJson]) -> str | None:
         """Return the runner's name for the shown run, which says where it ran."""
-        rows: Sequence[AnyRun | ActiveRunJson] = history
+        rows: Sequence[AnyRun | ActiveRunJson] = history if self.listed is None else [self.listed]
         if not any(row.get("run_id") == self.shown for row in rows):
             with suppress(_JobRemoved, NodeError):
                 entry = _fetch_job(self.options.node, self.options.job, self.options.ran_on)
@@ -312,28 +316,28 @@ def _search(options: _LogOptions, text: str, zone: tzinfo | None) -> int:
 
 def _print_runs(options: _LogOptions, zone: tzinfo | None) -> None:
     """Print the log of one run, and with ``follow`` those of the later runs."""
-    node, job, writer = options.node, options.job, LineWriter(options.output)
-    summary = to_object(None if options.follow else node.get(SummaryJson, "/summary"))
-    earlier = deque[str](maxlen=100)
-    goes_on = options.follow and options.run_id is None
-    since = max(map(_read_start, _fetch_latest_runs(options)), default=0.0) if goes_on else 0.0
-    stream = _open_first_log(options, writer)
-    while True:
-        printer = _RunPrinter(options=options, writer=writer, zone=zone, summary=summary, is_first=not earlier)
+    writer = LineWriter(options.output)
+    summary = to_object(None if options.follow else options.node.get(SummaryJson, "/summary"))
+
+    def print_run(stream: Generator[Message, None, None], listed: ListedRun | None = None) -> str:
+        printer = _RunPrinter(options=options, writer=writer, zone=zone, summary=summary, listed=listed)
         with closing(stream) as messages:
             printer.print_all(messages)
-        if not goes_on:
-            writer.finish()
-            if writer.is_short and options.output is not None:
-                raise click.exceptions.Exit(FAILED)
-            return
-        earlier.append(printer.shown)
-        try:
-            run_id = poll(lambda: _find_next_run(options, earlier, since))
-        except _JobRemoved:
-            writer.notify(f"the job {job} was removed")
-            return
-        stream = _stream_log(options, run_id)
+        return printer.shown
+
+    if not options.follow or options.run_id is not None:
+        print_run(_open_first_log(options, writer))
+        writer.finish()
+        if writer.is_short and options.output is not None:
+            raise click.exceptions.Exit(FAILED)
+        return
+    finder = RunFinder(partial(_fetch_latest_runs, options), writer.notify)
+    finder.mark_seen(print_run(_open_first_log(options, writer)))
+    try:
+        for run in _follow_later_runs(options, finder):
+            print_run(_stream_log(options, run.get("run_id")), run)
+    except _JobRemoved:
+        writer.notify(f"the job {options.job} was removed")
 
 
 def _open_first_log(options: _LogOptions, writer: LineWriter) -> Generator[Message, None, None]:
@@ -533,18 +537,17 @@ def _fetch_job(node: NodeClient, job: str, ran_on: str | None) -> JobJson:
         raise
 
 
-def _find_next_run(options: _LogOptions, shown: Collection[str], since: float) -> str | None:
-    """Return the id of the oldest run that is not in ``shown``, and is active or has started after ``since``."""
-    active = to_rows(_fetch_job(options.node, options.job, options.ran_on).get("running_on"))
-    ended = (row for row in _fetch_latest_runs(options) if _read_start(row) > since)
-    rows: list[RunRowJson | ActiveRunJson] = [*active, *ended]
-    new = ((_read_start(row), run_id) for row in rows if (run_id := row.get("run_id")) and run_id not in shown)
-    return min(new, default=(0.0, None))[1]
+def _follow_later_runs(options: _LogOptions, finder: RunFinder) -> Iterator[ListedRun]:
+    """Yield each run that the finder has not seen, until ``_JobRemoved`` is raised."""
+
+    def look() -> list[ListedRun] | None:
+        job = _fetch_job(options.node, options.job, options.ran_on)
+        return finder.take_new(to_rows(job.get("running_on"))) or None
+
+    while True:
+        # In a cluster, a look can take seconds. With one look for each run, the command would fall behind.
+        yield from poll(look)
 
 
-def _fetch_latest_runs(options: _LogOptions) -> list[RunRowJson]:
-    return options.node.get_runs(options.job, build_query(limit=20, node=options.ran_on))
-
-
-def _read_start(run: RunRowJson | ActiveRunJson) -> float:
-    return read_time(run.get("started_at")) or 0.0
+def _fetch_latest_runs(options: _LogOptions, limit: int) -> list[RunRowJson]:
+    return options.node.get_runs(options.job, build_query(limit=limit, node=options.ran_on))

@@ -63,7 +63,7 @@ class ScriptedNode:
             return self.pages.pop(0) if self.pages else {}
         if path == "/summary":
             return {"generated_at": AT}
-        if path == "/jobs/a/runs?limit=20":
+        if path in ("/jobs/a/runs?limit=20", "/jobs/a/runs?limit=1000"):
             return self.latest.pop(0)
         return {"runs": self.rows} if path == "/jobs/a/runs" else self.entry
 
@@ -440,6 +440,19 @@ def test_a_follower_outlasts_a_restart_behind_a_proxy(scripted, streams, stderr)
     result = run_logs(scripted, "-f", "--run", "r1")
     assert (result.exit_code, result.stdout, scripted.streams) == (0, "one\ntwo\n", [])
     assert (stderr in result.stderr, result.stderr.count("\n")) == (True, bool(stderr))
+
+
+@pytest.mark.parametrize("oldest_kept", [0, 5])
+def test_a_follower_that_is_behind_shows_all_runs_of_one_look_and_names_a_gap(scripted, oldest_kept):
+    times = [f"2026-11-30T19:{each:02}:00Z" for each in range(30)]
+    rows = [{"run_id": f"r{number}", "started_at": at, "finished_at": at} for number, at in enumerate(times)]
+    scripted.latest = [{"runs": page[::-1]} for page in (rows[:1], rows[-20:], rows[oldest_kept:])]
+    scripted.latest.append({"error": "", "status": 401})
+    numbers = sorted({0, *range(oldest_kept, 30)})
+    scripted.streams = [event("run", run_id=f"r{each}") + END for each in numbers]
+    result = run_logs(scripted, "-f")
+    assert [path for path, _ in scripted.asked[1:]] == [f"/jobs/a/logs?run=r{n}&unfinished=true" for n in numbers[1:]]
+    assert bool(re.search(r"between .*19:00.* and .*19:05.* may be missing", result.stderr)) == bool(oldest_kept)
 
 
 def test_a_follower_shows_each_later_run_once_until_its_token_is_refused(scripted, monkeypatch):
