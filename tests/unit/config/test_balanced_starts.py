@@ -1,4 +1,4 @@
-"""Validation warns of a ``Forbid`` job only if a load balancer can overlap it."""
+"""Validation warns of a job's ``concurrencyPolicy`` only if a load balancer can overlap its runs."""
 
 import json
 
@@ -13,6 +13,7 @@ SITE = {
     "web": {"listen": ["http://*:8080"]},
     "defaults": {"concurrencyPolicy": "Forbid"},
 }
+QUEUE = {"defaults": {"concurrencyPolicy": "Queue"}}
 
 
 def with_token(**keys):
@@ -35,6 +36,11 @@ def with_token(**keys):
         ({"concurrencyScope": "cluster"}, {}, None),
         ({"concurrencyPolicy": "Allow"}, {}, None),
         ({"clusterPolicy": "EveryNode"}, {}, None),
+        ({}, {"defaults": {"concurrencyPolicy": "Replace"}}, "add `concurrencyScope: cluster`, or"),
+        ({}, QUEUE, "`pool` with `limit: 1`"),
+        ({"pool": "p"}, QUEUE | {"pools": {"p": {"limit": 2}}}, "`pool` with `limit: 1`"),
+        ({"pool": "p"}, QUEUE | {"pools": {"p": {"limit": 1}}}, None),
+        ({"concurrencyScope": "node"}, QUEUE, None),
         ({"enabled": False}, {}, None),
     ],
 )
