@@ -49,6 +49,7 @@ class Attempt(Struct, frozen=True):
     ``secrets`` holds the values that ``params`` has masked, for a manual start.
     ``run_id`` is set if the id must be known before the start. ``late`` is set for a late start through the claim log.
     ``is_forced`` lets a manual start ignore the admission rules.
+    ``outlasts_stop`` lets a manual start that waits for an earlier run take its turn on a stopping daemon.
     ``on_over`` is called once: with the decision that refused the attempt, or with None when its run has ended.
     """
 
@@ -65,6 +66,7 @@ class Attempt(Struct, frozen=True):
     started_by: str | None = None
     is_forced: bool = False
     secrets: Params = ()
+    outlasts_stop: bool = False
 
     @property
     def rerun(self) -> int:

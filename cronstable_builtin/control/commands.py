@@ -198,6 +198,7 @@ class Commands(RunObserver, CommandAdviser):
             started_by=by.label[:MAX_LABEL],
             is_forced=command.force,
             secrets=secrets,
+            outlasts_stop=command.outlasts_stop,
         )
         decision = None
         try:

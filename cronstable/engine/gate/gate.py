@@ -28,7 +28,7 @@ from cronstable.model.runs import RunRecord, merge_rows
 
 
 class Checks(Struct, frozen=True):
-    """The checks for one cause. In addition, nothing starts on a daemon that is stopping.
+    """The checks for one cause. In addition, a daemon that is stopping admits nothing.
 
     ``ownership``: the job is enabled and not paused, and the election lets this node run it.
     ``conditions``: the job's own conditions hold. See ``Gate.check_conditions``.
@@ -135,13 +135,16 @@ class Gate:
         evidence = MappingProxyType({"run": run.key.run_id, "outcome": run.outcome.value})
         return Decision(Verdict.SKIP, Reason.LAST_NOT_SUCCEEDED, evidence)
 
-    def check_again(self, attempt: Attempt, *, has_replaced: bool) -> Decision:
+    def check_again(self, attempt: Attempt, *, has_replaced: bool, ignores_stop: bool = False) -> Decision:
         """Repeat the checks right before the spawn, because much may have changed while the attempt waited.
 
         The conditions are not repeated if the attempt ``has_replaced`` a run. It would be refused for ending that run.
+        ``ignores_stop`` is only for a manual start.
         """
         checks = CHECKS[attempt.cause]
         decision = self.check_ownership(attempt.job) if checks.ownership else self.admit(attempt)
+        if ignores_stop and decision is _STOPPING:
+            decision = _MANUAL
         decision = self._review(attempt, decision if checks.can_defer else make_final(decision))
         if self._is_held_by_pause(attempt, decision) or (decision is _STOPPING and attempt.can_wait):
             return replace(decision, verdict=Verdict.DEFER)

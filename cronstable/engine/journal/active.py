@@ -35,6 +35,7 @@ class ActiveRun(Struct, eq=False):
     run: LiveRun | None = None
     ahead: tuple[ActiveRun, ...] = ()
     queued: bool = False
+    is_left: bool = False  # it goes on without this daemon
     is_adopted: bool = False
     is_failed: bool = False  # its cancellation counts as a failure
     usage: Resources | None = None

@@ -19,7 +19,7 @@ from cronstable.model.job import Job
 from cronstable.model.log_fields import about_result
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
-DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN}
+DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN, Reason.STOPPING}
 """The skips whose row keeps the ``detail`` of their evidence."""
 
 

@@ -38,7 +38,7 @@ from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_result, about_run
-from cronstable.model.runs import LAUNCH_FAILED, REPLACED, LiveRun, Outcome, Params, RowKind, RunRecord
+from cronstable.model.runs import LAUNCH_FAILED, REPLACED, LiveRun, Outcome, Params, RowKind, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Ids
 from cronstable.system.bounded_dict import BoundedDict
 
@@ -154,10 +154,9 @@ class Launcher:
         replaces = bool(active.ahead) and not active.queued
         record: RunRecord | None = None
         refusal: Decision | None = None
-        is_left = False
 
         def permit() -> None:
-            final = self._gate.check_again(attempt, has_replaced=replaces)
+            final = self._gate.check_again(attempt, has_replaced=replaces, ignores_stop=_outlasts_stop(attempt, active))
             final = final if claim is None else claim.permit(final)
             if final.verdict is not Verdict.RUN:
                 raise Denied(final)
@@ -168,7 +167,7 @@ class Launcher:
             is_over = claim is None or claim.release(refusal)
             if refusal is not None:
                 self._notify(RunObserver.on_denied, job, key, refusal)
-            self._finish(active, record, is_left=is_left)
+            self._finish(active, record)
             if is_over:
                 attempt.finish(refusal)
 
@@ -186,15 +185,15 @@ class Launcher:
                 raise Denied(Decision(Verdict.SKIP, Reason.STOPPING))
         except Denied as denied:
             refusal = denied.decision if claim is None else claim.refuse(denied.decision)
-            self._journal.record(job, key.scheduled_at, refusal, rerun=attempt.rerun)
+            self._journal.record(job, key.scheduled_at, _name_dropped_start(refusal, key), rerun=attempt.rerun)
         except RunLeft:
-            is_left = True
+            active.is_left = True
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
             record = self._make_error_record(active, error)
         finally:
             self._active.ends.submit(job.name, finish)
 
-    def _finish(self, active: ActiveRun, record: RunRecord | None, *, is_left: bool) -> None:
+    def _finish(self, active: ActiveRun, record: RunRecord | None) -> None:
         """Complete the record, pass it to ``RunEnding``, and then notify the observers."""
         job, key = active.job, active.key
         if record is not None:
@@ -209,7 +208,7 @@ class Launcher:
             self._log_result(record)
             self._ending.finish(job, record)
             self._notify(RunObserver.on_finished, job, record)
-        elif is_left:
+        elif active.is_left:
             self._notify(RunObserver.on_left, job, key)
         self._notify(RunObserver.on_ended, job, key, record)
 
@@ -229,16 +228,15 @@ class Launcher:
 
     async def _follow(self, active: ActiveRun, adoption: Adoption) -> None:
         record: RunRecord | None = None
-        is_left = False
 
         def finish() -> None:
             self._remove(active)
-            self._finish(active, record, is_left=is_left)
+            self._finish(active, record)
 
         try:
             record = await adoption.follow()
         except RunLeft:
-            is_left = True
+            active.is_left = True
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
             record = self._make_error_record(active, error)
         finally:
@@ -331,6 +329,24 @@ def judge_cancellation(active: ActiveRun, record: RunRecord) -> RunRecord:
     if active.is_failed:
         return replace(record, outcome=Outcome.FAILURE)
     return replace(record, cancelled_by=active.cancellation.by)
+
+
+def _outlasts_stop(attempt: Attempt, active: ActiveRun) -> bool:
+    """Return True if a run that has waited for others may be spawned although the daemon is stopping."""
+    if not (attempt.outlasts_stop and active.ahead):
+        return False
+    if attempt.job.options.cluster_scoped:
+        return False  # A stopping daemon takes no slot.
+    would_overlap = any(other.is_left for other in active.ahead)
+    return not (would_overlap or active.cancellation.requested)
+
+
+def _name_dropped_start(refusal: Decision, key: RunKey) -> Decision:
+    """Add the id and the caller of a manual start that a stop has dropped. The row of a skip has neither."""
+    if refusal.reason is not Reason.STOPPING or key.trigger is not Trigger.MANUAL:
+        return refusal
+    detail = f"run {key.run_id} by {key.started_by} did not start"
+    return Decision(refusal.verdict, refusal.reason, MappingProxyType({"detail": detail}))
 
 
 def _check_overlap(attempt: Attempt, runs: Sequence[ActiveRun]) -> Overlap:

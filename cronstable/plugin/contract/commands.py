@@ -41,6 +41,8 @@ class StartRun:
     ``force`` starts the job even if an admission rule objects, for example because a pool is full. It also
     starts a time that was dismissed, whose retry is active, or whose run was interrupted. ``once`` refuses a time that
     has succeeded or is in progress, in place of a warning.
+
+    With ``outlasts_stop``, a start that is queued behind a run still takes its turn while the daemon is stopping.
     """
 
     job: str
@@ -49,6 +51,7 @@ class StartRun:
     params: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     force: bool = field(default=False, repr=False)
     once: bool = field(default=False, repr=False)
+    outlasts_stop: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

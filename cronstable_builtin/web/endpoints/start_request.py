@@ -13,6 +13,7 @@ from aiohttp import web
 from cronstable.api import DismissOccurrences, Job, Json, RerunJobs, RerunOccurrence, StartRun
 from cronstable_builtin.answers.requests import RerunStepJson
 from cronstable_builtin.answers.rerun_steps import read_cursor
+from cronstable_builtin.web.server.declining import may_decline
 from cronstable_builtin.web.server.responses import fail, parse_flag
 from cronstable_builtin.web.server.routes import Query
 
@@ -37,7 +38,13 @@ async def parse_start(request: web.Request, time_header: str | None, job: Job | 
     params = _find_in_body(raw, "params", _PARAMS_EXAMPLE) if job is not None and job.options.params else None
     name, force = request.match_info["name"], parse_flag(request, FORCE.name)
     return StartRun(
-        name, _parse_key(request), scheduled_at, _parse_params(params), force, is_refused(request, ON_REPEAT)
+        name,
+        _parse_key(request),
+        scheduled_at,
+        _parse_params(params),
+        force,
+        is_refused(request, ON_REPEAT),
+        outlasts_stop=may_decline(request),
     )
 
 

@@ -175,6 +175,14 @@ async def test_a_stopping_node_sends_the_readers_of_events_back_to_the_balancer(
         await stream.read()
 
 
+@pytest.mark.parametrize("headers", [{}, BALANCER])
+async def test_only_the_start_of_a_balancer_outlasts_a_stop(serve, host, headers):
+    host.set(ready=True)
+    async with serve() as call:
+        await call("POST", "/jobs/a/start", headers | {"Idempotency-Key": "key"})
+    assert [command.outlasts_stop for command, _ in host.commands] == [bool(headers)]
+
+
 def decide(verdict, reason, run_id=None):
     return Decided(DecisionRecord("node-a", "a", None, 0.0, Decision(verdict, reason), run_id=run_id))
 
