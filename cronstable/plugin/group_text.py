@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
@@ -28,6 +29,10 @@ CHAT_LENGTH: Final = 1_700
 """Discord takes 2,000 characters, with the subject."""
 MAIL_LENGTH: Final = 30_000
 NAMES_IN_SUBJECT: Final = 3
+INCIDENTAL: Final = re.compile(
+    r"\d{4}-\d\d-\d\dT?|\d\d:\d\d:\d\d([.,]\d+)?|[\d.]+ ?m?s\b|\b(0x)?[\da-f][\da-f-]{7,}\b|\[\d+\]", re.ASCII
+)
+"""Times, durations and ids. A short number may be the error's code. The dashboard's script has the same pattern."""
 
 
 class _Detail(Struct, frozen=True):
@@ -68,7 +73,7 @@ class _News(Enum):
 
 
 class _Cause(Struct, frozen=True):
-    """Jobs with an equal cause share one entry."""
+    """Jobs with an equal cause share one entry. ``error`` is only compared, and never shown."""
 
     news: _News
     reason: str = ""
@@ -124,7 +129,15 @@ def _find_cause(reports: Sequence[Report]) -> _Cause:
         if len(reports) == 1:
             return _Cause(news)
         news = _News.PASSED
-    return _Cause(news, _make_line(_explain(record)), _make_line(find_error(record, record.stderr)))
+    return _Cause(news, _make_line(_explain(record)), _identify_error(record))
+
+
+def _identify_error(record: RunRecord) -> str:
+    """Return the error without the parts that differ between the jobs of one outage."""
+    error, name = find_error(record, record.stderr), record.key.job
+    if name in error:  # Most jobs need no pattern of their own, which is slow to compile.
+        error = re.sub(rf"(?<!\w){re.escape(name)}(?!\w)", "", error)
+    return _make_line(INCIDENTAL.sub("", error))
 
 
 def _classify(report: Report) -> _News:
@@ -155,8 +168,9 @@ def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterato
     entries = list(causes.items())
     for cause, reports in entries[: detail.causes]:
         yield f"{cause.news.count(len(reports), 'job')}: {_name_jobs(reports, detail.names)}"
-        facts = {"reason": cause.reason, "error": cause.error}
+        facts = {"reason": cause.reason}
         if cause.news not in (_News.DISMISSED, _News.RECOVERED):
+            facts |= _describe_error(reports)
             facts["since"] = _format_beginning(reports)
         if cause.news is _News.OPEN:
             latest = max(reports, key=lambda report: report.record.finished_at)
@@ -171,6 +185,13 @@ def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterato
     for news, reports in cut.items():
         note = "" if news is _News.RECOVERED else " (reasons not shown)"
         yield f"{news.count(len(reports), 'other job')}{note}: {_name_jobs(reports, detail.names)}"
+
+
+def _describe_error(reports: Sequence[Report]) -> dict[str, str]:
+    """Return the first job's error by its label, which says whether the other errors differ."""
+    errors = [find_error(each.record, each.record.stderr) for each in reports]
+    label = "error" if len(set(errors)) == 1 else f"similar errors, such as that of {_name_job(reports[0])}"
+    return {label: _make_line(errors[0])}
 
 
 def _list_advice(group: AlertGroup, url: str | None, detail: _Detail) -> Iterator[str]:

@@ -4,6 +4,7 @@ import re
 import shlex
 from dataclasses import replace
 from fnmatch import fnmatchcase
+from importlib.resources import files
 
 import pytest
 
@@ -12,6 +13,7 @@ from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.engine.reporting.group_contents import format_repair, make_group
 from cronstable.engine.reporting.group_window import takes_groups
 from cronstable.model.runs import INTERRUPTED
+from cronstable.plugin.group_text import INCIDENTAL
 from tests.daemons import DUE, get_plugins, make_job
 
 URL = {"url": {"value": "https://chat.invalid/"}}
@@ -68,6 +70,26 @@ def test_a_group_fits_a_chat_and_counts_what_it_cuts(jobs, errors):
     assert ("not shown" in text) == (errors > 1)
     assert text.startswith("1 job has failed: upload\n")
     assert re.match("to repair: cronstable rerun --to-repair upload '?sync-customer-", text.splitlines()[-1])
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_merged"),
+    [
+        ("503 request 5b9f7843-5631-4b16-9f13-feff65c5cd13", "503 request 77e334b5-9acf-48d0-85ad-dbeae56cd33a", True),
+        ("2027-01-02T23:59:59 no answer in 1.5s", "2027-01-03T00:00:01 no answer in 20 ms", True),
+        ("x[17]: proxy is down", "y[4]: proxy is down", True),
+        ("18:31:05 provider answers 503", "18:31:06 provider answers 404", False),
+    ],
+)
+def test_similar_errors_share_an_entry_that_shows_one_as_an_example(first, second, is_merged):
+    lines = read([fail("x", first), fail("y", second)])["short_message"].splitlines()
+    merged, apart = [f"  similar errors, such as that of x: {first}"], [f"  error: {first}", f"  error: {second}"]
+    assert [line for line in lines if "error" in line] == (merged if is_merged else apart)
+
+
+def test_the_dashboard_ignores_the_same_parts_of_an_error():
+    script = files("cronstable_builtin.web").joinpath("ui/incidents/facts.js").read_text(encoding="utf-8")
+    assert f"const INCIDENTAL = /{INCIDENTAL.pattern}/g;" in script
 
 
 def test_the_command_leaves_out_a_run_that_may_have_succeeded():
