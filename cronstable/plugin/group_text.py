@@ -165,6 +165,9 @@ def _explain(record: RunRecord) -> str:
 
 
 def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterator[str]:
+    if len(causes) == 1 and (recovered := causes.get(_Cause(_News.RECOVERED))):
+        yield _format_recoveries(recovered, detail)
+        return
     entries = list(causes.items())
     for cause, reports in entries[: detail.causes]:
         yield f"{cause.news.count(len(reports), 'job')}: {_name_jobs(reports, detail.names)}"
@@ -185,6 +188,13 @@ def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterato
     for news, reports in cut.items():
         note = "" if news is _News.RECOVERED else " (reasons not shown)"
         yield f"{news.count(len(reports), 'other job')}{note}: {_name_jobs(reports, detail.names)}"
+
+
+def _format_recoveries(reports: Sequence[Report], detail: _Detail) -> str:
+    """An ordinary entry would only repeat the subject."""
+    count = sum(each.alert.streak - each.alert.retries for each in reports if each.alert is not None)
+    failures, names = format_count(count, "failure"), _name_jobs(reports, detail.names)
+    return f"Recovered after {failures} in all since {_format_beginning(reports)}: {names}"
 
 
 def _describe_error(reports: Sequence[Report]) -> dict[str, str]:

@@ -187,6 +187,9 @@ async def test_the_recoveries_go_out_when_the_last_job_of_the_destination_is_rep
             await type_in(node, f"rerun {name}")
             await anyio.sleep(5)
         assert site.read[-1]["subject"] == "3 cron jobs have recovered: x, y, z"
+        assert (
+            site.read[-1]["message"] == "Recovered after 3 failures in all since 2027-01-15T08:00:00+00:00: x, y, z\n"
+        )
 
 
 @pytest.mark.parametrize("setup", [Fleet, OneMachine])
