@@ -13,6 +13,7 @@ from msgspec import Struct
 from cronstable.model.account import is_dropped
 from cronstable.model.decision import STUCK, because
 from cronstable.model.printable import format_count, format_names, strip_controls
+from cronstable.model.repairs import RepairEntry
 from cronstable.model.runs import Outcome, RowKind, RunRecord
 from cronstable.plugin.contract.notifier import AlertGroup, Report
 from cronstable.plugin.report_text import (
@@ -63,6 +64,7 @@ class _News(Enum):
     MISSED = "missed a run", "missed a run"
     OPEN = "still needs a repair", "still need a repair"
     UNDONE = "runs again, but needs a repair", "run again, but need a repair"
+    CHILD_UNDONE = "is done, but a job after it is not", "are done, but jobs after them are not"
     PASSED = "failed and has recovered", "failed and have recovered"
     DISMISSED = "needs no repair any more", "need no repair any more"
     RECOVERED = "has recovered", "have recovered"
@@ -84,6 +86,14 @@ def list_jobs(report: Report) -> list[str]:
     """Return the names of the jobs that a message is about."""
     reports = (report,) if report.group is None else report.group.reports
     return [*dict.fromkeys(each.job.name for each in reports)]
+
+
+def list_undone_descendants(report: Report) -> Sequence[RepairEntry]:
+    """Return the work that keeps an alert open, or nothing if some of it is the job's own."""
+    alert = report.alert
+    if alert is None or not alert.undone or any(each.job == report.job.name for each in alert.undone):
+        return ()
+    return alert.to_repair
 
 
 def format_group_subject(group: AlertGroup) -> str:
@@ -144,6 +154,8 @@ def _classify(report: Report) -> _News:
     record, kind = report.record, report.alert and report.alert.kind
     if report.event == "onSuccess":
         return _News.DISMISSED if record.kind is RowKind.DISMISSAL else _News.RECOVERED
+    if list_undone_descendants(report):
+        return _News.CHILD_UNDONE
     if kind != "failing":
         return _News.OPEN if kind == "reminder" else _News.UNDONE
     if record.skip_reason == STUCK:
@@ -171,16 +183,7 @@ def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterato
     entries = list(causes.items())
     for cause, reports in entries[: detail.causes]:
         yield f"{cause.news.count(len(reports), 'job')}: {_name_jobs(reports, detail.names)}"
-        facts = {"reason": cause.reason}
-        if cause.news not in (_News.DISMISSED, _News.RECOVERED):
-            facts |= _describe_error(reports)
-            facts["since"] = _format_beginning(reports)
-        if cause.news is _News.OPEN:
-            latest = max(reports, key=lambda report: report.record.finished_at)
-            facts["last failure"] = format_time(latest.record.finished_at, latest.job.schedule.zone)
-        if cause.news not in (_News.PASSED, _News.DISMISSED):
-            blocked = {name: None for report in reports for name in report.blocked}
-            facts["blocks"] = format_names([*blocked], min(detail.names, NAMED_JOBS))
+        facts = _describe_cause(cause, reports, min(detail.names, NAMED_JOBS))
         yield from (f"  {label}: {text}" for label, text in facts.items() if text)
     cut: dict[_News, list[Report]] = {}
     for cause, reports in entries[detail.causes :]:
@@ -195,6 +198,27 @@ def _format_recoveries(reports: Sequence[Report], detail: _Detail) -> str:
     count = sum(each.alert.streak - each.alert.retries for each in reports if each.alert is not None)
     failures, names = format_count(count, "failure"), _name_jobs(reports, detail.names)
     return f"Recovered after {failures} in all since {_format_beginning(reports)}: {names}"
+
+
+def _describe_cause(cause: _Cause, reports: Sequence[Report], limit: int) -> dict[str, str]:
+    """Return the lines of an entry by their labels. Each names at most ``limit`` jobs."""
+    facts = {"reason": cause.reason}
+    if cause.news in (_News.DISMISSED, _News.RECOVERED):
+        return facts
+    facts |= _describe_error(reports)
+    if cause.news is _News.CHILD_UNDONE:
+        entries = [each for report in reports for each in list_undone_descendants(report)]
+        undone = {each.job.name: None for each in entries}
+        roots = {each.repair.job: None for each in entries if each.repair.job not in undone}
+        return {"not done": format_names([*undone], limit), **facts, "needs a repair of": format_names([*roots], limit)}
+    facts["since"] = _format_beginning(reports)
+    if cause.news is _News.OPEN:
+        latest = max(reports, key=lambda report: report.record.finished_at)
+        facts["last failure"] = format_time(latest.record.finished_at, latest.job.schedule.zone)
+    if cause.news is not _News.PASSED:
+        blocked = {name: None for report in reports for name in report.blocked}
+        facts["blocks"] = format_names([*blocked], limit)
+    return facts
 
 
 def _describe_error(reports: Sequence[Report]) -> dict[str, str]:

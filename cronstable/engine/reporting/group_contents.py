@@ -13,6 +13,7 @@ from cronstable.model.account import judge_row
 from cronstable.model.decision import STUCK
 from cronstable.model.repairs import Repair, advise_alone
 from cronstable.plugin.contract.notifier import AlertGroup, Report
+from cronstable.plugin.group_text import list_undone_descendants
 from cronstable.plugin.report_text import find_own_node
 
 MAX_SELECTION: Final = 900
@@ -39,10 +40,11 @@ def make_group(
         safe = [each for each in repairs if _is_safe(each) and each.job in own]
         selected |= dict.fromkeys(each.job for each in safe)
         if not safe or len(safe) < len(repairs):
-            left_out.append(report.job.name)
+            descendants = [each.job.name for each in list_undone_descendants(report) if each.repair not in safe]
+            left_out += descendants or [report.job.name]
     if not (command := format_repair([*selected], own=own, configured=configured)):
         left_out = [each.job.name for each in failing]
-    group = AlertGroup(tuple(ordered), tuple(others), command, tuple(left_out))
+    group = AlertGroup(tuple(ordered), tuple(others), command, tuple(dict.fromkeys(left_out)))
     return replace(ranked[0], group=group)
 
 

@@ -147,6 +147,43 @@ async def test_a_group_has_causes_first_and_its_command_repairs_only_its_team():
         assert sorted(each.job for each in site.starts) == ["send", "x", "y", "z"]
 
 
+@pytest.mark.parametrize(
+    ("repaired", "advice"),
+    [
+        ("x y z", ["to list the repairs: cronstable audit --to-repair"]),
+        (
+            "y z",
+            [
+                "not repaired by the command below: board; see `cronstable audit --to-repair`",
+                "to repair: cronstable rerun --to-repair x",
+            ],
+        ),
+    ],
+)
+@virtual
+async def test_a_repaired_job_names_the_child_that_waits_for_another_team(repaired, advice):
+    parents = {"charge": ["z"], "report": ["warehouse"], "board": ["report", "z"]}
+    children = [
+        {"name": name, "command": name, "after": after, "onMissed": "run-all"} for name, after in parents.items()
+    ]
+    jobs = [*trio(onMissed="run-all"), job("warehouse", 2, report=chat("data"))]
+    async with make_site(OneMachine, *jobs, *children) as site:
+        [node] = await site.start_all()
+        await site.wait_until(INTERVAL + 10)
+        site.failing.clear()
+        await type_in(node, f"rerun --to-repair {repaired}")
+        await site.wait_until(3 * INTERVAL)
+        lines = site.read[-1]["short_message"].splitlines()
+        assert lines[:4] == [
+            "1 job is done, but a job after it is not: z",
+            "  not done: board",
+            "  reason: report was skipped",
+            "  needs a repair of: warehouse",
+        ]
+        assert lines[-len(advice) :] == advice
+        assert "charge" not in site.read[-1]["message"]
+
+
 @virtual
 async def test_a_group_of_one_is_the_ordinary_message_and_a_recovery_delays_no_failure():
     async with make_site(OneMachine, job("x"), job("y", 1), job("z", 0, "3")) as site:
