@@ -193,6 +193,11 @@ def _explain_left_out(left: Left, judged: Times, zone: tzinfo | None, *, can_for
         )
     if left.dismissed:
         _warn(f"{_name_times(left.dismissed, zone)} left out as dismissed; to run that, name the job and use --force")
+    if left.member_left:
+        _warn(
+            f"{_name_times(left.member_left, zone)} left out, because a removed or reinstalled node may have done "
+            "the work; check that, and use `cronstable rerun --force JOB --scheduled-at T` for a time that is not done"
+        )
     if left.doubtful:
         _warn(
             f"{_name_times(left.doubtful, zone)} left out, because an interrupted run may have succeeded, as may a "

@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from cronstable.cli.terminal import sanitize
-from cronstable.model.account import NO_HISTORY, Standing, has_joined_later
+from cronstable.model.account import MEMBER_LEFT, NO_HISTORY, Standing, has_joined_later
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 from cronstable.model.policies import read_retry_policy
@@ -53,6 +53,7 @@ class Left(Struct):
     ``doubtful``: they may have succeeded. ``too_old``: those of ``todo`` that are older than the history.
     ``forced``: those of ``todo`` that the daemon starts only by force.
     ``before_joining``: the job was not yet part of the named job's chain.
+    ``member_left``: their results have left with a node. The daemon refuses a backfill of them, even by force.
     """
 
     succeeded: int = 0
@@ -62,6 +63,7 @@ class Left(Struct):
     blocked: dict[EpochSeconds, str] = {}
     doubtful: list[EpochSeconds] = []
     dismissed: list[EpochSeconds] = []
+    member_left: list[EpochSeconds] = []
     too_old: list[EpochSeconds] = []
     forced: set[EpochSeconds] = set()
 
@@ -141,6 +143,8 @@ class Planner:
                 left.covered.append(at)
             elif self._stays_dismissed(job, judged, is_named=is_named):
                 left.dismissed.append(at)
+            elif judged.cause == MEMBER_LEFT and not job.evidence.params:
+                left.member_left.append(at)
             else:
                 checks = [] if skips_parents else _list_checks(job, at, judged, accounts)
                 self._sort_by_parents(left, job, at, judged, checks)

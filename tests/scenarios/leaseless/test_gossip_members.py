@@ -129,6 +129,12 @@ async def test_only_the_failure_of_a_member_that_has_left_is_to_repair(change, v
             f"backfill charge --from {FINISHED} --to {FAILED}": "--force",
         }.items():
             assert refusal in (await type_in(node, line)).text
+        # The range begins before the job did. Only the member that has left could rule those times out.
+        backfill = f"backfill charge --from 2027-01-14 --to {FINISHED} --force"
+        for line in backfill, f"{backfill} --dry-run":
+            result = await type_in(node, line)
+            assert (result.code, "would run" in result.text) == (0, False), result.text
+            assert "rerun --force" in result.text
         await type_in(node, "rerun --to-repair")
         await anyio.sleep(2)
         await reinstall(world, world.up[world.starts[-1].node])  # The repair leaves too.
@@ -180,3 +186,6 @@ async def test_a_failure_without_a_copy_stays_unknown_over_restarts(change):
             assert "1 due, 0 done, 0 left out on purpose, 0 not done, 1 unknown" in result.text
         assert "charge: the history begins at 2027-01-15T08:00:" in result.text
         assert (result.code, len(world.starts), world.list_missed("charge")) == (3, 1, [])
+        for day in 15, 14:
+            result = await type_in(world.up["b"], f"rerun --force charge --scheduled-at 2027-01-{day}T08:00:00Z")
+            assert result.code == 0, result.text

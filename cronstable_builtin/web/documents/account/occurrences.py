@@ -46,6 +46,8 @@ def explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[
     for at in times:
         if moved := explain_moved(history, at):
             cause, text = "other-schedule", moved
+        elif at <= min(history.lost_until, history.due_after):
+            cause, text = "member-left", "a removed or reinstalled node may have had the job then"
         elif at < beginning:
             cause, text = "no-history", "the history does not reach back that far"
         elif has_moved and at <= history.due_after:
