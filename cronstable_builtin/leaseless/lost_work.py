@@ -24,7 +24,7 @@ from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
-from cronstable.model.cluster_view import ClusterView, PeerStatus
+from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import IN_CHANGE, Verdict
 from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
@@ -41,7 +41,7 @@ from cronstable_builtin.leaseless.former_owners import FormerOwners
 from cronstable_builtin.leaseless.open_work import OpenWorkList
 from cronstable_builtin.leaseless.other_owners import OtherOwners
 from cronstable_builtin.leaseless.peer_runs import PeerRuns
-from cronstable_builtin.leaseless.rules.fates import Losses, find_losses, intersect
+from cronstable_builtin.leaseless.rules.fates import Losses, find_losses, intersect, name_members
 from cronstable_builtin.leaseless.rules.messages import AskFates, Fates, OpenWork, OrphanedRun
 
 CHECK_INTERVAL: Final[Seconds] = 5.0
@@ -50,6 +50,7 @@ FOLLOWER_INTERVAL: Final[Seconds] = 15.0
 """How often a node asks about the jobs that it does not own."""
 JOBS_PER_QUESTION: Final = 100
 NODE_LOST: Final = "its node was lost"
+UNCONFIRMED: Final = "it was due during a rolling edit or restart, and one node cannot rule out a start"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -195,9 +196,9 @@ class LostWork:
                 continue
             self._open.update(job.name)
             own = self._open.tell(AskFates((work,)), is_own=True)
-            members = [own.node, *(peer.node_name for peer in view.peers if peer.status is not PeerStatus.SELF)]
+            members = name_members(own.node, view.peers, answers)
             if (losses := find_losses(self._open.narrow(work), (own, *answers), members)) is not None:
-                self._report_missed(job, losses, IN_CHANGE if work.circumstances.is_in_change else None)
+                self._report_missed(job, losses, is_in_change=work.circumstances.is_in_change)
                 for orphan in losses.orphans:
                     self._report_orphan(job, orphan)
 
@@ -209,14 +210,16 @@ class LostWork:
             self._open.close(work.job, list_known(rows, (run.key for run in runs.listed.get(work.job, ()))))
             read.append(work)
 
-    def _report_missed(self, job: Job, losses: Losses, detail: str | None) -> None:
+    def _report_missed(self, job: Job, losses: Losses, *, is_in_change: bool) -> None:
+        is_orderly = is_in_change and all(each.status != "silent" for each in self._runs.list_members())
         times = (*losses.unstarted, *losses.unknown)
         lost = LostTimes(
             unstarted=subtract(losses.unstarted, losses.early),
             # After a change of the schedule, the majority may have done the same work at the old time.
             only_missed=intersect(losses.unstarted, losses.early),
             unknown=losses.unknown,
-            detail=detail,
+            detail=IN_CHANGE if is_in_change else None,
+            unknown_detail=UNCONFIRMED if is_orderly else None,
         )
         if times and self._downtime.decide_lost(job, lost):
             self._open.close(job.name, subtract(times, self._open.list_held(job.name)))

@@ -325,7 +325,13 @@ class OpenWorkList(RunObserver):
             found = add_times((), intersect(work.times, self._list_known(work.job)))
             jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner), self._list_agreed(work))
         watched = TimeRange(self._due.since, self._due.through or 0)
-        return Fates(self._replica.node, watched, self._find_absences(), jobs, adopts=True)
+        return Fates(
+            self._replica.node, watched, self._find_absences(), jobs, adopts=True, peer_names=self._name_peers()
+        )
+
+    def _name_peers(self) -> dict[str, str]:
+        view = self._own.get_view()
+        return {} if view is None else {peer.host: peer.node_name for peer in view.peers if peer.node_name}
 
     def _find_absences(self) -> dict[str, TimeRange]:
         absent = self._departures.absences.items()

@@ -71,6 +71,7 @@ class LostTimes(Struct, frozen=True, kw_only=True):
     only_missed: Sequence[TimeRange]  # not started either, but never caught up
     unknown: Sequence[TimeRange]  # a lost node may have started them
     detail: str | None  # why no node has started the first two kinds
+    unknown_detail: str | None  # why the third kind is in doubt, unless a node was lost
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -176,7 +177,7 @@ class Downtime:
         now = self._clock.now().wall
         self._missed.catch_up_or_skip(job, lost.unstarted, Reason.OUTSIDE_WINDOW, now, detail=lost.detail)
         self._missed.skip(job, lost.only_missed, Reason.OUTSIDE_WINDOW, lost.detail)
-        self._missed.skip(job, lost.unknown, Reason.FATE_UNKNOWN)
+        self._missed.skip(job, lost.unknown, Reason.FATE_UNKNOWN, lost.unknown_detail)
         return True
 
     def end_lost(self) -> None:

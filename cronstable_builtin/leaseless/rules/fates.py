@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from cronstable.cron.expression import Schedule
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, span, subtract
+from cronstable.model.cluster_view import PeerStatus, PeerView
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable_builtin.leaseless.rules.messages import Fates, JobFates, OpenWork, OrphanedRun
 
@@ -77,6 +78,18 @@ class Losses(Struct, frozen=True):
     unknown: Sequence[TimeRange]
     orphans: Sequence[OrphanedRun]
     early: Sequence[TimeRange] = []
+
+
+def name_members(own_node: str, peers: Sequence[PeerView], answers: Sequence[Fates]) -> list[str | None]:
+    """Return the name of each member, or None. Only the others can name a peer that stopped before this node began."""
+    others = [peer for peer in peers if peer.status is not PeerStatus.SELF]
+    members: list[str | None] = [own_node, *(peer.node_name for peer in others if peer.node_name)]
+    for host in (peer.host for peer in others if not peer.node_name):
+        names = {answer.peer_names[host] for answer in answers if host in answer.peer_names}
+        # Behind tunnels, one address can lead each node to another peer.
+        is_clear = len(names) == 1 and names.isdisjoint(members)
+        members.append(names.pop() if is_clear else None)
+    return members
 
 
 def find_losses(work: OpenWork, answers: Sequence[Fates], members: Iterable[str | None]) -> Losses | None:

@@ -81,6 +81,7 @@ class Fates(Struct, frozen=True):
     Its scheduler has seen the times in ``watched``, and has started only the known ones among them. ``absences`` has,
     by node, the times around its last orderly stop that it has not started.
     ``adopts`` is False for a node before 2.7, which records every orphan as interrupted.
+    ``peer_names`` has, by address, the name of each peer that it has met. Nodes before 2.8 do not send it.
     """
 
     node: str
@@ -88,3 +89,4 @@ class Fates(Struct, frozen=True):
     absences: dict[str, TimeRange]
     jobs: dict[str, JobFates]
     adopts: bool = False
+    peer_names: dict[str, str] = {}

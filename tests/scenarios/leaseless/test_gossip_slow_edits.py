@@ -97,3 +97,39 @@ async def test_a_node_that_cannot_confirm_leaves_the_doubt(fault):
         assert "--force" in refused.text
         assert "was new" not in refused.text
         assert not site.starts
+
+
+@virtual
+async def test_an_owner_that_has_never_met_a_stopped_member_learns_that_it_started_nothing():
+    site = Site("other job")
+    site.members = "abc"
+    async with site.running():
+        await site.start_all()
+        await site.wait_until(-8)
+        await site.edit("b", "restart")
+        await site.up["a"].stop()
+        await site.wait_until(35)
+        await site.up["c"].stop()
+        site.edited.add("a")
+        with patch.object(site.up["b"], "filter_sent", side_effect=OSError):  # Or b decides before a leads.
+            await site.start("a")
+            await site.wait_until(45)
+        await site.wait_until(70)
+        assert site.list_missed("charge") == [(0, 0, "outside-window")]
+
+
+@virtual
+async def test_a_doubt_after_orderly_restarts_is_not_called_a_loss():
+    """The peers remember only a node's last stop."""
+    async with (site := Site("other job")).running():
+        await site.start_all()
+        await site.wait_until(-10)
+        for name in "ab":
+            await site.edit(name, "reload")
+        await site.wait_until(35)
+        for name in "bbcd":
+            await site.edit(name, "restart")
+        await site.wait_until(70)
+        listed = await type_in(site.up["d"], "audit --to-repair")
+        assert "unknown: it was due during a rolling edit or restart" in listed.text
+        assert "--force" in listed.text

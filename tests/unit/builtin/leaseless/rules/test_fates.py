@@ -3,9 +3,10 @@
 import pytest
 
 from cronstable.engine.occurrences.ranges import TimeRange, subtract
+from cronstable.model.cluster_view import PeerStatus, PeerView
 from cronstable_builtin.cluster_view.rules.messages import Lifetime, Sender
 from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
-from cronstable_builtin.leaseless.rules.fates import RANGES_KEPT, add_times, find_losses
+from cronstable_builtin.leaseless.rules.fates import RANGES_KEPT, add_times, find_losses, name_members
 from cronstable_builtin.leaseless.rules.messages import Fates, JobFates, OpenWork
 from tests.daemons import make_job
 
@@ -42,6 +43,15 @@ def test_only_what_every_node_rules_out_is_unstarted(others, expected):
 def test_a_member_that_has_never_answered_rules_out_nothing():
     losses = find_losses(OpenWork("job", "", (TIME,)), [say("a"), say("b")], ["a", "b", None])
     assert (losses.unstarted, losses.unknown) == LOST
+
+
+@pytest.mark.parametrize(
+    ("told", "name"), [("", None), ("c", "c"), ("cc", "c"), ("cd", None), ("a", None), ("b", None)]
+)
+def test_the_peers_name_an_address_only_if_they_agree_on_a_further_member(told, name):
+    peers = [PeerView("one", PeerStatus.AGREED, "b"), PeerView("two", PeerStatus.UNREACHABLE)]
+    answers = [Fates("b", TIME, {}, {}, peer_names={"two": each}) for each in told]
+    assert name_members("a", peers, answers) == ["a", "b", name]
 
 
 def test_known_times_stay_one_range_until_an_occurrence_is_left_out():
