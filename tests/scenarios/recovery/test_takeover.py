@@ -286,6 +286,18 @@ def test_a_queued_claim_stays_behind_the_run_that_is_taken_over(fleet, engine, f
     run_virtual(scenario)
 
 
+@pytest.mark.parametrize("setup", ["log shared"])
+def test_a_queued_start_does_not_overlap_the_run_that_its_stopping_node_leaves(fleet, engine):
+    async def scenario():
+        async with fleet.running(**make_job("job", "0", lasts=15, concurrencyPolicy="Queue")) as (a, _):
+            await fleet.wait_until(2)
+            await a.do(StartRun("job", outlasts_stop=True))
+            await a.stop()
+            assert ([row.skip_reason for row in a.get_rows()], engine.has_overlap()) == (["stopping"], False)
+
+    run_virtual(scenario)
+
+
 @pytest.mark.parametrize("setup", ["log shared", "single local"])
 def test_the_retries_of_a_manual_run_keep_its_occurrence_id(fleet, engine):
     async def scenario():
