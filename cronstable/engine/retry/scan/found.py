@@ -165,8 +165,8 @@ class FoundRetries:
         if reason is SettleReason.OWNER_MOVED:
             is_lone = self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
             self._abandon(name, job, planned, NOT_LEFT if is_lone else OWNER_MOVED, runs)
-        elif is_failure(reason) and job is None:
-            # A removed job has no reporters, so a history row tells of the end.
+        elif is_failure(reason) and self.get_job(name) is None:
+            # A job that is gone under this name may have no reporters, so a history row tells of the end.
             self._abandon(name, job, planned, END_MESSAGES[reason], runs)
         else:
             self._retry_ends.announce(name, planned.attempt, END_MESSAGES[reason])
