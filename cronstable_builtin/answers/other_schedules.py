@@ -26,6 +26,11 @@ def explain_moved(history: JobHistory, at: int) -> str | None:
     return None
 
 
+def may_have_been_due(history: JobHistory, at: int) -> bool:
+    """Return True if only a member that has left could know whether the job had a time."""
+    return at <= min(history.lost_until, history.due_after)
+
+
 def _find_nearest(version: JobHistory, wanted: datetime) -> int | None:
     """Return a version's occurrence on the date of ``wanted`` that is nearest to its time of day."""
     schedule = version.job.schedule

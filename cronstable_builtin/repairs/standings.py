@@ -13,6 +13,7 @@ from cronstable.model.account import MEMBER_LEFT, JobHistory, Series, Standing
 from cronstable.model.admission import ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
+from cronstable_builtin.answers.other_schedules import may_have_been_due
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.audit.rules.undone import recall
 from cronstable_builtin.audit.undone import UndoneList
@@ -72,8 +73,7 @@ class Standings:
     def _judge(self, history: JobHistory, at: EpochSeconds) -> Series | None:
         name = history.job.name
         found = find_series(recall(history, self._undone.get(name).get(history.node, ())), at)
-        if found is None and at <= min(history.lost_until, history.due_after):
-            # Only a member that has left may know that the job existed then.
+        if found is None and may_have_been_due(history, at):
             return Series(name, Standing.UNKNOWN, MEMBER_LEFT, at, at)
         return found
 

@@ -7,7 +7,7 @@ from datetime import datetime
 
 from cronstable.api import JobHistory, Series, Standing
 from cronstable_builtin.answers.audit import AuditOccurrenceJson
-from cronstable_builtin.answers.other_schedules import explain_moved
+from cronstable_builtin.answers.other_schedules import explain_moved, may_have_been_due
 from cronstable_builtin.web.documents.encoding import format_time
 
 
@@ -46,7 +46,7 @@ def explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[
     for at in times:
         if moved := explain_moved(history, at):
             cause, text = "other-schedule", moved
-        elif at <= min(history.lost_until, history.due_after):
+        elif may_have_been_due(history, at):
             cause, text = "member-left", "a removed or reinstalled node may have had the job then"
         elif at < beginning:
             cause, text = "no-history", "the history does not reach back that far"
