@@ -79,7 +79,7 @@ class Web:
         lines = [f"{'GET' if body is None else 'POST'} {path} HTTP/1.0", f"Content-Length: {len(content)}"]
         lines += [*([f"Authorization: Bearer {token}"] if token else []), *headers]
         with node._own_context():
-            connection = Connection(self._servers[node.host], logging.root, lambda: False)
+            connection = Connection(self._servers[node.host], logging.root, lambda: False, lambda: None)
             connection.connection_made(answer := Answer(connection))
             connection.data_received("\r\n".join([*lines, "", ""]).encode() + content)
         with anyio.move_on_after(wait):
