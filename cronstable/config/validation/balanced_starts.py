@@ -11,8 +11,8 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from cronstable.config.jobs import JobCollector
-from cronstable.config.model import StateConfig
-from cronstable.config.validation.peers import is_store_shared
+from cronstable.config.model import ClusterConfig, StateConfig
+from cronstable.config.validation.peers import has_peers, is_store_shared
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, Json
 from cronstable.model.policies import ClusterPolicy, ConcurrencyPolicy
@@ -22,7 +22,7 @@ _MESSAGE: Final = "`{}` holds per node, so a start through a load balancer can o
 
 
 def check_balanced_starts(
-    job_set: JobCollector, sections: Mapping[str, Mapping[str, Json]], state: StateConfig | None
+    job_set: JobCollector, sections: Mapping[str, Mapping[str, Json]], cluster: ClusterConfig, state: StateConfig | None
 ) -> None:
     """Report the jobs that must not overlap and that the API can start, unless their scope is written out."""
     web = sections.get("web", {})
@@ -37,14 +37,18 @@ def check_balanced_starts(
         if any(layer.has(("concurrencyScope",)) for layer in layers):
             continue
         is_startable = job.name in patterns or any(fnmatchcase(job.name, each) for each in patterns)
-        problem = _describe_problem(job.options.concurrency_policy, lacks_store=lacks_store)
+        problem = _describe_problem(
+            job.options.concurrency_policy, lacks_store=lacks_store, lacks_pools=has_peers(cluster)
+        )
         written = [layer for layer in layers if layer.has(problem.path)]
         if is_startable and written:
             job_set.report_once(written[0], problem)
 
 
-def _describe_problem(policy: ConcurrencyPolicy, *, lacks_store: bool) -> Problem:
-    if policy is ConcurrencyPolicy.QUEUE:
+def _describe_problem(policy: ConcurrencyPolicy, *, lacks_store: bool, lacks_pools: bool) -> Problem:
+    if policy is ConcurrencyPolicy.QUEUE and lacks_pools:
+        remedy = "use `Forbid` with `concurrencyScope: cluster` and a shared `state` store"
+    elif policy is ConcurrencyPolicy.QUEUE:
         remedy = "give the job a `pool` with `limit: 1`, which refuses such a start"
     elif lacks_store:
         remedy = "add `concurrencyScope: cluster` and a shared `state` store"

@@ -14,6 +14,12 @@ SITE = {
     "defaults": {"concurrencyPolicy": "Forbid"},
 }
 QUEUE = {"defaults": {"concurrencyPolicy": "Queue"}}
+GOSSIP = {
+    "electLeader": True,
+    "listen": "*:1",
+    "peers": [{"host": "b:1"}, {"host": "c:1"}],
+    "tls": {"ca": "ca", "cert": "cert", "key": "key"},
+}
 
 
 def with_token(**keys):
@@ -40,6 +46,7 @@ def with_token(**keys):
         ({}, QUEUE, "`pool` with `limit: 1`"),
         ({"pool": "p"}, QUEUE | {"pools": {"p": {"limit": 2}}}, "`pool` with `limit: 1`"),
         ({"pool": "p"}, QUEUE | {"pools": {"p": {"limit": 1}}}, None),
+        ({}, QUEUE | {"cluster": GOSSIP}, "use `Forbid`"),
         ({"concurrencyScope": "node"}, QUEUE, None),
         ({"enabled": False}, {}, None),
     ],
