@@ -194,7 +194,7 @@ class _Loader(Struct):
         no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), documents, self.plugins)
         if self.cluster is not None and self.cluster.elect_leader:
             set_up.check_elected_starts(self.job_set)
-            check_balanced_starts(self.job_set, self.sections, self.cluster, self.state)
+            check_balanced_starts(self.job_set, self.sections.get("web", {}), self.state)
         if "notify" in documents:
             root = Layer(documents["notify"], ())
             jobs = self.job_set.by_name.values()

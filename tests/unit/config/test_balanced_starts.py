@@ -1,4 +1,4 @@
-"""Validation warns of a job's ``concurrencyPolicy`` only if a load balancer can overlap its runs."""
+"""Validation warns of a ``Forbid`` job only if a load balancer can overlap it."""
 
 import json
 
@@ -12,13 +12,6 @@ SITE = {
     "state": {"path": "/s", "topology": "shared"},
     "web": {"listen": ["http://*:8080"]},
     "defaults": {"concurrencyPolicy": "Forbid"},
-}
-QUEUE = {"defaults": {"concurrencyPolicy": "Queue"}}
-GOSSIP = {
-    "electLeader": True,
-    "listen": "*:1",
-    "peers": [{"host": "b:1"}, {"host": "c:1"}],
-    "tls": {"ca": "ca", "cert": "cert", "key": "key"},
 }
 
 
@@ -43,11 +36,7 @@ def with_token(**keys):
         ({"concurrencyPolicy": "Allow"}, {}, None),
         ({"clusterPolicy": "EveryNode"}, {}, None),
         ({}, {"defaults": {"concurrencyPolicy": "Replace"}}, "add `concurrencyScope: cluster`, or"),
-        ({}, QUEUE, "`pool` with `limit: 1`"),
-        ({"pool": "p"}, QUEUE | {"pools": {"p": {"limit": 2}}}, "`pool` with `limit: 1`"),
-        ({"pool": "p"}, QUEUE | {"pools": {"p": {"limit": 1}}}, None),
-        ({}, QUEUE | {"cluster": GOSSIP}, "use `Forbid`"),
-        ({"concurrencyScope": "node"}, QUEUE, None),
+        ({"concurrencyPolicy": "Queue"}, {}, None),
         ({"enabled": False}, {}, None),
     ],
 )
