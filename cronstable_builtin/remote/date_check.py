@@ -16,7 +16,7 @@ from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.remote.client import NodeClient
 from cronstable_builtin.remote.repair.backfill_account import Account
 from cronstable_builtin.remote.start_options import choose_occurrence, list_occurrences
-from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone
+from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
 
 MAX_SHIFT: Final = 26 * 3600
 """The largest difference between two time zones, in seconds."""
@@ -27,11 +27,17 @@ MAX_TIMES: Final = 100
 def resolve_moment(node: NodeClient, job: str, entry: ZonedJson, moment: TimeArgument, now: float) -> tuple[int, bool]:
     """Check a date, and call ``choose_occurrence`` with the occurrences that a node lists."""
     zone = get_job_zone(entry)
-    check_date(node, job, zone, moment, now)
+    _check_date(node, job, zone, moment, now)
     return choose_occurrence(job, zone, moment, now, partial(list_occurrences, node, job))
 
 
-def check_date(node: NodeClient, job: str, zone: tzinfo | None, moment: TimeArgument, now: float) -> None:
+def check_period(node: NodeClient, job: str, zone: tzinfo | None, bounds: tuple[str, str], now: float) -> None:
+    """Check the dates of ``--from`` and ``--to``."""
+    for text in dict.fromkeys(bounds):
+        _check_date(node, job, zone, parse_moment(text), now)
+
+
+def _check_date(node: NodeClient, job: str, zone: tzinfo | None, moment: TimeArgument, now: float) -> None:
     """Refuse a date that selects only occurrences of other dates."""
     if refusal := explain_other_date(node, job, zone, moment, now):
         raise click.ClickException(refusal)

@@ -20,7 +20,7 @@ from cronstable.model.printable import format_count
 from cronstable.system.clock import SystemClock
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path
-from cronstable_builtin.remote.date_check import check_date
+from cronstable_builtin.remote.date_check import check_period
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options, reason_option
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
 from cronstable_builtin.remote.repair.backfill_account import Account, Judged
@@ -113,8 +113,7 @@ def backfill_command(
             raise click.ClickException(text)
         _warn(text)
     span = _parse_range(entry, (first, last), timer.now())
-    for bound in first, last:
-        check_date(node, job, get_job_zone(entry), parse_moment(bound), timer.now())
+    check_period(node, job, get_job_zone(entry), (first, last), timer.now())
     planner, options = Planner(node, timer.now(), force=force), _Options(parallel, dry_run, keep_going, force)
     times = _list_times(account := planner.open_account(job), span, choose_shown_zone(entry))
     history = planner.read(job, tuple(sorted(params.items())))

@@ -20,7 +20,7 @@ from cronstable_builtin.answers.audit import AuditJobJson, AuditJson
 from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
-from cronstable_builtin.remote.date_check import check_date, resolve_moment
+from cronstable_builtin.remote.date_check import check_period, resolve_moment
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, tag_option
 from cronstable_builtin.remote.overlap import can_ask
@@ -117,8 +117,7 @@ def dismiss_command(
     zone = get_job_zone(entry)
     if when is None or entry.get("removed"):
         begin, end = _parse_range(*period, now, zone)
-        for text in period:
-            check_date(node, job, zone, parse_moment(text), now)
+        check_period(node, job, zone, period, now)
     else:
         begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
     body |= {"from": format_rfc3339(begin), "to": format_rfc3339(end), "dryRun": dry_run}
@@ -149,7 +148,11 @@ def _build_query(node: NodeClient, selection: Selection, period: tuple[str, str]
     """Return the parameters of a plan. A date must mean the same for all jobs, or it could confirm another night."""
     now, zones = read_node_time(node), set[tzinfo | None]()
     if any(parse_moment(each).instant is None for each in period):
-        zones = {get_job_zone(each) for each in selection.filter(node.get_rows(JobJson, "/jobs"))}
+        for entry in selection.filter(node.get_rows(JobJson, "/jobs")):
+            zone = get_job_zone(entry)
+            zones.add(zone)
+            if entry.get("to_repair"):  # The plan has no other job, and each check is a request.
+                check_period(node, entry["name"], zone, period, now)
     ranges = {_parse_range(*period, now, zone) for zone in zones or [UTC]}
     if len(ranges) > 1:
         raise click.UsageError("these jobs have different time zones; give an offset, as in 2026-11-30T02:30:00Z")

@@ -247,6 +247,7 @@ async def test_a_date_does_not_select_the_next_night_after_a_zone_that_keeps_the
             ("backfill charge --from DATE --to DATE", 1),
             ("dismiss charge --scheduled-at DATE --reason waived", 1),
             ("dismiss charge --from DATE --to DATE --reason waived", 1),
+            ("dismiss char* --from DATE --to DATE --succeeded", 1),
             ("why charge DATE", 0),
         ]:
             code, text = await type_in(node, command.replace("DATE", "2027-01-15"))
