@@ -110,7 +110,7 @@ def audit_command(
     code = _choose_exit_code(account, allow_short_history=allow_short_history)
     if digest:
         if code != OK:
-            click.echo(format_digest(cast(ToRepairJson, account), options))
+            click.echo(format_digest(cast(ToRepairJson, account), options, Selection(patterns, tags).to_arguments()))
         return OK
     if as_json:
         show_json(account)

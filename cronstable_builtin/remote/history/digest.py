@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import textwrap
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -48,11 +49,14 @@ class _Rank(Struct, frozen=True, order=True):
     is_optional: bool  # the job does not need each occurrence
 
 
-def format_digest(document: ToRepairJson, reach: Reach) -> str:
-    """Return the total as a title, the causes before the jobs that they block, and the command for all of them."""
+def format_digest(document: ToRepairJson, reach: Reach, selection: Sequence[str] = ()) -> str:
+    """Return the total as a title, the causes before the jobs that they block, and the command for all of them.
+
+    ``selection`` has the arguments that limit that command to the audited jobs.
+    """
     count, entries = document["to_repair"], _list_entries(document, reach)
     title = f"{count:,} to repair" if count else "The list of what to repair is incomplete"
-    ending = _format_repair_all(entries, reach) if count else []
+    ending = _format_repair_all(entries, reach, selection) if count else []
     holes = [*format_repair_holes(document)]
     body = [*_join(entries), *holes, *format_owed(document)]
     room = CHAT_LINES - len(ending)
@@ -87,10 +91,10 @@ def _sort_series(document: ToRepairJson) -> list[AuditSeriesJson]:
     return [row for _, row in sorted(ranked, key=lambda pair: pair[0])]
 
 
-def _format_repair_all(entries: Sequence[_Entry], reach: Reach) -> list[str]:
+def _format_repair_all(entries: Sequence[_Entry], reach: Reach, selection: Sequence[str]) -> list[str]:
     needs_force = any(" --force" in line for line in _join(entries))
     heading = "to repair all that needs no --force:" if needs_force else "to repair all:"
-    return [heading, format_command(REPAIR_ALL, None, reach)]
+    return [heading, format_command(f"{REPAIR_ALL} {shlex.join(selection)}", None, reach)]
 
 
 def _shorten(entries: Sequence[_Entry], holes: Sequence[str], room: int) -> list[str]:

@@ -5,6 +5,7 @@ import pytest
 from cronstable.plugin.report_text import CHAT_LINE_LENGTH, CHAT_LINES
 from cronstable_builtin.remote.history.audit_text import Reach
 from cronstable_builtin.remote.history.digest import format_digest
+from cronstable_builtin.remote.selection import Selection
 
 HERE = Reach({}, {})
 NIGHT = "2027-01-15T03:00:00+00:00"
@@ -89,3 +90,9 @@ def test_the_last_command_does_not_promise_a_forced_repair(option):
 def test_the_last_command_reaches_the_node_that_was_asked():
     text = digest(series("pay"), reach=Reach({"--url": "http://b:8080", "--token-file": "/my token"}, {}))
     assert text.endswith("    cronstable rerun --to-repair --url http://b:8080 --token-file '/my token'")
+
+
+def test_the_last_command_repairs_only_the_audited_jobs():
+    selection = Selection(["pay-*"], ["R&D"]).to_arguments()
+    text = format_digest({"to_repair": 1}, Reach({"--url": "http://b"}, {}), selection)
+    assert text.endswith("cronstable rerun --to-repair '--tag=R&D' --url http://b -- 'pay-*'")
