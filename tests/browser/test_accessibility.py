@@ -51,6 +51,9 @@ def visit_sign_in(page):
     page.get_by_label("Token for").fill("sesame")
     page.keyboard.press("Enter")
     page.get_by_label("Select held").check()
+    expect(page.locator(".undone .error-line")).to_have_text("disk full")
+    # axe finds any control too small that happens to have scrolled half under the tabs.
+    page.evaluate("scrollTo(0, 0)")
     yield "jobs"
 
 
