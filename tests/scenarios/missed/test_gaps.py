@@ -120,9 +120,17 @@ async def test_paused_times_get_their_own_row_and_are_not_missed():
 
 
 @pytest.mark.parametrize("by", ["reload", "restart"])
-@pytest.mark.parametrize("change", [{"enabled": False}, {"name": "other"}, {"schedule": "0 0 1 1 *"}])
+@pytest.mark.parametrize(
+    ("change", "gaps"),
+    [
+        ({"enabled": False}, []),
+        ({"name": "other", "command": "other"}, []),
+        ({"schedule": "0 0 1 1 *"}, []),
+        ({"name": "other"}, [("downtime", 60, 600, 10)]),  # A renamed job stays in force.
+    ],
+)
 @virtual
-async def test_time_in_which_a_job_was_not_in_force_is_not_missed(by, change):
+async def test_time_in_which_a_job_was_not_in_force_is_not_missed(by, change, gaps):
     jobs = [job(onMissed="run-all"), job(name="steady", onMissed="run-once")]
     async with World(*jobs).running() as world:
         async with world.life(-30, 50) as node:
@@ -134,7 +142,7 @@ async def test_time_in_which_a_job_was_not_in_force_is_not_missed(by, change):
             await world.live(30, 20)
         world.jobs = jobs
         node = await world.live(610, 10)
-    assert (list_times(world), list_gaps(node)) == ([0], [])
+    assert (list_times(world), list_gaps(node)) == ([0], gaps)
     assert (list_times(world, "steady"), list_gaps(node, "steady")) == ([0, 600], [("downtime", 60, 540, 9)])
 
 
