@@ -1,4 +1,4 @@
-"""Reads the numbers of ``notify``, and checks that ``minNodes`` can cause a message."""
+"""Reads ``notify.minNodes`` and ``notify.minDuration``, and checks that ``minNodes`` can cause a message."""
 
 from __future__ import annotations
 

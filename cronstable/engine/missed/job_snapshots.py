@@ -253,7 +253,7 @@ class JobSetSnapshots:
         return min(stored.since.get(identify_job(job), loaded_at), loaded_at)
 
     def _get_inherited(self, job: Job) -> JobSetSnapshot | None:
-        """Return the snapshot that says since when earlier daemons have had the job."""
+        """Return the stored snapshot with the job's age, or None if a reload has added or rescheduled the job."""
         if not self._due.is_original(job.name):
             return None
         # A local store does not show an elected job's downtime, but it does show the job's age.

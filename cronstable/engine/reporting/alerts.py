@@ -560,8 +560,9 @@ class Alerts(RunObserver):
         """Return the latest rows that count on this node, oldest first. They reach a success, if there is one."""
         for limit in SEARCHED_ROWS:
             found = await self._host.runs(job.name, limit)
-            counts_all = self._scopes.get(job).all_runs
-            rows = [row for row in reversed(found) if counts_all or row.node in (None, self._current.node)]
+            rows = [*reversed(found)]
+            if not self._scopes.get(job).all_runs:
+                rows = [row for row in rows if row.node in (None, self._current.node)]
             if len(found) < limit or _find_last_success(rows, before) is not None:
                 break
         return rows

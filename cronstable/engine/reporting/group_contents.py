@@ -32,7 +32,9 @@ def make_group(
     places = {report.job.name: index for index, report in enumerate(ranked)}
     ordered = sorted(reports, key=lambda report: places[report.job.name])
     failing = [each for each in ranked if each.event != "onSuccess"]
-    others = [name for name in earlier if name not in latest] if failing else []
+    others = []
+    if failing:  # A group of recoveries has no command.
+        others = [name for name in earlier if name not in latest]
     selected = dict.fromkeys(others)
     left_out = []
     for report in failing:

@@ -33,7 +33,7 @@ def is_made_up_soon(job: Job, at: EpochSeconds) -> bool:
 def merge_circumstances(
     old: Circumstances, old_times: Sequence[TimeRange], new: Circumstances, new_times: Sequence[TimeRange]
 ) -> Circumstances:
-    """Return the circumstances of both lists of times. A time stays early only if neither side counts it as agreed."""
+    """Combine two accounts of open times. A time is no longer early if either account has it as due under a quorum."""
     agreed = [*subtract(old_times, old.early), *subtract(new_times, new.early)]
     return Circumstances(
         is_in_change=old.is_in_change or new.is_in_change,

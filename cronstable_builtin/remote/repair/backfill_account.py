@@ -6,9 +6,11 @@ from bisect import bisect_right
 from http import HTTPStatus
 from typing import Final
 
+import click
 from msgspec import Struct
 
 from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.cli.terminal import sanitize
 from cronstable.model.account import DISMISSED, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
@@ -18,6 +20,7 @@ from cronstable_builtin.answers.schedules import WhyJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.history.period import Query, fetch_period
 from cronstable_builtin.remote.node_options import build_query
+from cronstable_builtin.remote.polling import may_pass
 from cronstable_builtin.remote.start_options import read_time
 
 OTHER_SCHEDULE: Final = "other-schedule"
@@ -72,10 +75,13 @@ class Account:
         return dict(sorted(found.items())[:limit])
 
     def try_fetch(self, first: EpochSeconds, last: EpochSeconds, limit: int) -> dict[EpochSeconds, Judged]:
-        """Like ``fetch``, for a command that also works with a node that is too old or too busy for an audit."""
+        """Like ``fetch``, but return nothing after an error. Warn unless the node is only too old for an audit."""
         try:
             return self.fetch(first, last, limit)
-        except NodeError:
+        except NodeError as error:
+            if may_pass(error):
+                text = f"the time was not checked against the history of {self._job}: {error.message}"
+                click.echo(f"cronstable: warning: {sanitize(text)}", err=True)
             return {}
 
     def check_as_parent(self, when: str, child_time: EpochSeconds) -> ParentCheckJson:

@@ -70,7 +70,7 @@ class Left(Struct):
     @property
     def count(self) -> int:
         """The number of times that are not known to be done."""
-        return len(self.todo) + len(self.blocked) + len(self.doubtful)
+        return len(self.todo) + len(self.blocked) + len(self.doubtful) + len(self.member_left)
 
 
 class Planner:

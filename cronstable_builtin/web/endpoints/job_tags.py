@@ -31,5 +31,5 @@ def resolve_tags(request: web.Request, snapshot: HostSnapshot) -> list[str]:
 
 
 def echo_tags(request: web.Request) -> TaggedJson:
-    """Return the field by which a client tells this answer from that of a release that ignores ``tag``."""
+    """Repeat the request's tags in the answer. A node before 2.8 ignores ``tag``, and clients must notice that."""
     return {"tags": request.query.getall("tag")} if "tag" in request.query else {}

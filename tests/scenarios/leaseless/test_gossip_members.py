@@ -131,9 +131,9 @@ async def test_only_the_failure_of_a_member_that_has_left_is_to_repair(change, v
             assert refusal in (await type_in(node, line)).text
         # The range begins before the job did. Only the member that has left could rule those times out.
         backfill = f"backfill charge --from 2027-01-14 --to {FINISHED} --force"
-        for line in backfill, f"{backfill} --dry-run":
+        for line, code in (backfill, 1), (f"{backfill} --dry-run", 0):
             result = await type_in(node, line)
-            assert (result.code, "would run" in result.text) == (0, False), result.text
+            assert (result.code, "would run" in result.text) == (code, False), result.text
             assert "rerun --force" in result.text
         await type_in(node, "rerun --to-repair")
         await anyio.sleep(2)

@@ -85,8 +85,12 @@ def _is_replaced(change: PauseChange, earlier: Sequence[PauseChange], later: Seq
     lifted = (each for each in earlier if each.is_protected and change.shortens(each.pause))
     if change.is_protected or any(may_overlap(each, change) for each in lifted):
         # Any other change keeps the protection that it finds.
-        later = [each for each in later if each.is_protected or (each.pause is None and not each.limited)]
+        later = [each for each in later if each.is_protected or _is_unlimited_resume(each)]
     return any(_replaces(each, change) for each in later)
+
+
+def _is_unlimited_resume(change: PauseChange) -> bool:
+    return change.pause is None and not change.limited
 
 
 def _replaces(later: PauseChange, change: PauseChange) -> bool:

@@ -60,8 +60,14 @@ def _list_backlog_times(records: Sequence[Mapping[str, Json]]) -> list[float]:
 
     A busy node stores each row a few seconds late. That alone must not make each read longer.
     """
-    late = ((record, following) for record, following in pairwise(records) if STORED_AT in record)
-    return [at for record, following in late if (at := _get_time(record, STORED_AT)) > _get_end(following)]
+    times = []
+    for record, following in pairwise(records):
+        if STORED_AT not in record:
+            continue
+        stored_at = _get_time(record, STORED_AT)
+        if stored_at > _get_end(following):
+            times.append(stored_at)
+    return times
 
 
 def _get_end(record: Mapping[str, Json]) -> float:

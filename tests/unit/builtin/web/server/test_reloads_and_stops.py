@@ -171,8 +171,10 @@ async def test_a_stopping_node_sends_the_readers_of_events_back_to_the_balancer(
     host.set(ready=True)
     async with serve() as call, follow_events(call, "X-Cronstable-May-Decline: true") as stream:
         host.set(stopping=True)
+        assert not stream.at_eof()
         host.clock.advance(30)
         await stream.read()
+        assert stream.at_eof()
 
 
 @pytest.mark.parametrize("headers", [{}, BALANCER])
