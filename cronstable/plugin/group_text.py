@@ -139,12 +139,12 @@ def _find_cause(reports: Sequence[Report]) -> _Cause:
         if len(reports) == 1:
             return _Cause(news)
         news = _News.PASSED
-    return _Cause(news, _make_line(_explain(record)), _identify_error(record))
+    error = identify_error(record.key.job, find_error(record, record.stderr))
+    return _Cause(news, _make_line(_explain(record)), error)
 
 
-def _identify_error(record: RunRecord) -> str:
-    """Return the error without the parts that differ between the jobs of one outage."""
-    error, name = find_error(record, record.stderr), record.key.job
+def identify_error(name: str, error: str) -> str:
+    """Return the error of the job ``name`` without the parts that differ between the jobs of one outage."""
     if name in error:  # Most jobs need no pattern of their own, which is slow to compile.
         error = re.sub(rf"(?<!\w){re.escape(name)}(?!\w)", "", error)
     return _make_line(INCIDENTAL.sub("", error))

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from cronstable.cli.terminal import sanitize
 from cronstable.model.printable import format_count
+from cronstable.plugin.group_text import identify_error
 from cronstable.plugin.report_text import CHAT_LINE_LENGTH, CHAT_LINES
 from cronstable_builtin.answers.audit import AuditSeriesJson, ToRepairJson
 from cronstable_builtin.remote.client import to_object, to_rows
@@ -46,6 +47,7 @@ class _Rank(Struct, frozen=True, order=True):
     is_blocked: bool
     earlier_series: int  # of the same job, so that one job cannot fill the message
     blocks_nothing: bool
+    has_no_new_error: bool  # so that one outage cannot hide another
     is_optional: bool  # the job does not need each occurrence
 
 
@@ -77,15 +79,19 @@ def _list_entries(document: ToRepairJson, reach: Reach) -> list[_Entry]:
 
 def _sort_series(document: ToRepairJson) -> list[AuditSeriesJson]:
     owed, seen = to_object(document.get("owed")), Counter[str]()
+    errors: set[str] = set()
     ranked = []
     for row in to_rows(document.get("undone")):
+        error = identify_error(row["job"], row.get("error") or "")
         rank = _Rank(
             is_blocked=bool(row.get("blocked_by")),
             earlier_series=seen[row["job"]],
             blocks_nothing=not row.get("blocks"),
+            has_no_new_error=not error or error in errors,
             is_optional=row["job"] not in owed,
         )
         ranked.append((rank, row))
+        errors.add(error)
         if not rank.is_blocked:
             seen[row["job"]] += 1
     return [row for _, row in sorted(ranked, key=lambda pair: pair[0])]

@@ -96,3 +96,8 @@ def test_the_last_command_repairs_only_the_audited_jobs():
     selection = Selection(["pay-*"], ["R&D"]).to_arguments()
     text = format_digest({"to_repair": 1}, Reach({"--url": "http://b"}, {}), selection)
     assert text.endswith("cronstable rerun --to-repair '--tag=R&D' --url http://b -- 'pay-*'")
+
+
+def test_one_outage_does_not_push_out_another_error():
+    outage = [series(f"sync-{n}") | {"error": f"sync-{n}: 503"} for n in range(30)]
+    assert "disk full" in digest(*outage, series("backup") | {"error": "disk full"})
