@@ -20,7 +20,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.command import RunTools, run_command
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.process.process_scan import create_scanner
@@ -50,7 +50,9 @@ class LineCounter:
 def _build_tools(sink: LineCounter) -> RunTools:
     log = logging.getLogger("benchmark")
     clock, threads = SystemClock(), ThreadLanes()
-    secrets = Secrets(list_sources=tuple, environ=os.environ, threads=threads, start=lambda work: None, clock=clock)
+    secrets = SecretReader(
+        list_sources=tuple, environ=os.environ, threads=threads, start=lambda work: None, clock=clock
+    )
     spawner = PosixSpawner(create_scanner(threads, clock))
     return RunTools(
         spawner,

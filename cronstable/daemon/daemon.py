@@ -42,9 +42,9 @@ class Daemon:
         self._parts = parts
         self._phases = phases
         self._features = features
-        self._services = parts.services
+        self._services = parts.service_supervisor
         self._reloader = parts.reloader
-        self._current = parts.current
+        self._loaded = parts.loaded_config
         self._cluster = parts.cluster_manager
         self._state = parts.state_client
         self._active = parts.active_runs
@@ -57,7 +57,7 @@ class Daemon:
         self._stop_asked_at = 0.0
         self._drain_wait = anyio.CancelScope()
         self._ready = False
-        self._state.configure(self._current.config.state)
+        self._state.configure(self._loaded.config.state)
 
     async def run(self) -> int:
         """Serve until a stop is requested, and return the exit code."""
@@ -73,7 +73,7 @@ class Daemon:
                 # The runs' task group must be open first, because a service loop may adopt a run at once.
                 for loop in self._phases.service_loops:
                     services.start_soon(loop)
-                await self._services.reconcile(self._current.config.settings)
+                await self._services.reconcile(self._loaded.config.settings)
                 async with anyio.create_task_group() as handover:
                     # Runs drain while the election stops, so a hung store does not use up their shutdown time.
                     async with anyio.create_task_group() as drain:
@@ -91,7 +91,7 @@ class Daemon:
                 await self._claims_driver.publish()
             await self._flush()
             services.cancel_scope.cancel()
-        if not self._current.stopping:
+        if not self._loaded.stopping:
             # A task that ends in a stray cancellation cancels its group without an error.
             self._log.error("stopped, because a plugin or a library has cancelled one of the daemon's tasks")
             return 1
@@ -100,12 +100,12 @@ class Daemon:
 
     async def _schedule(self, election: TaskGroup) -> None:
         """Start the election, then schedule jobs until a stop is requested."""
-        config = self._current.config
+        config = self._loaded.config
         self._load_jobs()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._cancel_when_stopped, tasks.cancel_scope)
             jobs = format_count(len(config.jobs), "job")
-            self._log.info("job set %s, %s, node %s", config.job_set_id, jobs, self._current.node)
+            self._log.info("job set %s, %s, node %s", config.job_set_id, jobs, self._loaded.node)
             await self._cluster.reconcile(config.cluster)
             await self._reloader.prime()
             await self._wait_for_state()
@@ -121,7 +121,7 @@ class Daemon:
     def _load_jobs(self) -> None:
         for load in self._phases.on_load:
             load()
-        self._parts.recent_runs.forget({*self._current.jobs, *(job.name for job in self._active.get_jobs().values())})
+        self._parts.recent_runs.forget({*self._loaded.jobs, *(job.name for job in self._active.get_jobs().values())})
 
     def _announce(self, phase: Phase) -> None:
         if self._deps.supervisor is not None:
@@ -145,7 +145,7 @@ class Daemon:
 
     def request_stop(self) -> None:
         """Begin a graceful shutdown. A second call also ends the running jobs."""
-        if self._current.stopping:
+        if self._loaded.stopping:
             self._log.warning("second stop signal: ending %s", self._count_runs())
             self._end_runs("the daemon received a second stop signal")
             self._cluster.hurry()
@@ -154,7 +154,7 @@ class Daemon:
         self._active.ends.flush_all()
         self._log.info("stopping: no new runs, %d to finish", self._active.count)
         self._stop_asked_at = self._clock.now().boot
-        self._current.stopping = True
+        self._loaded.stopping = True
         if self._deps.instance_lock is not None:
             self._deps.instance_lock.release()
         self._announce("stopping")
@@ -220,7 +220,7 @@ class Daemon:
         while True:
             self._announce("ready")  # after the start, and after each reload even if it failed
             if self._deps.plugin_importer is not None:
-                await self._deps.plugin_importer.check(self._current.config.plugin_uses)
+                await self._deps.plugin_importer.check(self._loaded.config.plugin_uses)
             result = await self._reloader.wait_and_check()
             if result is not None and result.config is not None:
                 await self._apply(result, result.config)
@@ -229,13 +229,13 @@ class Daemon:
                     self._emit_reloaded()
                 await self._retry_failed_starts()
             if self._deps.instance_lock is not None:
-                await self._deps.instance_lock.follow(self._current.config)
+                await self._deps.instance_lock.follow(self._loaded.config)
 
     async def _apply(self, result: LoadResult, config: Config) -> None:
         """Apply a new configuration. The cluster section comes before the jobs, so none runs without its election."""
         self._announce("reloading")
-        before = self._current.config
-        self._current.set_config(config)
+        before = self._loaded.config
+        self._loaded.set_config(config)
         self._state.configure(config.state)
         for advisory in format_advisories(result.findings):
             self._log.warning("%s", advisory)
@@ -256,13 +256,13 @@ class Daemon:
 
     def _emit_reloaded(self) -> None:
         health = self._reloader.health
-        self._parts.event_bus.emit(Reloaded(health.ok, health.error, self._current.config.job_set_id, health.at))
+        self._parts.event_bus.emit(Reloaded(health.ok, health.error, self._loaded.config.job_set_id, health.at))
 
     async def _retry_failed_starts(self) -> None:
         """Try again to start an election, a service or a log store that failed to start."""
         before = self._cluster.postponed
-        await self._reconcile_cluster(self._current.config)
-        await self._services.reconcile(self._current.config.settings)
+        await self._reconcile_cluster(self._loaded.config)
+        await self._services.reconcile(self._loaded.config.settings)
         await self._parts.log_stores.reconcile()
         if before is not None and self._cluster.postponed is None:
             self._emit_reloaded()
@@ -281,7 +281,7 @@ class Daemon:
     def _describe(self) -> str:
         """Return the status for a service manager."""
         running = f"{self._active.count} running"
-        if self._current.stopping:
+        if self._loaded.stopping:
             return f"stopping, {running}"
         facts = [format_count(len(self._parts.gate.jobs), "job"), running]
         if self._cluster.elects:
@@ -311,12 +311,12 @@ class Daemon:
         parts, recent = self._parts, self._parts.recent_runs
         transitions = (self._cluster.leader_transitions, self._cluster.quorum_transitions)
         # A stopping node has left its waiting attempts and its pools to the next leader.
-        has_left = self._current.stopping and self._current.config.cluster is not None
-        waiting, pools = ({}, {}) if has_left else parts.admissions.describe()
+        has_left = self._loaded.stopping and self._loaded.config.cluster is not None
+        waiting, pools = ({}, {}) if has_left else parts.admission_controller.describe()
         added = self._features.fill_snapshot(SnapshotFields(next_fires=parts.scheduler.next_fires()))
         return HostSnapshot(
             version=__version__,
-            node_name=self._current.node,
+            node_name=self._loaded.node,
             at=self._clock.now().wall,
             started_at=self._started_at,
             jobs=parts.gate.configured,
@@ -324,10 +324,10 @@ class Daemon:
             history=recent.get_history(),
             last_runs=recent.get_last_runs(),
             days=recent.get_daily_counts(),
-            job_set_id=self._current.config.job_set_id,
-            calendars=self._current.config.calendars,
+            job_set_id=self._loaded.config.job_set_id,
+            calendars=self._loaded.config.calendars,
             reload=self._reloader.health,
-            min_nodes=self._current.config.min_nodes,
+            min_nodes=self._loaded.config.min_nodes,
             cluster_configured=self._cluster.configured,
             election_configured=self._cluster.elects,
             cluster=view,
@@ -335,22 +335,22 @@ class Daemon:
             fleet=next(iter(self.host.fleet.values()), None),
             reboot_pending=parts.reboot_jobs.pending,
             reboot_ran=parts.reboot_jobs.ran,
-            paused=parts.pauses.in_force,
-            retries=parts.retries.pending,
+            paused=parts.pause_tracker.in_force,
+            retries=parts.retry_manager.pending,
             resources=self._active.get_usage(),
-            queued=self._active.queued | (frozenset() if has_left else parts.admissions.queued),
+            queued=self._active.queued | (frozenset() if has_left else parts.admission_controller.queued),
             ready=self._ready,
-            stopping=self._current.stopping,
+            stopping=self._loaded.stopping,
             state=self._state.status(),
-            slots=parts.slots.view(),
-            tally=parts.metrics_collector.view(transitions, parts.reports.counts),
-            blocked=parts.local_claims.blocked,
-            clock_ahead=parts.local_claims.clock_ahead,
+            slots=parts.slot_manager.view(),
+            tally=parts.metrics_collector.view(transitions, parts.report_sender.counts),
+            blocked=parts.claim_log_client.blocked,
+            clock_ahead=parts.claim_log_client.clock_ahead,
             drained=self._cluster.is_drained,
             certificates=self.host.expiries,
-            undelivered=parts.reports.undelivered,
+            undelivered=parts.report_sender.undelivered,
             plugin_faults=() if self._deps.plugin_importer is None else self._deps.plugin_importer.faults,
-            scopes=parts.admissions.queue.rules.scopes,
+            scopes=parts.admission_controller.queue.rules.scopes,
             waiting=waiting,
             pools=pools,
             **asdict(added),

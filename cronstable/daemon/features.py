@@ -93,7 +93,7 @@ class Features:
         self._hook = manager.hook
         for advisers in reversed(self._hook.list_advisers()):
             for adviser in advisers:
-                core.advisers.install(adviser)
+                core.adviser_registry.install(adviser)
 
     def list_observers(self) -> list[RunObserver]:
         """Return the observers of all features."""

@@ -29,7 +29,7 @@ class _RunningService(Struct, eq=False):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Services:
+class ServiceSupervisor:
     """Keeps one task per configured service. A failed service is logged, and the next ``reconcile`` restarts it."""
 
     _tasks: TaskGroup

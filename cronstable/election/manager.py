@@ -13,7 +13,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.config import ClusterConfig
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.quorum_loss import explain_quorum_loss
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_view import ClusterView
@@ -72,7 +72,7 @@ class _RunningElection(Struct, eq=False):
 
 
 class _ActiveSection(Struct):
-    """Holds the cluster section for a manager without a daemon's ``Current``."""
+    """Holds the cluster section for a manager without a daemon's ``LoadedConfig``."""
 
     cluster: ClusterConfig | None = None
 
@@ -94,7 +94,7 @@ class ClusterManager:
         bus: EventBus,
         clock: Clock,
         log: logging.Logger,
-        current: Current | None = None,
+        current: LoadedConfig | None = None,
         job_set_id: Callable[[], str] | None = None,
     ) -> None:
         if job_set_id is not None:
@@ -108,7 +108,7 @@ class ClusterManager:
         self._bus = bus
         self._clock = clock
         self._log = log
-        self._current = current or _ActiveSection()
+        self._loaded = current or _ActiveSection()
         self._tasks: TaskGroup | None = None
         self._running: _RunningElection | None = None
         self._starting: _RunningElection | None = None
@@ -128,12 +128,12 @@ class ClusterManager:
     @property
     def configured(self) -> bool:
         """True if the configuration has a cluster section."""
-        return self._current.cluster is not None
+        return self._loaded.cluster is not None
 
     @property
     def elects(self) -> bool:
         """True if the configuration enables leader election."""
-        return self._current.cluster is not None and self._current.cluster.elect_leader
+        return self._loaded.cluster is not None and self._loaded.cluster.elect_leader
 
     @property
     def error(self) -> str | None:
@@ -148,7 +148,7 @@ class ClusterManager:
     @property
     def wanted(self) -> ClusterConfig | None:
         """The active cluster section, even if its election failed to start."""
-        return self._current.cluster
+        return self._loaded.cluster
 
     def view(self) -> ClusterView | None:
         """Return the current cluster view, or None if no election is running."""
@@ -264,7 +264,7 @@ class ClusterManager:
             if before_stop is not None:
                 await before_stop()
             await self.stop("the cluster section changed" if config is not None else "the cluster section was removed")
-        self._current.cluster = config
+        self._loaded.cluster = config
         self._error = self._postponed = None
         self._has_peers &= self.elects
         if config is None:
@@ -289,7 +289,7 @@ class ClusterManager:
         """Keep the election running, and pass it any changed service settings of the cluster section."""
         if running.config.service_sections != config.service_sections and isinstance(running.election, Adjustable):
             running.election.adjust(config.service_sections)
-        running.config = self._current.cluster = config
+        running.config = self._loaded.cluster = config
 
     async def _check_files(self, election: object) -> bool:
         """Return False if the new election cannot load its files.

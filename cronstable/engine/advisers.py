@@ -131,7 +131,7 @@ class CommandAdviser(Adviser):
         return Refused("this daemon runs without its builtin plugins, so it takes no commands")
 
 
-class Advisers(Struct):
+class AdviserRegistry(Struct):
     """The advisers of one daemon. Those of the features are installed before the daemon starts."""
 
     occurrences: OccurrenceAdviser = field(default_factory=OccurrenceAdviser)

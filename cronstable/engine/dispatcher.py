@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from attrs import define
 
-from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.admission.controller import AdmissionController
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.decision import Decision, Verdict
@@ -23,11 +23,11 @@ class Dispatcher:
     """Takes the attempts of the scheduler, the retries, the catch-ups and the operators."""
 
     _gate: Gate
-    _admissions: Admissions
-    _claims: LocalClaims
+    _admissions: AdmissionController
+    _claims: ClaimLogClient
     _launcher: Launcher
     _active: ActiveRuns
-    _journal: Journal
+    _recorder: RunRecorder
 
     def start(self, attempt: Attempt, *, is_last_try: bool = False) -> Decision:
         """Check an attempt and pass it on. Return the recorded refusal, or RUN. Later refusals go to ``on_over``.
@@ -58,6 +58,6 @@ class Dispatcher:
     def _refuse(self, attempt: Attempt, refusal: Decision) -> Decision:
         # With a claim log the refusal is provisional, because a leader may still catch up the occurrence.
         provisional = attempt.cause is Cause.DUE and self._claims.needs_claim(attempt.job)
-        self._journal.record(attempt.job, attempt.scheduled_at, refusal, provisional=provisional, rerun=attempt.rerun)
+        self._recorder.record(attempt.job, attempt.scheduled_at, refusal, provisional=provisional, rerun=attempt.rerun)
         attempt.finish(refusal)
         return refusal

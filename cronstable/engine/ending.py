@@ -9,10 +9,10 @@ from functools import partial
 
 from attrs import define
 
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.reporting.outbox import Outbox
-from cronstable.engine.reporting.outcomes import Outcomes
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.reporting.result_reporter import ResultReporter
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.scan.inherited import InheritedRetries
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_run
@@ -23,19 +23,19 @@ from cronstable.model.runs import Outcome, RunRecord
 class RunEnding:
     """Makes the calls that follow the end of a run. None of them waits: each queues its work."""
 
-    _journal: Journal
-    _retries: Retries
+    _recorder: RunRecorder
+    _retries: RetryManager
     _inherited_retries: InheritedRetries
-    _outcomes: Outcomes
+    _reporter: ResultReporter
     _outbox: Outbox
     _log: logging.Logger
 
     def finish(self, job: Job, record: RunRecord) -> None:
         """End a run that this daemon has started or adopted."""
         step = partial(self._run_step, job, record)
-        step("store the row", partial(self._journal.add_row, record))
+        step("store the row", partial(self._recorder.add_row, record))
         will_retry = bool(step("plan the retry", partial(self._retries.plan, job, record)))
-        step("report the result", partial(self._outcomes.report_result, job, record, will_retry=will_retry))
+        step("report the result", partial(self._reporter.report_result, job, record, will_retry=will_retry))
         # The outbox delays this until a crash would lose neither the row nor a report.
         step("close the claim", partial(self._outbox.close_claim, record))
 
@@ -43,11 +43,11 @@ class RunEnding:
         """End a failed run whose daemon stored the row, and may have been lost before the other steps."""
         step = partial(self._run_step, job, record)
         will_retry = bool(step("plan the retry", partial(self._inherited_retries.plan_for_lost_daemon, job, record)))
-        step("report the result", partial(self._outcomes.report_for_lost_daemon, job, record, will_retry=will_retry))
+        step("report the result", partial(self._reporter.report_for_lost_daemon, job, record, will_retry=will_retry))
 
     def mark_reported(self, run_id: str) -> None:
         """Note that an adopted run was reported as interrupted, so that its unknown end is not reported again."""
-        self._outcomes.take(run_id)
+        self._reporter.take(run_id)
 
     def _run_step(self, job: Job, record: RunRecord, action: str, call: Callable[[], object]) -> object:
         """Return the result of one step. After an error, tell the job's ``onFailure`` reporters and return None."""
@@ -60,5 +60,5 @@ class RunEnding:
             # The error's text is left out, because it may hold a secret.
             cause = f"internal error in cronstable: cannot {action} ({type(error).__name__})"
             reason = f"{cause}; the run's outcome was {record.outcome}"
-            self._outcomes.report_error(job, replace(record, outcome=Outcome.UNKNOWN, fail_reason=reason))
+            self._reporter.report_error(job, replace(record, outcome=Outcome.UNKNOWN, fail_reason=reason))
             return None

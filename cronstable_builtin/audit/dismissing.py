@@ -9,8 +9,8 @@ from typing import Final
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
-from cronstable.engine.journal.journal import Journal
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
@@ -44,11 +44,11 @@ class UndoneWork(Struct, frozen=True):
 class Dismissing:
     """Executes ``DismissOccurrences`` on the node that receives it. It starts nothing, so it needs no leader."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _versions: JobVersions
     _state: StateClient
     _history: RunHistory
-    _journal: Journal
+    _recorder: RunRecorder
     _undone: UndoneList
     _runs: ClusterRuns
     _histories: Histories
@@ -63,12 +63,12 @@ class Dismissing:
             return found
         if len(found.series) > MAX_ROWS:
             return Refused(f"nothing is dismissed, because it would add more than {MAX_ROWS} rows; use shorter ranges")
-        warnings, children = [*found.warnings], self._current.config.rules.list_blocked(command.job)
+        warnings, children = [*found.warnings], self._loaded.config.rules.list_blocked(command.job)
         if not command.dry_run:
             for series in found.series:
-                self._journal.add_row(make_row(series, found.node, by, command.reason, self._clock.now().wall))
+                self._recorder.add_row(make_row(series, found.node, by, command.reason, self._clock.now().wall))
             warnings += await self._settle(command, children)
-        if (job := self._current.jobs.get(command.job)) is not None and (note := self._judge(job, found.node).note):
+        if (job := self._loaded.jobs.get(command.job)) is not None and (note := self._judge(job, found.node).note):
             warnings.append(f"the job stays {note}")
         return Done(dismissed=found.series, blocked=children, message="; ".join(warnings) or None)
 
@@ -81,7 +81,7 @@ class Dismissing:
             found = await self._histories.read([command.job], command.first)
         except TimeoutError:
             return Refused(f"{nothing}, because the daemon is too busy to read the history", temporary=True)
-        chosen = (each for each in found if command.node in (None, each.node or self._current.node))
+        chosen = (each for each in found if command.node in (None, each.node or self._loaded.node))
         if not (histories := sorted(chosen, key=lambda each: self._rank(each.node))):
             return Refused(f"{nothing}, because {_explain_no_runs(command)}")
         problems, last = histories[0].problems, min(command.last, int(self._clock.now().wall))
@@ -110,7 +110,7 @@ class Dismissing:
         return job
 
     def _judge(self, job: Job, node: str | None) -> JobState:
-        needs_time = self._undone.is_counted(job.name) or bool(self._current.config.rules.list_blocked(job.name))
+        needs_time = self._undone.is_counted(job.name) or bool(self._loaded.config.rules.list_blocked(job.name))
         return self._runs.get_job(job, node).judge(needs_time=needs_time, holds=job.options.only_if_last_succeeded)
 
     async def _close_incident(self, command: DismissOccurrences, by: str) -> CommandOutcome:
@@ -118,7 +118,7 @@ class Dismissing:
         if not isinstance(job := await self._check(command), Job):
             return job
         nodes = self._runs.get_job(job).nodes
-        if command.node not in (None, self._current.node, *nodes):
+        if command.node not in (None, self._loaded.node, *nodes):
             return Refused(f"nothing is dismissed, because {_explain_no_runs(command)}")
         failing = [name for name in nodes if self._judge(job, name).incident is not None]
         node = command.node if command.node in nodes else min(failing, key=self._rank, default=None)
@@ -133,7 +133,7 @@ class Dismissing:
         warnings = []
         if not command.dry_run:
             newest = incident if last is None or (incident and incident.order > last.run.order) else last.run
-            self._journal.add_row(make_closing_row(job.name, newest, node, by, command.reason, self._clock.now().wall))
+            self._recorder.add_row(make_closing_row(job.name, newest, node, by, command.reason, self._clock.now().wall))
             warnings += await self._wait_stored()
         if self._undone.list_for_alert(job.name):
             warnings.append("occurrences are still not done, and need a repair or a dismissal; see `cronstable audit`")
@@ -146,12 +146,12 @@ class Dismissing:
 
     def _rank(self, node: str | None) -> tuple[bool, bool]:
         """Sort this node first, and then those that cannot take the command themselves."""
-        return node not in (None, self._current.node), self._refer_to(node) is not None
+        return node not in (None, self._loaded.node), self._refer_to(node) is not None
 
     def _refer_to(self, node: str | None) -> str | None:
         """Return how to reach their node, if the runs are those of another node that is up."""
         found = (each for each in self._runs.list_members() if each.name == node and each.status == "up")
-        if node == self._current.node or not any(found):
+        if node == self._loaded.node or not any(found):
             return None
         return f"those are the runs of {node}; name it with --node {node}"
 

@@ -18,7 +18,7 @@ from cronstable_builtin.audit.open_alerts import AlertSharer
 from cronstable_builtin.audit.own_history import LongRowReader, OwnHistory
 from cronstable_builtin.audit.pause_watch import PauseWatch
 from cronstable_builtin.audit.peer_repairs import PeerRepairs
-from cronstable_builtin.audit.rollbacks import Rollbacks
+from cronstable_builtin.audit.rollbacks import RollbackHandler
 from cronstable_builtin.audit.roster_keeper import RosterKeeper
 from cronstable_builtin.audit.rules.messages import AskHistory
 from cronstable_builtin.audit.stored_order import StoredOrder
@@ -34,26 +34,26 @@ class AuditFeature:
 
     def __init__(self, core: Components, view: ClusterViewFeature) -> None:
         self._versions = core.job_versions
-        self.undone_list = UndoneList(current=core.current, versions=self._versions, clock=core.clock)
-        self._alert_sharer = AlertSharer(alerts=core.alerts, statuses=view.status_exchange, host=core.daemon_host)
+        self.undone_list = UndoneList(loaded=core.loaded_config, versions=self._versions, clock=core.clock)
+        self._alert_sharer = AlertSharer(alerts=core.alert_sender, statuses=view.status_exchange, host=core.daemon_host)
         self._build_roster(core, view)
         self._build_histories(core, view)
         self._build_unrecorded_watch(core, view)
         self._build_rollbacks(core, view)
         self._undone_watch = UndoneWatch(
-            current=core.current,
+            loaded=core.loaded_config,
             versions=self._versions,
             undone=self.undone_list,
             histories=self.cluster_histories,
-            peer_repairs=PeerRepairs(current=core.current, state=core.state_client, history=core.run_history),
+            peer_repairs=PeerRepairs(loaded=core.loaded_config, state=core.state_client, history=core.run_history),
             copier=self._copier,
-            alerts=core.alerts,
+            alerts=core.alert_sender,
             threads=core.daemon_host.threads,
             clock=core.clock,
             log=core.log,
         )
         self._pause_watch = PauseWatch(
-            pauses=core.pauses, statuses=view.status_exchange, undone=self.undone_list, clock=core.clock
+            pauses=core.pause_tracker, statuses=view.status_exchange, undone=self.undone_list, clock=core.clock
         )
         view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order, self.rollbacks]
         self._versions.watch(self.undone_list.load, self._undone_watch.load)
@@ -61,11 +61,11 @@ class AuditFeature:
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
         )
         self.dismissing = Dismissing(
-            current=core.current,
+            loaded=core.loaded_config,
             versions=self._versions,
             state=core.state_client,
             history=core.run_history,
-            journal=core.journal,
+            recorder=core.run_recorder,
             undone=self.undone_list,
             runs=view.shared_runs,
             histories=self.cluster_histories,
@@ -74,18 +74,18 @@ class AuditFeature:
         )
 
     def _build_rollbacks(self, core: Components, view: ClusterViewFeature) -> None:
-        self.rollbacks = Rollbacks(
-            current=core.current,
+        self.rollbacks = RollbackHandler(
+            loaded=core.loaded_config,
             state=core.state_client,
             history=core.run_history,
             # The store may have forgotten the end of a pause, and the repairs after it.
             histories=evolve(self.cluster_histories, pauses=None),
             versions=self._versions,
-            journal=core.journal,
+            recorder=core.run_recorder,
             replica=view.replica,
             missed=core.missed_runs,
             log_gaps=core.log_gaps,
-            reports=core.reports,
+            reports=core.report_sender,
             background=core.background_tasks,
             clock=core.clock,
             log=core.log,
@@ -120,16 +120,19 @@ class AuditFeature:
         )
         view.replica.observers.append(self._roster)
         self._copier = UndoneCopier(
-            current=core.current, state=core.state_client, roster=self._roster, clock=core.clock
+            loaded=core.loaded_config, state=core.state_client, roster=self._roster, clock=core.clock
         )
 
     def _build_histories(self, core: Components, view: ClusterViewFeature) -> None:
         self._stored_order = StoredOrder(state=core.state_client, clock=core.clock)
         own_history = OwnHistory(
-            current=core.current,
+            loaded=core.loaded_config,
             state=core.state_client,
             rows=LongRowReader(
-                names=core.current.names, state=core.state_client, clock=core.clock, threads=core.daemon_host.threads
+                names=core.loaded_config.names,
+                state=core.state_client,
+                clock=core.clock,
+                threads=core.daemon_host.threads,
             ),
             order=self._stored_order,
             copier=self._copier,
@@ -144,10 +147,10 @@ class AuditFeature:
         )
         view.request_handlers.serve(AskHistory, partial(self._roster.answer, own_history.answer))
         self.cluster_histories = ClusterHistories(
-            current=core.current,
+            loaded=core.loaded_config,
             state=core.state_client,
             scopes=core.job_scopes,
-            pauses=core.pauses,
+            pauses=core.pause_tracker,
             versions=self._versions,
             snapshots=core.job_set_snapshots,
             catch_up=core.catch_up,

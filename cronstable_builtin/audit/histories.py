@@ -13,8 +13,8 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import identify_job
@@ -82,10 +82,10 @@ class _Need(NamedTuple):
 class ClusterHistories:
     """Implements ``cronstable.api.Histories``, which documents the methods."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _scopes: JobScopes
-    _pauses: Pauses | None  # with None, each pause counts as over
+    _pauses: PauseTracker | None  # with None, each pause counts as over
     _versions: JobVersions
     _snapshots: JobSetSnapshots
     _catch_up: CatchUp
@@ -103,7 +103,7 @@ class ClusterHistories:
 
     async def list_removed(self) -> list[str]:
         await self._versions.refresh()
-        return [each.job for each in self._versions.index.list_removed(self._current.jobs)]
+        return [each.job for each in self._versions.index.list_removed(self._loaded.jobs)]
 
     async def read(
         self,
@@ -231,7 +231,7 @@ class ClusterHistories:
                 found[node] = replace(found[self._replica.node], rows=(), due_after=since)
 
     def _make_question(self, jobs: Sequence[Job], reading: _Reading) -> AskHistory:
-        former_names = {job.name: [*names] for job in jobs if (names := self._current.names.list_former(job.name))}
+        former_names = {job.name: [*names] for job in jobs if (names := self._loaded.names.list_former(job.name))}
         question = replace(reading.request, jobs=tuple(reading.found), former_names=former_names)
         if any(self._is_per_node(job, reading.members.values()) for job in jobs):
             return replace(question, until=None)  # A node's later rows tell for how long the job was due there.
@@ -276,7 +276,7 @@ class ClusterHistories:
         await anyio.lowlevel.checkpoint()  # The rows of many jobs at once would delay the start of runs.
         decoded = (decode_run(job.name, data) for data in part.rows)
         rows: Sequence[RunRecord] = [row for row in decoded if row is not None]
-        rows = self._current.names.select(job.name, job.name, rows)  # The peer may have another job under this name.
+        rows = self._loaded.names.select(job.name, job.name, rows)  # The peer may have another job under this name.
         complete_after = -math.inf if part.complete_after is None else part.complete_after
         if not part.schedule and (former := self._versions.index.list_former(job.name)):
             complete_after = former[-1].until or 0  # The peer does not know this name, but may have run the job.
@@ -290,7 +290,7 @@ class ClusterHistories:
         """Return True if several nodes run the job, each for itself."""
         if self._scopes.is_elected(job) or (self._state.shared and not is_every_node(job)):
             return False
-        return self._current.config.cluster is not None or sum(m.status == "up" for m in members) > 1
+        return self._loaded.config.cluster is not None or sum(m.status == "up" for m in members) > 1
 
     def _divide(self, job: Job, reading: _Reading) -> Iterable[tuple[str | None, NodeShare]]:
         """Return the job's rows by node, or under None if they are one history."""
@@ -357,9 +357,9 @@ class ClusterHistories:
             versions[-1] = replace(versions[-1], until=until)
         for version in versions:
             former = _link(self._make_former(history, version, share), former, version.parents, links)
-        if former is not None and name not in self._current.jobs:
+        if former is not None and name not in self._loaded.jobs:
             return former
-        scopes = self._current.config.rules.scopes.get(name, ())
+        scopes = self._loaded.config.rules.scopes.get(name, ())
         return _link(history, former, [*dict.fromkeys(each for scope in scopes for each in scope.required)], links)
 
     def _make_former(self, history: JobHistory, version: JobVersion, share: NodeShare) -> JobHistory:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from types import MappingProxyType
 
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.state.rules.records import decode_run, encode_run
 from cronstable.model.account import Series, judge_row
 from cronstable.model.cluster_facts import SeriesByJob
@@ -21,7 +21,7 @@ class AlertSharer:
     That is rare, so an ordinary alert causes no traffic.
     """
 
-    def __init__(self, *, alerts: Alerts, statuses: StatusExchange, host: Host) -> None:
+    def __init__(self, *, alerts: AlertSender, statuses: StatusExchange, host: Host) -> None:
         self._alerts = alerts
         self._statuses = statuses
         self._host = host

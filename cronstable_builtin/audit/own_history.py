@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.cron.counting import count_occurrences
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.missed.beginning import HistoryBeginning
@@ -79,7 +79,7 @@ class LongRowReader(RowReader):
 class OwnHistory:
     """The rows in this node's state store and memory."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _rows: RowReader
     _order: StoredOrder
@@ -143,7 +143,7 @@ class OwnHistory:
             own = () if self._state.configured else self._replica.table.get_rows(job.name, self._replica.node)
             oldest = own[-ROWS_KEPT].order if len(own) >= ROWS_KEPT else -math.inf
             # The memory and garbage collection drop the rows of a name that is no longer in use.
-            dropped = (each.until or 0 for each in former if each.former_name or job.name not in self._current.jobs)
+            dropped = (each.until or 0 for each in former if each.former_name or job.name not in self._loaded.jobs)
             grace = 0.0 if (policy := self._state.policy) is None else policy.gc_grace or math.inf
             is_line = any(each.line for each in former)  # The rows of the next line may have pushed its own out.
             return max([oldest, *(at for at in dropped if is_line or at + grace <= self._clock.now().wall)])
@@ -214,7 +214,7 @@ class OwnHistory:
 
     def _find_start(self, job: Job) -> EpochSeconds:
         """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
-        changes = self._current.names.lines.history.get(job.name, ())[1:]
+        changes = self._loaded.names.lines.history.get(job.name, ())[1:]
         own = max([self._snapshots.find_start(job), *(int(at) for at, _ in changes)])
         return max(self._versions.correct_start(job, own), self.get_beginning(job))
 
@@ -248,7 +248,7 @@ class OwnHistory:
 
     def _find_asked(self, name: str, request: AskHistory) -> Job | None:
         """Return the job that a peer asks for. Either of the two nodes may lack a rename."""
-        names = (self._current.names.get_present(name), *request.former_names.get(name, ()))
+        names = (self._loaded.names.get_present(name), *request.former_names.get(name, ()))
         return next(filter(None, map(self._versions.find_job, names)), None)
 
 

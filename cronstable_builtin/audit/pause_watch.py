@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.model.clock import Clock, Seconds
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.undone import UndoneList
@@ -19,7 +19,7 @@ MAX_WAIT: Final[Seconds] = 60.0
 class PauseWatch(ReplicaObserver):
     """Notices a resume and an expiry, neither of which writes a row."""
 
-    def __init__(self, *, pauses: Pauses, statuses: StatusExchange, undone: UndoneList, clock: Clock) -> None:
+    def __init__(self, *, pauses: PauseTracker, statuses: StatusExchange, undone: UndoneList, clock: Clock) -> None:
         self._pauses = pauses
         self._statuses = statuses
         self._undone = undone
@@ -46,7 +46,7 @@ class PauseWatch(ReplicaObserver):
             await self._changed.wait(math.ceil(min(MAX_WAIT, min(ends.values()) - now)) if ends else None)
 
 
-def find_pause_start(pauses: Pauses, job: str, now: float) -> float:
+def find_pause_start(pauses: PauseTracker, job: str, now: float) -> float:
     """Return the second before the job's present pause, or infinity. A pause that was extended counts as one."""
     if (pause := pauses.active.get(job)) is None or pause.until <= now:
         return math.inf

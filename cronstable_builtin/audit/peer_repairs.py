@@ -9,7 +9,7 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import JobHistory
@@ -24,7 +24,7 @@ STORE_TIMEOUT: Final[Seconds] = 5.0
 class PeerRepairs:
     """Gets each history that ``UndoneWatch`` reads."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _history: RunHistory
 
@@ -32,7 +32,7 @@ class PeerRepairs:
         """Store the repairs in a history that this node's store needs and lacks."""
         if self._state.shared or not self._state.is_open or history.node is not None:
             return
-        name, node = history.job.name, self._current.node
+        name, node = history.job.name, self._loaded.node
         if repairs := [row for row in history.rows if row.node != node and is_repair(row)]:
             await self._history.wait_stored(STORE_TIMEOUT)
             stored = await self._history.read_stored(name, len(history.rows)) or ()

@@ -10,13 +10,13 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.journal.journal import Journal
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
@@ -47,19 +47,19 @@ EDITED: Final = " The audit may not know when these jobs were edited, so check t
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Rollbacks(RunObserver, ReplicaObserver):
+class RollbackHandler(RunObserver, ReplicaObserver):
     """The leader's steps after the forgotten times have got their rows."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _history: RunHistory
     _histories: Histories
     _versions: JobVersions
-    _journal: Journal
+    _recorder: RunRecorder
     _replica: Replica
     _missed: MissedRuns
     _log_gaps: LogGaps
-    _reports: Reports
+    _reports: ReportSender
     _background: BackgroundTasks
     _clock: Clock
     _log: logging.Logger
@@ -78,9 +78,9 @@ class Rollbacks(RunObserver, ReplicaObserver):
         self._log_gaps.note_work()  # A restore can also lose the run of a follower.
 
     def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
-        text, current = self._describe(after, until), self._current
+        text, loaded = self._describe(after, until), self._loaded
         self._log.warning("cluster: %s", text)
-        message = HealthChange("store_rollback", current.node, self._clock.now().wall, text, current.hostname)
+        message = HealthChange("store_rollback", loaded.node, self._clock.now().wall, text, loaded.hostname)
         self._reports.announce(message)
         if self._state.shared:
             self._corrections += 1
@@ -92,7 +92,7 @@ class Rollbacks(RunObserver, ReplicaObserver):
             return EMPTIED.format(end)
         period = f"from {format_scheduled_at(after)} to {end}" if after < until else f"between its backup and {end}"
         text, index = TEXT.format(period), self._versions.index
-        if edited := sorted(name for name in self._current.jobs if (index.get_start(name) or 0) >= after):
+        if edited := sorted(name for name in self._loaded.jobs if (index.get_start(name) or 0) >= after):
             text += EDITED.format(format_names(edited, NAMED_JOBS))
         return text
 
@@ -106,7 +106,7 @@ class Rollbacks(RunObserver, ReplicaObserver):
     async def _add_doubts(self, after: EpochSeconds, until: EpochSeconds) -> None:
         """Mark the old failures that may have been repaired."""
         doubts: list[RunRecord] = []
-        for name in dict.fromkeys([*self._versions.counted, *self._current.jobs]):
+        for name in dict.fromkeys([*self._versions.counted, *self._loaded.jobs]):
             stored = await self._history.read_stored(name, MAX_SEARCHED_ROWS)
             end = until if stored is None else find_backup_end(stored, after, until)
             with suppress(TimeoutError):
@@ -114,12 +114,12 @@ class Rollbacks(RunObserver, ReplicaObserver):
                     doubts += make_doubts(history, end, self._clock.now().wall)
         for row in doubts:
             await self._missed.wait_for_capacity()
-            self._journal.add_row(row)
+            self._recorder.add_row(row)
 
     async def _store_lost_rows(self, after: EpochSeconds, until: EpochSeconds) -> None:
         """Store the lost rows that this node still has."""
-        own = self._journal.recent.get_history()
-        for name in tuple(self._current.jobs):
+        own = self._recorder.recent.get_history()
+        for name in tuple(self._loaded.jobs):
             rows = (*self._replica.table.list_rows(name), *own.get(name, ()))
             if recent := [row for row in rows if after <= int(row.finished_at) <= until]:
                 await self._missed.wait_for_capacity()

@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.advisers import UndoneAdviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.job_versions import JobVersions
@@ -47,7 +47,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     ``UndoneWatch`` takes the requests, and reads the histories.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _versions: JobVersions
     _clock: Clock
 
@@ -81,7 +81,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def load(self) -> None:
         """Follow a new configuration."""
-        rules, jobs, counted = self._current.config.rules, self._current.jobs, self._versions.counted
+        rules, jobs, counted = self._loaded.config.rules, self._loaded.jobs, self._versions.counted
         children = filter(self._has_required_parent, rules.scopes)
         others = [job.name for job in filter(None, map(jobs.get, children)) if job.options.enabled]
         before = {name: self.get_owed_until(name) for name in self.watched}
@@ -102,7 +102,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         self._view = None
 
     def _has_required_parent(self, job: str) -> bool:
-        return any(scope.required for scope in self._current.config.rules.scopes.get(job, ()))
+        return any(scope.required for scope in self._loaded.config.rules.scopes.get(job, ()))
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -123,7 +123,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def list_uncertain(self) -> frozenset[str]:
         """Return the value of ``HostSnapshot.unread_jobs``."""
         if not self._versions.is_read:
-            return frozenset(self._current.jobs)
+            return frozenset(self._loaded.jobs)
         return frozenset().union(self.unread, self.incomplete, self._overdue)
 
     def get_owed_until(self, job: str) -> float:
@@ -137,7 +137,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def list_own(self, job: str) -> Sequence[Series]:
         """Return the undone occurrences of a job. If each node runs the job for itself, return those of this node."""
         found = self.get(job)
-        return found.get(None) or found.get(self._current.node, ())
+        return found.get(None) or found.get(self._loaded.node, ())
 
     def is_counted(self, job: str) -> bool:
         return job in self.counted
@@ -172,20 +172,20 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         return self.list_for_alert(job)
 
     def _list_blocked(self, job: str) -> list[str]:
-        blocked = self._current.config.rules.list_blocked(job) if job in self._blocking else ()
+        blocked = self._loaded.config.rules.list_blocked(job) if job in self._blocking else ()
         return [name for name in blocked if name in self.counted]
 
     # -- requests -----------------------------------------------------------------------------------------------------
 
     def on_recorded(self, record: RunRecord) -> None:
         """Request a read if a row of any node can change what is undone. An ordinary success cannot."""
-        job, at = self._current.names.get_present(record.key.job), record.key.nominal_time
+        job, at = self._loaded.names.get_present(record.key.job), record.key.nominal_time
         is_blocked = job not in self.counted and (job in self._found or job == self._reading)
         if record.kind is RowKind.DISMISSAL or (is_blocked and record.kind in CLOSING):
             self.request(job, at or int(record.finished_at))
         if at is None:
             return
-        self.rechecks.note_row(job, record.node or self._current.node, record)
+        self.rechecks.note_row(job, record.node or self._loaded.node, record)
         was_counted = at <= self.counted_until.get(job, 0)
         if was_counted or (job in self.watched and self._is_trouble(job, record)):
             self.request(job, at)
@@ -193,7 +193,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
             self.review_pause(job, at)
         if not (self._found or self._reading):
             return
-        for name in (job, *self._current.config.rules.list_blocked(job)):
+        for name in (job, *self._loaded.config.rules.list_blocked(job)):
             if name == self._reading or any(at <= series[-1].last for series in self.get(name).values()):
                 self._request_for_row(name, at, record)
 
@@ -232,7 +232,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def list_owing_pause(self, job: str) -> list[str]:
         """Return a job and its descendants, if one of them has ``onPaused: repair``."""
         names = [name for name in (job, *self._list_blocked(job)) if name in self.counted]
-        jobs = filter(None, map(self._current.jobs.get, names))
+        jobs = filter(None, map(self._loaded.jobs.get, names))
         return names if any(each.options.repairs_paused for each in jobs) else []
 
     def request(self, job: str, since: EpochSeconds) -> None:

@@ -8,7 +8,7 @@ from typing import Any, Final
 from attrs import define
 from msgspec import Struct, to_builtins
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind, decode_runs, encode_run, make_stream_name
 from cronstable.model.account import JobHistory, Series
@@ -32,7 +32,7 @@ class _Copies(Struct, frozen=True):
 class UndoneCopier:
     """Gets each history that ``UndoneWatch`` reads. A copy counts only once its original may be gone."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _roster: RosterKeeper
     _clock: Clock
@@ -50,7 +50,7 @@ class UndoneCopier:
             await self._state.append(WriteKind.RUN_RECORD, make_stream_name(PREFIX, name), to_builtins(record), keep=1)
 
     def _encode(self, rows: Sequence[RunRecord]) -> list[dict[str, Any]]:
-        return [dict(encode_run(row, self._current.node)) for row in rows]
+        return [dict(encode_run(row, self._loaded.node)) for row in rows]
 
     async def read_lost(self, job: str) -> Sequence[RunRecord] | None:
         """Return the copies for the period that has left with a member, or None if the store does not answer."""
@@ -64,7 +64,7 @@ class UndoneCopier:
     async def _read(self, job: str) -> Sequence[RunRecord] | None:
         """Return the rows of the newest record under any of the job's names."""
         found: dict[str, _Copies] = {}
-        for name in self._current.names.list_stored(job, 0):
+        for name in self._loaded.names.list_stored(job, 0):
             if (newest := await self._state.newest(make_stream_name(PREFIX, name), gaps=True)) is None:
                 return None
             if (record := decode_as(_Copies, newest.record)) is not None:
@@ -72,4 +72,4 @@ class UndoneCopier:
         if not found:
             return ()
         name = max(found, key=lambda name: found[name].at)
-        return self._current.names.select(job, name, decode_runs(name, found[name].rows, self._clock.now().wall))
+        return self._loaded.names.select(job, name, decode_runs(name, found[name].rows, self._clock.now().wall))

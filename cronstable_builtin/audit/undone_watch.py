@@ -9,9 +9,9 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -38,13 +38,13 @@ MAX_REST: Final[Seconds] = 0.5
 class UndoneWatch:
     """Reads each watched job's history once, and then only back to a row that can change what is undone."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _versions: JobVersions
     _undone: UndoneList
     _histories: Histories
     _peer_repairs: PeerRepairs
     _copier: UndoneCopier
-    _alerts: Alerts
+    _alerts: AlertSender
     _threads: Threads
     _clock: Clock
     _log: logging.Logger
@@ -121,7 +121,7 @@ class UndoneWatch:
         self._plan_next(job, now if is_complete else reach, is_complete=is_complete)
         for history in histories:
             self._warn_of_trim(history, [each for each in found[history.node] if each.first >= reach])
-        own = next((each.rows for each in histories if each.node in (None, self._current.node)), ())
+        own = next((each.rows for each in histories if each.node in (None, self._loaded.node)), ())
         has_changed = name in self._undone.counted and _concerns_alerts(known, self._undone.get(name), own)
         self._alerts.review_undone(job, own, has_changed=has_changed)
         for history in histories:

@@ -39,12 +39,12 @@ class ClusterViewFeature:
 
     def __init__(self, core: Components) -> None:
         self.own_work = OwnWork(
-            current=core.current,
+            loaded=core.loaded_config,
             cluster=core.cluster_manager,
             scopes=core.job_scopes,
             active=core.active_runs,
-            retries=core.retries,
-            admissions=core.admissions,
+            retries=core.retry_manager,
+            admissions=core.admission_controller,
         )
         self._build_statuses(core)
         self._build_replica(core)
@@ -60,19 +60,19 @@ class ClusterViewFeature:
 
     def _build_statuses(self, core: Components) -> None:
         self.differences = Differences(
-            current=core.current,
+            loaded=core.loaded_config,
             cluster=core.cluster_manager,
             threads=core.daemon_host.threads,
             clock=core.clock,
             log=core.log,
         )
         self.status_exchange = StatusExchange(
-            current=core.current,
+            loaded=core.loaded_config,
             cluster=core.cluster_manager,
-            claims=core.local_claims,
+            claims=core.claim_log_client,
             state=core.state_client,
             exchange=core.daemon_host.find_exchange,
-            pauses=core.pauses,
+            pauses=core.pause_tracker,
             differences=self.differences,
             clock=core.clock,
             ids=core.ids,
@@ -80,9 +80,9 @@ class ClusterViewFeature:
         )
         self.leader_calls = LeaderCalls(
             tasks=core.tasks,
-            current=core.current,
+            loaded=core.loaded_config,
             cluster=core.cluster_manager,
-            claims=core.local_claims,
+            claims=core.claim_log_client,
             gate=core.gate,
             status_exchange=self.status_exchange,
             clock=core.clock,
@@ -92,11 +92,11 @@ class ClusterViewFeature:
 
     def _build_replica(self, core: Components) -> None:
         self.self_description = SelfDescription(
-            current=core.current, own=self.own_work, log_stores=core.log_stores, clock=core.clock, ids=core.ids
+            loaded=core.loaded_config, own=self.own_work, log_stores=core.log_stores, clock=core.clock, ids=core.ids
         )
         self.replica = Replica(
             clock=core.clock,
-            current=core.current,
+            loaded=core.loaded_config,
             sender=self.self_description.describe_sender,
             live=core.active_runs.get_live_runs,
             is_busy=self.own_work.is_busy,
@@ -114,7 +114,7 @@ class ClusterViewFeature:
             state=core.state_client,
             replica=self.replica,
             clock=core.clock,
-            current=core.current,
+            loaded=core.loaded_config,
             listening=self._listening,
             deferred_ends=core.deferred_ends,
             share_call=share_call,
@@ -124,7 +124,7 @@ class ClusterViewFeature:
         )
         self.stop_notices = StopNotices(tasks=core.tasks, feed=self.peer_feed, own=self.own_work)
         self._channels = Channels(
-            current=core.current,
+            loaded=core.loaded_config,
             state=core.state_client,
             exchange=exchange,
             peer_feed=self.peer_feed,
@@ -132,7 +132,7 @@ class ClusterViewFeature:
         )
         self._run_sharing = RunSharing(
             tasks=core.tasks,
-            current=core.current,
+            loaded=core.loaded_config,
             host=core.daemon_host,
             state=core.state_client,
             cluster=core.cluster_manager,
@@ -167,10 +167,10 @@ class ClusterViewFeature:
             tasks=core.tasks,
             host=core.daemon_host,
             state=core.state_client,
-            names=core.current.names,
+            names=core.loaded_config.names,
             stores=core.log_stores,
             near=NearCopies(
-                current=core.current, stores=core.log_stores, recent=core.recent_output, host=core.daemon_host
+                loaded=core.loaded_config, stores=core.log_stores, recent=core.recent_output, host=core.daemon_host
             ),
             remote=RemoteCopies(
                 host=core.daemon_host, stores=core.log_stores, replica=self.replica, messenger=self.messenger
@@ -179,7 +179,7 @@ class ClusterViewFeature:
             own=self.own_work,
         )
         self.shared_runs = SharedRuns(
-            current=core.current,
+            loaded=core.loaded_config,
             host=core.daemon_host,
             state=core.state_client,
             scopes=core.job_scopes,

@@ -7,11 +7,11 @@ from contextlib import suppress
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.scope import JobScopes
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_view import ClusterView
@@ -24,12 +24,12 @@ from cronstable_builtin.cluster_view.rules.waits import View
 class OwnWork:
     """The runs, retries and waiting attempts of this node. Their job need not be in the configuration."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _scopes: JobScopes
     _active: ActiveRuns
-    _retries: Retries
-    _admissions: Admissions
+    _retries: RetryManager
+    _admissions: AdmissionController
 
     def get_view(self) -> ClusterView | None:
         """Return the election's view, or None if there is none."""
@@ -72,17 +72,17 @@ class OwnWork:
 
     def find_job(self, name: str) -> Job | None:
         """Return a job's configured definition, or else that of its active run."""
-        return self._current.jobs.get(name) or next((run.job for run in self._active.list_runs(name)), None)
+        return self._loaded.jobs.get(name) or next((run.job for run in self._active.list_runs(name)), None)
 
     def is_per_node(self, name: str) -> bool | None:
         """Return True if each node runs the job for itself, False if not, and None if this node cannot know."""
         if (job := self.find_job(name)) is None:
             return None if self._cluster.elects else True
-        return not self._scopes.is_elected(job) and job.options.runs_on(self._current.node)
+        return not self._scopes.is_elected(job) and job.options.runs_on(self._loaded.node)
 
     def describe_waits(self) -> View:
         """Return the waiting attempts, the pools and the retries. A stopping node has left them to the next leader."""
-        return ({}, {}, {}) if self._current.stopping else (*self._admissions.describe(), self._retries.pending)
+        return ({}, {}, {}) if self._loaded.stopping else (*self._admissions.describe(), self._retries.pending)
 
     def end_replaced(self, ids: Collection[str]) -> None:
         """End the runs with these ids, because their job's new owner replaces them."""

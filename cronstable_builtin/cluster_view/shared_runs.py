@@ -9,7 +9,7 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.config.validation.peers import has_peers
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
@@ -39,7 +39,7 @@ NO_PEERS: Final = "only this node's runs are shown, because it is not in contact
 class SharedRuns:
     """Implements ``cronstable.api.ClusterRuns``, which documents the methods."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _host: Host
     _state: StateClient
     _scopes: JobScopes
@@ -69,7 +69,7 @@ class SharedRuns:
 
     def get_job(self, job: Job, node: str | None = None) -> JobRuns:
         self._replica.copy_own_running()
-        table, cluster = self._replica.table, self._current.config.cluster
+        table, cluster = self._replica.table, self._loaded.config.cluster
         if node is not None:
             return table.get_on_node(job.name, node)
         if self._scopes.is_elected(job):
@@ -87,7 +87,7 @@ class SharedRuns:
         if self._channels.uses_exchange:
             missing = [f"{name} has not shared its runs" for name in self._list_unknown_nodes()]
             return Coverage("peers", "; ".join(self._peer_feed.list_problems() or missing) or None)
-        if self._current.config.cluster is None and not self._state.shared:
+        if self._loaded.config.cluster is None and not self._state.shared:
             return Coverage("local")
         if self._state.configured and not (self._state.is_open and self._store.readable):
             return Coverage("store", "the state store does not answer, so the runs of other nodes may be missing")
@@ -99,7 +99,7 @@ class SharedRuns:
         return Coverage("store", f"the waiting attempts of {lacking} have not arrived yet" if lacking else None)
 
     def _explain_isolation(self) -> str:
-        return NO_PEERS if has_peers(self._current.config.cluster) else NOT_CONNECTED
+        return NO_PEERS if has_peers(self._loaded.config.cluster) else NOT_CONNECTED
 
     def _list_unknown_nodes(self) -> list[str]:
         """Return the leader and peers that have sent no update."""
@@ -132,7 +132,7 @@ class SharedRuns:
 
     def list_removed(self) -> Sequence[str]:
         self._replica.copy_own_running()
-        table, jobs = self._replica.table, self._current.jobs
+        table, jobs = self._replica.table, self._loaded.jobs
         return sorted(job for job in table.list_running_jobs() if job not in jobs and table.list_running_nodes(job))
 
     def list_changed(self, version: int) -> Sequence[tuple[str, str]]:

@@ -8,11 +8,11 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.admission.controller import AdmissionController
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.active import ActiveRun, ActiveRuns
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.model.cluster_runs import Cancelled
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.control.rules.cancelling import Work
@@ -25,12 +25,12 @@ WAITING_UNTIL: Final = "waiting:"
 class CancellableWork:
     """The active runs, the waiting retry and the waiting attempts that a cancellation covers on this node."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _own: OwnWork
     _active: ActiveRuns
-    _retries: Retries
-    _admissions: Admissions
-    _claims: LocalClaims
+    _retries: RetryManager
+    _admissions: AdmissionController
+    _claims: ClaimLogClient
 
     def describe(self, name: str) -> Work:
         """Return the ids of the job's active runs, waiting retry and waiting attempts.
@@ -61,7 +61,7 @@ class CancellableWork:
             ids = {*ids, *(key.run_id for key in keys if key.scheduled_at is not None and key.scheduled_at <= until)}
         first = self._retries.get_first_run(name)
         had_retry = first is not None and (ids is None or first.run_id in ids) and self._retries.cancel(name)
-        return Cancelled(self._current.node, self._cancel_runs(name, ids, by), had_retry, waiting)
+        return Cancelled(self._loaded.node, self._cancel_runs(name, ids, by), had_retry, waiting)
 
     def _cancel_runs(self, name: str, ids: Collection[str] | None, by: str) -> int:
         runs = [run for run in self._active.list_runs(name) if ids is None or _get_work_id(run) in ids]

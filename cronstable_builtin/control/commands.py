@@ -11,7 +11,7 @@ import anyio
 from attrs import define
 from msgspec.structs import replace as replace_fields
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.config.validation.params import InvalidParams, accept_values
 from cronstable.engine.advisers import CommandAdviser
 from cronstable.engine.dispatcher import Dispatcher
@@ -50,8 +50,8 @@ from cronstable_builtin.control.idempotent_starts import IdempotentStarts
 from cronstable_builtin.control.pausing import Pausing
 from cronstable_builtin.control.pool_permits import PoolPermits
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
+from cronstable_builtin.repairs.coordinator import RepairCoordinator
 from cronstable_builtin.repairs.dismiss_commands import DismissCommands
-from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rerun_commands import RerunCommands
 
 SPAWN_WAIT: Seconds = 5.0
@@ -61,14 +61,14 @@ READY_WAIT: Final[Seconds] = 3.0
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Commands(RunObserver, CommandAdviser):
+class CommandExecutor(RunObserver, CommandAdviser):
     """Executes commands on the running daemon."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
     _dispatcher: Dispatcher
     _permits: PoolPermits
-    _repairs: Repairs
+    _repairs: RepairCoordinator
     _reruns: RerunCommands
     _dismissals: DismissCommands
     _pausing: Pausing
@@ -179,7 +179,7 @@ class Commands(RunObserver, CommandAdviser):
             return params
         if not job.options.enabled:
             return Refused("the job is disabled")
-        if self._current.stopping:
+        if self._loaded.stopping:
             return Refused("the daemon is stopping")
 
         def finish(refusal: Decision | None) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.runs.lease_guard import LeaseGuard
@@ -28,7 +28,7 @@ _FORCE: Final = "force the drain to leave the cluster without a leader"
 class Draining:
     """Executes ``Drain`` and ``Undrain``, one at a time."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _driver: ClaimsDriver
     _guard: LeaseGuard
@@ -49,7 +49,7 @@ class Draining:
     def _refuse(self) -> Refused | None:
         if not self._cluster.elects:
             return Refused("this node takes part in no election, so there is no leadership to hand over")
-        if self._current.stopping:
+        if self._loaded.stopping:
             return Refused("the daemon is stopping")
         if (view := self._cluster.view()) is None:
             return Refused("the election is not running", temporary=True)

@@ -12,7 +12,7 @@ from cronstable_builtin.control.actions.log import ActionLog
 from cronstable_builtin.control.actions.reader import ActionReader, AskActions
 from cronstable_builtin.control.cancellable_work import CancellableWork
 from cronstable_builtin.control.cancelling import Cancelling
-from cronstable_builtin.control.commands import Commands
+from cronstable_builtin.control.commands import CommandExecutor
 from cronstable_builtin.control.draining import Draining
 from cronstable_builtin.control.idempotency_stores import KeyStores
 from cronstable_builtin.control.idempotent_starts import IdempotentStarts
@@ -32,30 +32,30 @@ class ControlFeature:
         monitors: MonitorsFeature,
         repairs: RepairsFeature,
     ) -> None:
-        keys = KeyStores(core.current, core.cluster_manager, core.state_client)
+        keys = KeyStores(core.loaded_config, core.cluster_manager, core.state_client)
         idempotent = IdempotentStarts(
             choose_store=keys.choose, background=core.background_tasks, clock=core.clock, ids=core.ids, log=core.log
         )
         permits = PoolPermits(
-            current=core.current,
-            claims=core.local_claims,
-            admissions=core.admissions,
+            loaded=core.loaded_config,
+            claims=core.claim_log_client,
+            admissions=core.admission_controller,
             status_exchange=view.status_exchange,
             calls=view.leader_calls,
         )
         self._actions = ActionLog(
-            current=core.current, state=core.state_client, clock=core.clock, ids=core.ids, log=core.log
+            loaded=core.loaded_config, state=core.state_client, clock=core.clock, ids=core.ids, log=core.log
         )
         self._reader = ActionReader(
-            current=core.current,
+            loaded=core.loaded_config,
             own=self._actions,
             runs=view.shared_runs,
             work=view.own_work,
             messenger=view.messenger,
         )
         view.request_handlers.serve(AskActions, self._reader.answer)
-        self._commands = Commands(
-            current=core.current,
+        self._commands = CommandExecutor(
+            loaded=core.loaded_config,
             gate=core.gate,
             dispatcher=core.dispatcher,
             permits=permits,
@@ -92,11 +92,11 @@ class ControlFeature:
 
 def _build_pausing(core: Components, view: ClusterViewFeature) -> Pausing:
     return Pausing(
-        current=core.current,
+        loaded=core.loaded_config,
         cluster=core.cluster_manager,
-        claims=core.local_claims,
+        claims=core.claim_log_client,
         state=core.state_client,
-        pauses=core.pauses,
+        pauses=core.pause_tracker,
         status_exchange=view.status_exchange,
         clock=core.clock,
         ids=core.ids,
@@ -105,7 +105,7 @@ def _build_pausing(core: Components, view: ClusterViewFeature) -> Pausing:
 
 def _build_draining(core: Components, view: ClusterViewFeature) -> Draining:
     return Draining(
-        current=core.current,
+        loaded=core.loaded_config,
         cluster=core.cluster_manager,
         driver=core.claims_driver,
         guard=core.lease_guard,
@@ -116,12 +116,12 @@ def _build_draining(core: Components, view: ClusterViewFeature) -> Draining:
 
 def _build_cancelling(core: Components, view: ClusterViewFeature) -> Cancelling:
     work = CancellableWork(
-        current=core.current,
+        loaded=core.loaded_config,
         own=view.own_work,
         active=core.active_runs,
-        retries=core.retries,
-        admissions=core.admissions,
-        claims=core.local_claims,
+        retries=core.retry_manager,
+        admissions=core.admission_controller,
+        claims=core.claim_log_client,
     )
     return Cancelling(
         own=view.own_work,

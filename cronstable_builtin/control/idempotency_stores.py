@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, Literal, TypeAlias
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.claim_log_access import FencedClaimLog
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.state.client import Absent, StateClient, Stored, Unavailable
@@ -67,8 +67,8 @@ class StateKeys:
 class KeyStores:
     """The stores that a node can keep its keys in."""
 
-    def __init__(self, current: Current, cluster: ClusterManager, state: StateClient) -> None:
-        self._current = current
+    def __init__(self, loaded: LoadedConfig, cluster: ClusterManager, state: StateClient) -> None:
+        self._loaded = loaded
         self._cluster = cluster
         self._state = state
         self._memory = MemoryKeys()
@@ -78,7 +78,7 @@ class KeyStores:
 
         Raises ``StoreUnavailable`` if that store is not open. A fallback would hide the key from the other nodes.
         """
-        claims, wanted, state = self._cluster.claims, self._current.cluster, self._state
+        claims, wanted, state = self._cluster.claims, self._loaded.cluster, self._state
         if wanted and Capability.OCCURRENCE_CLAIMS in wanted.backend.capabilities and self._cluster.view() is None:
             raise StoreUnavailable("the cluster backend is not running")
         beside_log = claims.start_keys if isinstance(claims, FencedClaimLog) else None

@@ -8,10 +8,10 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.gate.pauses import POLL_INTERVAL, Pauses
+from cronstable.engine.claims.client import ClaimLogClient
+from cronstable.engine.gate.pauses import POLL_INTERVAL, PauseTracker
 from cronstable.engine.gate.rules.pause_set import CHANGE_BYTES, is_overtaken, measure
 from cronstable.engine.gate.rules.pauses import PROTECTED_MARK, PauseChange, PauseInterval
 from cronstable.engine.gate.rules.protection import is_forbidden
@@ -47,11 +47,11 @@ THROUGH_STORE: Final = f"the other nodes follow through the state store within {
 class Pausing:
     """Executes the commands that pause and resume jobs. A change is in force on this node at once."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _state: StateClient
-    _pauses: Pauses
+    _pauses: PauseTracker
     _status_exchange: StatusExchange
     _clock: Clock
     _ids: Ids
@@ -71,7 +71,7 @@ class Pausing:
         done = self._predict(change, is_group=is_group)
         if isinstance(command, PauseJobs | ResumeJobs) and command.dry_run:
             return done
-        if self._current.config.cluster is None:
+        if self._loaded.config.cluster is None:
             self._pauses.add(self._stamp(change, protects=protects), share=False)
             return done
         confirmed, message = await self._share(change, protects=protects)
@@ -87,7 +87,7 @@ class Pausing:
         await self._status_exchange.refresh()
 
     def _check_selection(self, change: PauseChange, *, is_group: bool) -> NoSuchJob | Refused | None:
-        if (unknown := next((name for name in change.names if name not in self._current.jobs), None)) is not None:
+        if (unknown := next((name for name in change.names if name not in self._loaded.jobs), None)) is not None:
             return NoSuchJob(unknown)
         if is_group and (measure(change) > CHANGE_BYTES - 100 or len(change.patterns) > MAX_PATTERNS):
             limits = f"about {CHANGE_BYTES // 1024} KiB of names and {MAX_PATTERNS} patterns"
@@ -113,11 +113,11 @@ class Pausing:
     def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
         """Return the outcome of a change that is not yet applied."""
         jobs, paused = self._pauses.select(change), self._pauses.in_force
-        descendants = () if change.pause is None else self._current.config.rules.list_blocked(*jobs)
+        descendants = () if change.pause is None else self._loaded.config.rules.list_blocked(*jobs)
         return Done(
             len(jobs) if is_group else None,
             replaced=tuple(paused[job] for job in jobs if job in paused),
-            blocked=tuple(name for name in descendants if self._current.jobs[name].options.enabled),
+            blocked=tuple(name for name in descendants if self._loaded.jobs[name].options.enabled),
         )
 
     def _stamp(self, change: PauseChange, *, protects: bool) -> PauseChange:
@@ -140,7 +140,7 @@ class Pausing:
         else:
             return False, "not confirmed: another pause or resume of these jobs came at the same time; check the status"
         if not has_log:
-            nodes = ", ".join(sorted({self._current.node, *self._list_informed(change)}))
+            nodes = ", ".join(sorted({self._loaded.node, *self._list_informed(change)}))
             return False, f"best effort, because this backend has no claim log: known to {nodes}"
         if is_answered:
             return True, "confirmed by the leader"

@@ -7,9 +7,9 @@ from typing import Final
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
-from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.admission.controller import AdmissionController
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.model.admission import ActiveAttempt
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
@@ -40,9 +40,9 @@ class PoolPermit(Struct, frozen=True, omit_defaults=True):
 class PoolPermits:
     """Asks the admission rules about manual starts, here or on the leader. The run stays on the node that was asked."""
 
-    _current: Current
-    _claims: LocalClaims
-    _admissions: Admissions
+    _loaded: LoadedConfig
+    _claims: ClaimLogClient
+    _admissions: AdmissionController
     _status_exchange: StatusExchange
     _calls: LeaderCalls
 
@@ -57,7 +57,7 @@ class PoolPermits:
         """Return True if the attempt needs a permit in a pool that another node may count."""
         job = attempt.job
         is_alone = job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
-        has_pool = bool(self._current.config.rules.list_pools(job.name))
+        has_pool = bool(self._loaded.config.rules.list_pools(job.name))
         return has_pool and self._calls.is_remote(job.name) and not is_alone
 
     async def take(self, attempt: Attempt, run_id: str) -> Attempt | Refused:
@@ -97,7 +97,7 @@ class PoolPermits:
     # -- on the leader
 
     async def _answer(self, request: AskPermit) -> PoolPermit:
-        if (job := self._current.jobs.get(request.job)) is None:
+        if (job := self._loaded.jobs.get(request.job)) is None:
             return PoolPermit("the leader does not know the job")
         attempt = Attempt(job, Cause.MANUAL, requested_for=request.requested_for, run_id=request.run_id)
         permit = self._ask(attempt, is_elsewhere=True)

@@ -18,7 +18,7 @@ from cronstable_builtin.leaseless.peer_runs import PeerRuns
 from cronstable_builtin.leaseless.rollout import Rollout
 from cronstable_builtin.leaseless.rollout_starts import RolloutStarts
 from cronstable_builtin.leaseless.rules.departures import Departures
-from cronstable_builtin.leaseless.rules.messages import AskFates
+from cronstable_builtin.leaseless.rules.messages import AskAboutWork
 from cronstable_builtin.leaseless.rules.rollout import Question
 
 
@@ -30,11 +30,11 @@ class LeaselessFeature:
         self._build_open_work(core, view)
         self._build_lost_work(core, view)
         view.request_handlers.serve(Question, self._rollout.answer)
-        view.request_handlers.serve(AskFates, self._open_work.answer)
+        view.request_handlers.serve(AskAboutWork, self._open_work.answer)
 
     def _build_rollout(self, core: Components, view: ClusterViewFeature) -> None:
         self._rollout = Rollout(
-            current=core.current,
+            loaded=core.loaded_config,
             cluster=core.cluster_manager,
             exchange=core.daemon_host.find_exchange,
             is_unlisted=view.replica.is_unlisted,
@@ -58,7 +58,7 @@ class LeaselessFeature:
         )
         view.replica.observers.append(watch)
         self._open_work = OpenWorkList(
-            current=core.current,
+            loaded=core.loaded_config,
             cluster=core.cluster_manager,
             state=core.state_client,
             scopes=core.job_scopes,
@@ -76,32 +76,36 @@ class LeaselessFeature:
 
     def _build_lost_work(self, core: Components, view: ClusterViewFeature) -> None:
         self._peer_runs = PeerRuns(
-            current=core.current,
+            loaded=core.loaded_config,
             cluster=core.cluster_manager,
             state=core.state_client,
             gate=core.gate,
             runners=core.runner_factories,
             durable_runs=core.durable_runs,
             launcher=core.launcher,
-            interruptions=core.interruptions,
-            repeats=core.repeats,
+            interruptions=core.interruption_resolver,
+            repeats=core.repeat_starter,
             replica=view.replica,
             feed=view.peer_feed,
             clock=core.clock,
         )
         self._former_owners = FormerOwners(
-            current=core.current,
+            loaded=core.loaded_config,
             departures=self._departures,
             peer_runs=self._peer_runs,
             cluster=core.cluster_manager,
-            admissions=core.admissions,
+            admissions=core.admission_controller,
             own=view.own_work,
             replica=view.replica,
             feed=view.peer_feed,
         )
         view.replica.observers += [self._former_owners, self._peer_runs]
         self._other_owners = OtherOwners(
-            state=core.state_client, gate=core.gate, replica=view.replica, retries=core.retries, alerts=core.alerts
+            state=core.state_client,
+            gate=core.gate,
+            replica=view.replica,
+            retries=core.retry_manager,
+            alerts=core.alert_sender,
         )
         self._lost_work = LostWork(
             cluster=core.cluster_manager,
@@ -115,8 +119,8 @@ class LeaselessFeature:
             former_owners=self._former_owners,
             other_owners=self._other_owners,
             history_reader=core.history_reader,
-            downtime=core.downtime,
-            interruptions=core.interruptions,
+            downtime=core.downtime_detector,
+            interruptions=core.interruption_resolver,
             retry_ends=core.retry_ends,
             peer_runs=self._peer_runs,
             clock=core.clock,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.advisers import OverlapAdviser
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
@@ -25,9 +25,9 @@ from cronstable_builtin.leaseless.rules.messages import OrphanedRun
 class FormerOwners(OverlapAdviser, ReplicaObserver):
     """The peers' runs that a new start of their job must not overlap."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
-    _admissions: Admissions
+    _admissions: AdmissionController
     _own: OwnWork
     _replica: Replica
     _feed: PeerFeed
@@ -103,5 +103,5 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
 
     def _list_orphans(self, job: Job) -> list[OrphanedRun]:
         """Return the job's runs whose daemons are gone, also those under a former name."""
-        names = self._current.names.list_all(job.name)
+        names = self._loaded.names.list_all(job.name)
         return [each for name in names for each in self._departures.orphans.get(name, ()) if not each.has_failed]

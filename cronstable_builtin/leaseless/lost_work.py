@@ -15,10 +15,10 @@ from attrs import define
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.missed.downtime import Downtime, LostTimes
+from cronstable.engine.missed.downtime_detector import DowntimeDetector, LostTimes
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.occurrences.ranges import subtract
-from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.interruptions import InterruptionResolver
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
@@ -42,7 +42,7 @@ from cronstable_builtin.leaseless.open_work import OpenWorkList
 from cronstable_builtin.leaseless.other_owners import OtherOwners
 from cronstable_builtin.leaseless.peer_runs import PeerRuns
 from cronstable_builtin.leaseless.rules.fates import Losses, find_losses, intersect, name_members
-from cronstable_builtin.leaseless.rules.messages import AskFates, Fates, OpenWork, OrphanedRun
+from cronstable_builtin.leaseless.rules.messages import AskAboutWork, OpenWork, OrphanedRun, WorkAnswer
 
 CHECK_INTERVAL: Final[Seconds] = 5.0
 """How often the open work is checked. An occurrence must also be this old, because its run needs time to be shared."""
@@ -71,8 +71,8 @@ class LostWork:
     _former_owners: FormerOwners
     _other_owners: OtherOwners
     _history_reader: HistoryReader
-    _downtime: Downtime
-    _interruptions: Interruptions
+    _downtime: DowntimeDetector
+    _interruptions: InterruptionResolver
     _retry_ends: RetryEnds
     _peer_runs: PeerRuns
     _clock: Clock
@@ -113,7 +113,7 @@ class LostWork:
         exchange, orphans = self._notices.exchange, self._peer_runs.list_to_leave()
         if exchange is None or not orphans:
             return
-        if not all(each.adopts for each in await _collect(exchange, AskFates(()), FIRST_TIMEOUT)):
+        if not all(each.adopts for each in await _collect(exchange, AskAboutWork(()), FIRST_TIMEOUT)):
             return
         for question in _split([OpenWork(each.key.job, "", (), (each,)) for each in orphans]):
             answers = await _collect(exchange, question, LAST_TIMEOUT)
@@ -126,7 +126,7 @@ class LostWork:
         if (exchange := self._notices.exchange) is not None:
             with anyio.move_on_after(LAST_TIMEOUT):
                 for question in _split(await self._list_work(0.0, 0.0)):
-                    await self._ask(exchange, AskFates(question.work, self._open.find_ended_absences()))
+                    await self._ask(exchange, AskAboutWork(question.work, self._open.find_ended_absences()))
 
     async def _check(self) -> None:
         if not self._cluster.has_peers:
@@ -171,7 +171,7 @@ class LostWork:
         )
         return restore_name(job, name) if self._gate.check_leadership(led).verdict is Verdict.RUN else None
 
-    async def _ask(self, exchange: PeerExchange, question: AskFates) -> list[Fates] | None:
+    async def _ask(self, exchange: PeerExchange, question: AskAboutWork) -> list[WorkAnswer] | None:
         """Ask all peers, and close the work that one of them knows. Return the answers, or None if one is missing."""
         names, answers = exchange.list_peers(), await _collect(exchange, question)
         for name, fates in (pair for answer in answers for pair in answer.jobs.items()):
@@ -180,7 +180,7 @@ class LostWork:
 
     # -- the owner ----------------------------------------------------------------------------------------------------
 
-    async def _settle(self, question: AskFates, answers: Sequence[Fates], asked_in: ClusterView) -> None:
+    async def _settle(self, question: AskAboutWork, answers: Sequence[WorkAnswer], asked_in: ClusterView) -> None:
         """Record the losses of this node's jobs, unless the election has changed since the view ``asked_in``."""
         owned = tuple(work for work in question.work if self._find_owned(work.job))
         if owned and self._state.shared and self._state.is_open:
@@ -195,7 +195,7 @@ class LostWork:
             if view is None or view.since != asked_in.since or job is None:
                 continue
             self._open.update(job.name)
-            own = self._open.tell(AskFates((work,)), is_own=True)
+            own = self._open.tell(AskAboutWork((work,)), is_own=True)
             members = name_members(own.node, view.peers, answers)
             if (losses := find_losses(self._open.narrow(work), (own, *answers), members)) is not None:
                 self._report_missed(job, losses, is_in_change=work.circumstances.is_in_change)
@@ -236,13 +236,13 @@ class LostWork:
             self._peer_runs.resolve(job, orphan)
 
 
-async def _collect(exchange: PeerExchange, question: AskFates, timeout: Seconds = math.inf) -> list[Fates]:
+async def _collect(exchange: PeerExchange, question: AskAboutWork, timeout: Seconds = math.inf) -> list[WorkAnswer]:
     """Ask all peers, and return the answers that come in time."""
-    answers, message = list[Fates](), encode(question)
+    answers, message = list[WorkAnswer](), encode(question)
 
     async def ask(name: str) -> None:
         with anyio.move_on_after(timeout), suppress(OSError, ValueError):
-            answers.append(decode(await exchange.ask(name, message), Fates))
+            answers.append(decode(await exchange.ask(name, message), WorkAnswer))
 
     async with anyio.create_task_group() as tasks:
         for name in exchange.list_peers():
@@ -250,12 +250,12 @@ async def _collect(exchange: PeerExchange, question: AskFates, timeout: Seconds 
     return answers
 
 
-def _split(work: Sequence[OpenWork]) -> list[AskFates]:
+def _split(work: Sequence[OpenWork]) -> list[AskAboutWork]:
     """Return questions that fit into a message, as do their answers."""
-    questions: list[AskFates] = []
+    questions: list[AskAboutWork] = []
     start = 0
     while start < len(work):
         page, _ = take_page(work[start : start + JOBS_PER_QUESTION])
-        questions.append(AskFates(page))
+        questions.append(AskAboutWork(page))
         start += len(page)
     return questions

@@ -10,7 +10,7 @@ from typing import Final
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
@@ -36,12 +36,12 @@ from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
 from cronstable_builtin.leaseless.rules.fates import add_times, intersect, is_over, keep_single_times
 from cronstable_builtin.leaseless.rules.messages import (
     LEFT,
-    AskFates,
+    AskAboutWork,
     Circumstances,
-    Fates,
-    JobFates,
+    JobAnswer,
     OpenWork,
     OrphanedRun,
+    WorkAnswer,
 )
 
 REMOVED_JOBS_KEPT: Final = 86_400
@@ -59,7 +59,7 @@ class OpenWorkList(RunObserver):
     row for it. An *orphan* is a run or a retry of a daemon that has fallen silent. ``Departures`` holds the orphans.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _scopes: JobScopes
     _gate: Gate
@@ -206,7 +206,7 @@ class OpenWorkList(RunObserver):
             self._open.clear()
             self._circumstances.clear()
         # A peer that lacks a rename knows the open times only under the former name.
-        names = (name for job in self._open for name in self._current.names.list_all(job))
+        names = (name for job in self._open for name in self._loaded.names.list_all(job))
         return [*dict.fromkeys((*names, *self._departures.orphans))]
 
     def close(self, name: str, times: Sequence[TimeRange], orphans: Iterable[OrphanedRun] = ()) -> None:
@@ -285,13 +285,13 @@ class OpenWorkList(RunObserver):
         boot = self._clock.now().boot
         if deferred := {at: until for at, until in self._deferred.pop(name, {}).items() if until > boot}:
             self._deferred[name] = deferred
-        times = [*self._own.list_times(name), *(() if self._current.stopping else deferred)]
+        times = [*self._own.list_times(name), *(() if self._loaded.stopping else deferred)]
         times += self._catch_up.list_backlog(self._jobs[name]) if name in self._jobs else ()
         return [TimeRange.of(at) for at in times]
 
     # -- answering ----------------------------------------------------------------------------------------------------
 
-    async def answer(self, question: AskFates) -> Fates:
+    async def answer(self, question: AskAboutWork) -> WorkAnswer:
         """Answer another node, and keep its work open here too."""
         if any(work.orphans for work in question.work):
             await self._feed.refresh()
@@ -308,12 +308,12 @@ class OpenWorkList(RunObserver):
                 self._departures.add(orphan, self._clock.now().boot)
             self.update(work.job)
 
-    def tell(self, question: AskFates, *, is_own: bool) -> Fates:
+    def tell(self, question: AskAboutWork, *, is_own: bool) -> WorkAnswer:
         """Return what this node knows of the work in ``question``. ``is_own`` is set if this node asks itself.
 
         Another node is told that the work of this node's jobs is held, so that only the owner reports a loss.
         """
-        jobs: dict[str, JobFates] = {}
+        jobs: dict[str, JobAnswer] = {}
         for work in question.work:
             job = self._gate.find_job(work.job)
             # This node may have the same orphan from a later update of its daemon.
@@ -323,9 +323,9 @@ class OpenWorkList(RunObserver):
             is_owner = job is not None and not is_own and self._find_job(job.name) and self._gate.may_start(job)
             over = tuple(each for each in work.orphans if job is not None and (each.key, each.has_failed) not in left)
             found = add_times((), intersect(work.times, self._list_known(work.job)))
-            jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner), self._list_agreed(work))
+            jobs[work.job] = JobAnswer(tuple(found), over, is_held or bool(is_owner), self._list_agreed(work))
         watched = TimeRange(self._due.since, self._due.through or 0)
-        return Fates(
+        return WorkAnswer(
             self._replica.node, watched, self._find_absences(), jobs, adopts=True, peer_names=self._name_peers()
         )
 
@@ -348,7 +348,7 @@ class OpenWorkList(RunObserver):
     def _list_known(self, job: str) -> list[TimeRange]:
         """Return the job's times that have a run or a row, under any of its names."""
         known: list[TimeRange] = []
-        for name in self._current.names.list_all(job):
+        for name in self._loaded.names.list_all(job):
             known += (*self._known.get(name, ()), *list_known(self._replica.table.list_rows(name)))
         return known
 

@@ -8,8 +8,8 @@ from attrs import define
 
 from cronstable.engine.advisers import ResultAdviser
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.reporting.alerts import Alerts
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.reporting.alerts import AlertSender
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.model.job import Job
@@ -31,8 +31,8 @@ class OtherOwners(ResultAdviser):
     _state: StateClient
     _gate: Gate
     _replica: Replica
-    _retries: Retries
-    _alerts: Alerts
+    _retries: RetryManager
+    _alerts: AlertSender
 
     def __attrs_post_init__(self) -> None:
         self._version = 0

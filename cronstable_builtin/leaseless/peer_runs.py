@@ -6,13 +6,13 @@ from collections.abc import Iterable
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
-from cronstable.engine.recovery.interruptions import Interruptions
-from cronstable.engine.recovery.repeats import Repeats
+from cronstable.engine.recovery.interruptions import InterruptionResolver
+from cronstable.engine.recovery.repeats import RepeatStarter
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.scope import is_every_node
@@ -36,15 +36,15 @@ class PeerRuns(RunObserver, ReplicaObserver):
     This is a ``Registry``. That protocol documents the methods which have no docstring here.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _state: StateClient
     _gate: Gate
     _runners: RunnerFactories
     _durable_runs: DurableRuns
     _launcher: Launcher
-    _interruptions: Interruptions
-    _repeats: Repeats
+    _interruptions: InterruptionResolver
+    _repeats: RepeatStarter
     _replica: Replica
     _feed: PeerFeed
     _clock: Clock
@@ -107,7 +107,7 @@ class PeerRuns(RunObserver, ReplicaObserver):
 
     async def may_record(self, run: DurableRun) -> bool:
         job, view = run.request.job, self._cluster.view()
-        if self._current.stopping or not self._cluster.has_peers:
+        if self._loaded.stopping or not self._cluster.has_peers:
             return True
         is_own_manual_run = run.origin is None and run.request.key.scheduled_at is None
         if not ((view is not None and view.quorate) or is_own_manual_run or self._gate.may_start(job)):

@@ -16,7 +16,7 @@ import msgspec
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.advisers import OccurrenceAdviser
 from cronstable.engine.journal.observer import RunObserver
@@ -67,7 +67,7 @@ class OpenOccurrence(Struct):
 class Rollout(RunObserver, OccurrenceAdviser):
     """Knows which recent occurrences are decided, here or by a peer. ``RolloutStarts`` starts the open ones."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     exchange: Callable[[], PeerExchange | None]
     _is_unlisted: Callable[[str], bool]
@@ -120,7 +120,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     def list_ids(self, job: str, at: EpochSeconds) -> set[OccurrenceId]:
         """Return an occurrence's id under each name of its job. During a rename, the nodes use different ones."""
-        return {identify_occurrence(name, at) for name in self._current.names.list_all(job)}
+        return {identify_occurrence(name, at) for name in self._loaded.names.list_all(job)}
 
     def _is_decided(self, key: OccurrenceId) -> bool:
         return key in self._own or key in self._elsewhere
@@ -136,9 +136,9 @@ class Rollout(RunObserver, OccurrenceAdviser):
         is_decided = any(map(self._is_decided, self.list_ids(job.name, at)))
         if is_run and key not in self.open and not is_decided and self._runs_on_both_sides(job):
             return decision
-        if is_decided or (self._current.stopping and self._has_successor()):
+        if is_decided or (self._loaded.stopping and self._has_successor()):
             return Decision(Verdict.SKIP, Reason.NOT_OWNER if self._is_spread else Reason.NOT_LEADER)
-        if self._current.stopping:
+        if self._loaded.stopping:
             return decision
         if key in self._granted:
             return decision if is_run else Decision(Verdict.RUN, Reason.OWNER if self._is_spread else Reason.LEADER)
@@ -244,7 +244,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     @property
     def _uptime(self) -> Uptime:
-        return Uptime(self._current.node, self._since, self._until)
+        return Uptime(self._loaded.node, self._since, self._until)
 
     def make_question(self, asked: Sequence[OccurrenceId]) -> Question:
         """Return a question. One without occurrences only tells the peers of this process."""
@@ -271,7 +271,7 @@ class Rollout(RunObserver, OccurrenceAdviser):
                 self._peer_stopped_at = self._clock.now().boot
             self.woken.set()
         self._asked_through = max([self._asked_through, *(at for at, _ in asked)])
-        if sender.node < self._current.node:
+        if sender.node < self._loaded.node:
             # If two nodes ask about one occurrence at once, the lower name goes on.
             self.asking.difference_update(asked)
         busy = [key for key in asked if key in self.asking or key in self._granted]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable_builtin.cluster_view.rules.node_status import DIFFERENT_JOBS, NodeStatus
 from cronstable_builtin.cluster_view.statuses.differences import Differences
 from cronstable_builtin.monitors.rules.different_jobs import describe
@@ -18,16 +18,16 @@ class DifferentJobs:
     topic: Final = DIFFERENT_JOBS
     events: Final = ("job_set_difference", "job_set_recovery")
 
-    def __init__(self, current: Current, differences: Differences) -> None:
-        self._current = current
+    def __init__(self, loaded: LoadedConfig, differences: Differences) -> None:
+        self._loaded = loaded
         self._differences = differences
         self._fault = DeploymentFault()
 
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
-        me, differences = self._current.node, self._differences.current
-        same = {each.node for each in others if each.job_set == self._current.config.job_set_id}
+        me, differences = self._loaded.node, self._differences.current
+        same = {each.node for each in others if each.job_set == self._loaded.config.job_set_id}
         self._fault.record(now, [each.node for each in differences], same, is_in_contact=is_in_contact)
-        if not self._fault.is_lasting(now, self._current.config.min_problem_duration):
+        if not self._fault.is_lasting(now, self._loaded.config.min_problem_duration):
             return Verdict(is_over=self._fault.is_over(now))
         is_in_minority = len(same | {me}) < len(differences)
         return Verdict(problem=Problem(me if is_in_minority else differences[0].node, describe(me, differences)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.daemon.reload import Reloader
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus, shorten_error
 from cronstable_builtin.monitors.rules.problems import DeploymentFault, Problem, Verdict
@@ -17,17 +17,17 @@ class FailingReloads:
     topic: Final = "failing-reloads"
     events: Final = ("reload_failure", "reload_recovery")
 
-    def __init__(self, current: Current, reloader: Reloader) -> None:
-        self._current = current
+    def __init__(self, loaded: LoadedConfig, reloader: Reloader) -> None:
+        self._loaded = loaded
         self._reloader = reloader
         self._fault = DeploymentFault()
 
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
         own = shorten_error(self._reloader.health.error or "")
-        errors = {each.node: each.symptoms.get(self.topic, "") for each in others} | {self._current.node: own}
+        errors = {each.node: each.symptoms.get(self.topic, "") for each in others} | {self._loaded.node: own}
         failing = sorted(node for node, error in errors.items() if error)
         self._fault.record(now, failing, errors.keys() - failing, is_in_contact=is_in_contact)
-        if not self._fault.is_lasting(now, self._current.config.min_problem_duration):
+        if not self._fault.is_lasting(now, self._loaded.config.min_problem_duration):
             return Verdict(own, is_over=self._fault.is_over(now))
         first, *rest = failing
         also = f"; the reload also fails on {', '.join(rest)}" if rest else ""

@@ -11,11 +11,11 @@ from cronstable.daemon.phases import Phases
 from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.monitors.announcer import ProblemAnnouncer, Watch
 from cronstable_builtin.monitors.different_jobs import DifferentJobs
 from cronstable_builtin.monitors.failing_reloads import FailingReloads
 from cronstable_builtin.monitors.lateness import LatenessWatch
 from cronstable_builtin.monitors.node_count import NodeCount
-from cronstable_builtin.monitors.notices import Notices, Watch
 from cronstable_builtin.monitors.peer_faults import PeerFaults
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
 from cronstable_builtin.monitors.silent_nodes import SilentNodes
@@ -29,9 +29,9 @@ class MonitorsFeature:
 
     def __init__(self, core: Components, deps: Dependencies, view: ClusterViewFeature) -> None:
         self._lateness_watch = LatenessWatch(
-            current=core.current,
+            loaded=core.loaded_config,
             gate=core.gate,
-            pauses=core.pauses,
+            pauses=core.pause_tracker,
             active=core.active_runs,
             observers=core.observers,
             clock=core.clock,
@@ -39,65 +39,65 @@ class MonitorsFeature:
         )
         self._stuck_runs = StuckRuns(
             tasks=core.tasks,
-            current=core.current,
+            loaded=core.loaded_config,
             cluster_runs=view.shared_runs,
-            admissions=core.admissions,
-            alerts=core.alerts,
+            admissions=core.admission_controller,
+            alerts=core.alert_sender,
             log=core.log,
         )
         self.pinned_jobs = PinnedJobs(
-            current=core.current,
+            loaded=core.loaded_config,
             gate=core.gate,
-            pauses=core.pauses,
+            pauses=core.pause_tracker,
             cluster=core.cluster_manager,
             state=core.state_client,
             cluster_runs=view.shared_runs,
-            alerts=core.alerts,
+            alerts=core.alert_sender,
             clock=core.clock,
         )
         self._silent_nodes = SilentNodes(
-            current=core.current,
+            loaded=core.loaded_config,
             cluster=core.cluster_manager,
             state=core.state_client,
             cluster_runs=view.shared_runs,
             has_left=view.replica.has_left,
             statuses=view.status_exchange,
-            reports=core.reports,
+            reports=core.report_sender,
             clock=core.clock,
         )
         watches: list[Callable[[], Watch]] = [
-            lambda: DifferentJobs(core.current, view.differences),
-            lambda: FailingReloads(core.current, core.reloader),
-            lambda: NodeCount(core.current, core.state_client, view.shared_runs),
+            lambda: DifferentJobs(core.loaded_config, view.differences),
+            lambda: FailingReloads(core.loaded_config, core.reloader),
+            lambda: NodeCount(core.loaded_config, core.state_client, view.shared_runs),
         ]
         self._notices = [
-            Notices(
+            ProblemAnnouncer(
                 make_watch=make_watch,
-                current=core.current,
+                loaded=core.loaded_config,
                 cluster=core.cluster_manager,
                 state=core.state_client,
                 statuses=view.status_exchange,
-                reports=core.reports,
+                reports=core.report_sender,
                 clock=core.clock,
             )
             for make_watch in watches
         ]
-        self._peer_faults = PeerFaults(deps.plugin_importer, core.reports, view.status_exchange)
+        self._peer_faults = PeerFaults(deps.plugin_importer, core.report_sender, view.status_exchange)
         self._store_events = StoreEvents(
-            current=core.current,
+            loaded=core.loaded_config,
             state=core.state_client,
-            manifests=core.manifests,
+            manifests=core.manifest_writer,
             cluster_events=core.cluster_events,
-            reports=core.reports,
+            reports=core.report_sender,
             clock=core.clock,
         )
         self._stream_watch = StreamWatch(
             streams=deps.streams,
             are_inherited=not deps.is_log_json,
-            current=core.current,
+            loaded=core.loaded_config,
             active=core.active_runs,
             cluster_runs=view.shared_runs,
-            alerts=core.alerts,
+            alerts=core.alert_sender,
             clock=core.clock,
             log=core.log,
         )

@@ -8,10 +8,10 @@ from types import MappingProxyType
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.cron.expression import Schedule
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.rules.row_order import is_fresh
@@ -43,9 +43,9 @@ class LatenessWatch(RunObserver):
     that the job does not run. Pauses, excluded times and the time before this node owned the job do not count.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
-    _pauses: Pauses
+    _pauses: PauseTracker
     _active: ActiveRuns
     _observers: Observers
     _clock: Clock
@@ -198,5 +198,5 @@ class LatenessWatch(RunObserver):
             key, Outcome.FAILURE, None, facts.oldest_start, facts.now, None, fail_reason=breach.description
         )
         lateness = next(item for item in self._found[job.name] if item.check == breach.check)
-        report = Report("onLate", job, record, self._current.hostname, facts=lateness)
+        report = Report("onLate", job, record, self._loaded.hostname, facts=lateness)
         self._observers.notify(RunObserver.on_report, report)

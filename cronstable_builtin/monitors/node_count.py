@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.state.client import StateClient
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus
@@ -19,8 +19,8 @@ class NodeCount:
     topic: Final = "node-count"
     events: Final = ("node_count_low", "node_count_recovery")
 
-    def __init__(self, current: Current, state: StateClient, cluster_runs: ClusterRuns) -> None:
-        self._current = current
+    def __init__(self, loaded: LoadedConfig, state: StateClient, cluster_runs: ClusterRuns) -> None:
+        self._loaded = loaded
         self._state = state
         self._cluster_runs = cluster_runs
         self._recent = RecentNodes()
@@ -28,7 +28,7 @@ class NodeCount:
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
         if not (is_in_contact and self._hears_updates()):
             return Verdict()
-        config = self._current.config
+        config = self._loaded.config
         return self._recent.check(now, self._cluster_runs.list_members(), config.min_nodes, config.min_problem_duration)
 
     def _hears_updates(self) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cronstable.daemon.plugin_imports import PluginImporter
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable_builtin.cluster_view.rules.node_status import shorten_error
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 
@@ -18,7 +18,7 @@ REPORT: Final = "peer-report-undelivered"
 class PeerFaults:
     """Puts this node's first fault of each kind into its status, and reads those of the others."""
 
-    def __init__(self, importer: PluginImporter | None, reports: Reports, statuses: StatusExchange) -> None:
+    def __init__(self, importer: PluginImporter | None, reports: ReportSender, statuses: StatusExchange) -> None:
         self._importer = importer
         self._reports = reports
         self._statuses = statuses

@@ -9,11 +9,11 @@ from typing import Final, TypeAlias
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.gate.pauses import PauseTracker
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason
@@ -33,13 +33,13 @@ RESTART_TIME: Final[Seconds] = 60.0
 class PinnedJobs:
     """Records nothing. The job's own node writes the rows of its downtime when it returns."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
-    _pauses: Pauses
+    _pauses: PauseTracker
     _cluster: ClusterManager
     _state: StateClient
     _cluster_runs: ClusterRuns
-    _alerts: Alerts
+    _alerts: AlertSender
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -110,4 +110,4 @@ class PinnedJobs:
         view = None
         with suppress(Exception):  # The gate logs the failure of a plugin's view.
             view = self._cluster.view()
-        return view is None or view.leader in (None, self._current.node)
+        return view is None or view.leader in (None, self._loaded.node)

@@ -12,9 +12,9 @@ from typing import Final
 from attrs import define
 from msgspec import structs, to_builtins
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient, Stored, Unavailable
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
@@ -41,13 +41,13 @@ class SilentNodes:
     that a sender that restarts neither loses nor repeats a message.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _state: StateClient
     _cluster_runs: ClusterRuns
     _has_left: Callable[[str], bool]
     _statuses: StatusExchange
-    _reports: Reports
+    _reports: ReportSender
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -56,19 +56,19 @@ class SilentNodes:
         self._silences = Silences()
         self._settled: object = None  # what this node saw when it last had nothing left to announce
         self._trusted_from: float | None = None  # None until this node has been in contact
-        self._loaded = EventWakeup()
+        self._config_loaded = EventWakeup()
 
     def load(self) -> None:
         """Begin to check, if the new configuration asks for these events."""
-        self._loaded.set()
+        self._config_loaded.set()
 
     async def run(self) -> None:
         """Check until cancelled."""
         while True:
             while not self._is_wanted():
                 self._statuses.share_silences(None)
-                self._loaded.clear()
-                await self._loaded.wait()
+                self._config_loaded.clear()
+                await self._config_loaded.wait()
             await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
             if not self._is_wanted():
                 continue
@@ -126,7 +126,7 @@ class SilentNodes:
     async def _check(self) -> None:
         if any(each.status == "silent" for each in self._cluster_runs.list_members()):
             await self._cluster_runs.refresh()
-        members, min_duration = self._find_members(), self._current.config.min_problem_duration
+        members, min_duration = self._find_members(), self._loaded.config.min_problem_duration
         self._outages = defaultdict(Outage, {name: self._outages[name] for name in members})
         for name, outage in self._outages.items():
             outage.check(self._clock.now().boot, is_failing=members[name].status == "silent", min_duration=min_duration)
@@ -135,7 +135,7 @@ class SilentNodes:
         up = [name for name in back if members[name].status == "up"]
         if len(up) > 1:
             # The others know better whether this node has been back for long enough.
-            back.remove(self._current.node)
+            back.remove(self._loaded.node)
         if (seen := (silent, back, up)) != self._settled and await self._announce(members, silent, back, up):
             self._settled = seen
 
@@ -151,7 +151,7 @@ class SilentNodes:
             return False
         self._announced = change.after
         for name in change.gone:
-            self._send("node_silence", name, _describe_silence(members[name], self._current.node))
+            self._send("node_silence", name, _describe_silence(members[name], self._loaded.node))
         for name in change.returned:
             self._send("node_recovery", name, "")
         return True
@@ -160,7 +160,7 @@ class SilentNodes:
         """Return what this node sends of a change, without a shared store. Return None to wait for another sender."""
         if change.after == self._announced:
             return change
-        me = self._current.node
+        me = self._loaded.node
         # A node that is back may not know that it was announced.
         sender = min((name for name in up if name not in change.returned), default=me)
         if sender == me:
@@ -186,7 +186,7 @@ class SilentNodes:
         return change if isinstance(written, Stored) else None
 
     def _send(self, event: HealthEvent, node: str, detail: str) -> None:
-        self._reports.announce(HealthChange(event, node, self._clock.now().wall, detail, self._current.hostname))
+        self._reports.announce(HealthChange(event, node, self._clock.now().wall, detail, self._loaded.hostname))
 
 
 def _describe_silence(member: Member, observer: str) -> str:

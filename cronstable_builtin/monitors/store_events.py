@@ -6,12 +6,12 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.reporting.cluster_events import ClusterEvents
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.node_records import Manifests
+from cronstable.engine.state.node_records import ManifestWriter
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
 from cronstable.system.wakeup import EventWakeup
@@ -26,38 +26,38 @@ MAX_HOLD: Final[Seconds] = 90.0
 class StoreEvents:
     """Watches the errors that ``status`` shows as the condition ``state-store``."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
-    _manifests: Manifests
+    _manifests: ManifestWriter
     _cluster_events: ClusterEvents
-    _reports: Reports
+    _reports: ReportSender
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._loaded = EventWakeup()
+        self._config_loaded = EventWakeup()
 
     def load(self) -> None:
         """Begin to check, if the new configuration has a state store."""
-        self._loaded.set()
+        self._config_loaded.set()
 
     async def run(self) -> None:
         """Check until cancelled."""
         outage, is_announced, began = Outage(), False, 0.0
         while True:
-            while not (self._current.config.state or outage.is_open):
-                self._loaded.clear()
-                await self._loaded.wait()
+            while not (self._loaded.config.state or outage.is_open):
+                self._config_loaded.clear()
+                await self._config_loaded.wait()
             await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
             status, now = self._state.status(), self._clock.now()
             error = None if status is None else status.error or status.write_error
-            min_duration = self._current.config.min_problem_duration
+            min_duration = self._loaded.config.min_problem_duration
             if outage.check(now.boot, is_failing=error is not None, min_duration=min_duration):
                 began = now.boot
             is_news = error is not None and not self._is_covered(now.boot - began)
             if outage.is_open != is_announced and (is_announced or is_news):
                 is_announced = outage.is_open
                 event: HealthEvent = "state_store_failure" if is_announced else "state_store_recovery"
-                node, hostname = self._current.node, self._current.hostname
+                node, hostname = self._loaded.node, self._loaded.hostname
                 self._reports.announce(HealthChange(event, node, now.wall, error or "", hostname))
             if status is not None and status.write_error and not status.pending:
                 # Only a write shows that the store takes writes again, and the next job may be a day away.

@@ -10,10 +10,10 @@ import anyio
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.advisers import StreamAdviser
 from cronstable.engine.journal.active import ActiveRun, ActiveRuns
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL
 from cronstable.model.clock import Clock, time_until_next_tick
 from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, STUCK_FACTOR
@@ -42,10 +42,10 @@ class StreamWatch(StreamAdviser):
 
     _streams: Sequence[StandardStream]
     _are_inherited: bool
-    _current: Current
+    _loaded: LoadedConfig
     _active: ActiveRuns
     _cluster_runs: ClusterRuns
-    _alerts: Alerts
+    _alerts: AlertSender
     _clock: Clock
     _log: logging.Logger
 
@@ -106,7 +106,7 @@ class StreamWatch(StreamAdviser):
                 self._hanging[active.key.run_id] = stream.name
                 oldest.setdefault(active.job.name, active)
         for active in oldest.values():
-            self._report(self._current.jobs.get(active.job.name, active.job), active, stream.name)
+            self._report(self._loaded.jobs.get(active.job.name, active.job), active, stream.name)
 
     def _is_overdue(self, active: ActiveRun) -> bool:
         """Return True if a run lasts far longer than usual. A program such as ssh waits in poll, and not in a write."""
@@ -115,7 +115,7 @@ class StreamWatch(StreamAdviser):
         return usual is not None and lasts >= max(MIN_STUCK_SECONDS, STUCK_FACTOR * usual)
 
     def _report(self, job: Job, active: ActiveRun, name: Stream) -> None:
-        node, started, now = self._current.node, active.as_live().started_at, self._clock.now().wall
+        node, started, now = self._loaded.node, active.as_live().started_at, self._clock.now().wall
         detail = f"a run cannot write its output, because the daemon's {name} {STALLED}"
         self._log.warning(
             "job %s: run %s is stuck: %s", job.name, active.key.run_id, detail, extra=about_run(active.key)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.journal.journal import Journal
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import Standing
 from cronstable.model.clock import Clock
@@ -17,7 +17,7 @@ from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.audit.dismissing import NAMED_JOBS, STORE_TIMEOUT, Dismissing, UndoneWork
 from cronstable_builtin.audit.rules.dismissals import explain_unconfirmable, make_confirmation
 from cronstable_builtin.audit.undone import UndoneList
-from cronstable_builtin.repairs.repairs import Repairs
+from cronstable_builtin.repairs.coordinator import RepairCoordinator
 from cronstable_builtin.repairs.rerunning import Rerunning
 
 
@@ -25,14 +25,14 @@ from cronstable_builtin.repairs.rerunning import Rerunning
 class Confirming:
     """Executes ``DismissOccurrences`` with ``succeeded``, on the node that receives it."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _dismissing: Dismissing
-    _journal: Journal
+    _recorder: RunRecorder
     _history: RunHistory
     _undone: UndoneList
-    _repairs: Repairs
+    _repairs: RepairCoordinator
     _rerunning: Rerunning
-    _alerts: Alerts
+    _alerts: AlertSender
     _ids: Ids
     _clock: Clock
 
@@ -47,14 +47,14 @@ class Confirming:
             series, warnings = found.series[0], [*found.warnings]
             if refusal := explain_unconfirmable(series, only_unknown=command.only_unknown):
                 return Refused(f"nothing is confirmed, because {refusal}")
-            children, reruns = self._current.config.rules.list_blocked(command.job), tuple[Rerun, ...]()
+            children, reruns = self._loaded.config.rules.list_blocked(command.job), tuple[Rerun, ...]()
             if command.dry_run:
                 return Done(dismissed=(series,), blocked=children, message="; ".join(warnings) or None)
             row = make_confirmation(series, found.node, by, command.reason, self._clock.now().wall, self._ids.token(8))
-            self._journal.add_row(row)
+            self._recorder.add_row(row)
         if not await self._history.wait_stored(STORE_TIMEOUT):
             warnings.append("the state store has not taken the confirmation yet, so a restart may lose it")
-        if (job := self._current.jobs.get(command.job)) is not None:
+        if (job := self._loaded.jobs.get(command.job)) is not None:
             started = await self._start_children(command, row, by, has_children=bool(children))
             reruns = started or ()
             left = [name for name in children if all(each.job != name for each in reruns)]

@@ -10,7 +10,7 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.cron.lint import get_zone_name
 from cronstable.engine.advisers import DateAdviser
 from cronstable.engine.journal.recent_runs import RecentRuns
@@ -24,8 +24,8 @@ from cronstable.model.log_fields import about_run
 from cronstable.model.run_date import RunDate, compute_date
 from cronstable.model.runs import RunKey
 from cronstable_builtin.cluster_view.runs.replica import Replica
+from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_builtin.repairs.rules.dates import find_recorded_date, infer_date
-from cronstable_builtin.repairs.standings import Standings
 
 READ_TIMEOUT: Final[Seconds] = 5.0
 """How long a start waits for the rows of its occurrence."""
@@ -37,12 +37,12 @@ EDIT_TIMEOUT: Final[Seconds] = 1.0
 class DateFinder(DateAdviser):
     """Takes a date from the rows of the occurrence or of its ancestors, or else from the versions of their jobs."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _scopes: JobScopes
     _recent: RecentRuns
     _replica: Replica
     _versions: JobVersions
-    _standings: Standings
+    _standings: OccurrenceJudge
     _log: logging.Logger
 
     async def choose(self, job: Job, key: RunKey, at: EpochSeconds) -> RunDate:
@@ -69,12 +69,12 @@ class DateFinder(DateAdviser):
 
     def _list_parents(self, job: Job, at: EpochSeconds) -> list[Job]:
         """Return the parents whose date the job shares. A job that had a zone of its own shares none."""
-        if not (names := self._current.config.rules.list_parents(job.name)):
+        if not (names := self._loaded.config.rules.list_parents(job.name)):
             return []
         added_at, _ = self._versions.index.find_beginnings(job.name)
         compared_at = max(at, added_at + 1)  # A job that was added later had no zone at the time.
         zone = self._find_zone(job, compared_at)
-        parents = (self._current.jobs[name] for name in names if name in self._current.jobs)
+        parents = (self._loaded.jobs[name] for name in names if name in self._loaded.jobs)
         return [parent for parent in parents if self._find_zone(parent, compared_at) == zone]
 
     def _iter_chain(self, job: Job, at: EpochSeconds) -> Iterator[Job]:
@@ -93,7 +93,7 @@ class DateFinder(DateAdviser):
         rows = [*self._recent.list_for_state(job.name), *self._replica.table.list_newest(job.name)]
         if not self._scopes.is_elected(job):
             # Each node runs the job for itself, and their machines may be in different zones.
-            rows = [row for row in rows if row.node in (None, self._current.node)]
+            rows = [row for row in rows if row.node in (None, self._loaded.node)]
         return find_recorded_date(rows, at)
 
     def _recall_parents(self, job: Job, at: EpochSeconds) -> RunDate | None:

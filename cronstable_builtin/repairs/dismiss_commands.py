@@ -7,7 +7,7 @@ from dataclasses import replace
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.model.account import Series
 from cronstable.model.runs import MAX_LABEL
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
@@ -41,7 +41,7 @@ class DismissalAnswer(Struct, frozen=True, omit_defaults=True):
 class DismissCommands:
     """Passes a command on if it names another node that is up, because only that node has its alert."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _dismissing: Dismissing
     _confirming: Confirming
     _runs: ClusterRuns
@@ -53,7 +53,7 @@ class DismissCommands:
 
     async def do(self, command: DismissOccurrences, by: str) -> CommandOutcome:
         """Return once the rows are stored."""
-        if command.node in (None, self._current.node):
+        if command.node in (None, self._loaded.node):
             return await self._do_here(command, by)
         await self._runs.refresh()
         member = next((each for each in self._runs.list_members() if each.name == command.node), None)
@@ -79,9 +79,7 @@ class DismissCommands:
     async def _answer(self, request: AskDismissal) -> DismissalAnswer:
         done = await self._do_here(request.command, request.by)
         if not isinstance(done, Done):
-            return DismissalAnswer(
-                done if isinstance(done, Refused) else Refused(f"{self._current.node} lacks the job")
-            )
+            return DismissalAnswer(done if isinstance(done, Refused) else Refused(f"{self._loaded.node} lacks the job"))
         detail = None if done.detail is None else str(done.detail)
         series = tuple(filter(None, map(_drop_output, done.dismissed)))
         return DismissalAnswer(None, detail, done.message, series, done.blocked, done.reruns)

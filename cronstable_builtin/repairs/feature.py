@@ -10,26 +10,26 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.repairs.confirming import Confirming
+from cronstable_builtin.repairs.coordinator import RepairCoordinator
 from cronstable_builtin.repairs.date_finder import DateFinder
 from cronstable_builtin.repairs.dismiss_commands import DismissCommands
-from cronstable_builtin.repairs.endings import Endings
 from cronstable_builtin.repairs.late_successes import LateSuccesses
+from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_builtin.repairs.renamed_waits import RenamedWaits
-from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rerun_commands import RerunCommands
 from cronstable_builtin.repairs.rerunning import Rerunning
-from cronstable_builtin.repairs.standings import Standings
+from cronstable_builtin.repairs.result_finder import ResultFinder
 
 
 class RepairsFeature:
     """The components that check manual runs against retries, and repeat or confirm past occurrences."""
 
     def __init__(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
-        standings = Standings(
-            current=core.current, histories=audit.cluster_histories, undone=audit.undone_list, clock=core.clock
+        standings = OccurrenceJudge(
+            loaded=core.loaded_config, histories=audit.cluster_histories, undone=audit.undone_list, clock=core.clock
         )
         self._dates = DateFinder(
-            current=core.current,
+            loaded=core.loaded_config,
             scopes=core.job_scopes,
             recent=core.recent_runs,
             replica=view.replica,
@@ -37,24 +37,24 @@ class RepairsFeature:
             standings=standings,
             log=core.log,
         )
-        endings = Endings(
-            current=core.current,
-            admissions=core.admissions,
+        endings = ResultFinder(
+            loaded=core.loaded_config,
+            admissions=core.admission_controller,
             lookups=core.status_lookups,
-            claims=core.local_claims,
+            claims=core.claim_log_client,
             active=core.active_runs,
-            advisers=core.advisers,
-            journal=core.journal,
+            advisers=core.adviser_registry,
+            recorder=core.run_recorder,
             occurrences=core.occurrence_lookup,
             retries=core.retry_lookup,
         )
-        self.repairs = Repairs(
+        self.repairs = RepairCoordinator(
             tasks=core.tasks,
-            current=core.current,
+            loaded=core.loaded_config,
             scopes=core.job_scopes,
             recent=core.recent_runs,
-            admissions=core.admissions,
-            retries=core.retries,
+            admissions=core.admission_controller,
+            retries=core.retry_manager,
             planned=core.retry_lookup,
             occurrences=core.occurrence_lookup,
             endings=endings,
@@ -67,12 +67,12 @@ class RepairsFeature:
             clock=core.clock,
         )
         self.rerunning = Rerunning(
-            current=core.current,
+            loaded=core.loaded_config,
             gate=core.gate,
-            claims=core.local_claims,
-            admissions=core.admissions,
+            claims=core.claim_log_client,
+            admissions=core.admission_controller,
             endings=endings,
-            retries=core.retries,
+            retries=core.retry_manager,
             repairs=self.repairs,
             standings=standings,
             dates=self._dates,
@@ -85,7 +85,7 @@ class RepairsFeature:
             log=core.log,
         )
         self.rerun_commands = RerunCommands(
-            current=core.current,
+            loaded=core.loaded_config,
             gate=core.gate,
             scopes=core.job_scopes,
             rerunning=self.rerunning,
@@ -96,17 +96,17 @@ class RepairsFeature:
         )
         self._late_successes = LateSuccesses(
             tasks=core.tasks,
-            current=core.current,
+            loaded=core.loaded_config,
             gate=core.gate,
-            claims=core.local_claims,
+            claims=core.claim_log_client,
             run_claims=core.run_claims,
             state=core.state_client,
-            winners=core.winners,
+            deduplicator=core.action_deduplicator,
             occurrences=core.occurrence_lookup,
             standings=standings,
             rerunning=self.rerunning,
-            retries=core.retries,
-            journal=core.journal,
+            retries=core.retry_manager,
+            recorder=core.run_recorder,
             ids=core.ids,
             clock=core.clock,
             log=core.log,
@@ -116,28 +116,28 @@ class RepairsFeature:
             gate=core.gate,
             scopes=core.job_scopes,
             versions=core.job_versions,
-            admissions=core.admissions,
+            admissions=core.admission_controller,
             endings=endings,
             rerunning=self.rerunning,
             dispatcher=core.dispatcher,
-            journal=core.journal,
+            recorder=core.run_recorder,
             clock=core.clock,
             log=core.log,
         )
         confirming = Confirming(
-            current=core.current,
+            loaded=core.loaded_config,
             dismissing=audit.dismissing,
-            journal=core.journal,
+            recorder=core.run_recorder,
             history=core.run_history,
             undone=audit.undone_list,
             repairs=self.repairs,
             rerunning=self.rerunning,
-            alerts=core.alerts,
+            alerts=core.alert_sender,
             ids=core.ids,
             clock=core.clock,
         )
         self.dismiss_commands = DismissCommands(
-            current=core.current,
+            loaded=core.loaded_config,
             dismissing=audit.dismissing,
             confirming=confirming,
             runs=view.shared_runs,

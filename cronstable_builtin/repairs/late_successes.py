@@ -9,16 +9,16 @@ from typing import Final
 from anyio.abc import TaskGroup
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.admission.lookups import OccurrenceReader
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.winners import Winners
+from cronstable.engine.state.deduplicator import ActionDeduplicator
 from cronstable.model.account import JobHistory, judge_row
 from cronstable.model.admission import ParentOccurrence
 from cronstable.model.attempt import Attempt, Cause
@@ -30,9 +30,9 @@ from cronstable.model.runs import LATE_SUCCESS, Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.audit.rules.dismissals import make_confirmation
+from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_builtin.repairs.rerunning import Rerunning
 from cronstable_builtin.repairs.rules.reruns import list_descendants, list_occurrences
-from cronstable_builtin.repairs.standings import Standings
 
 PAUSE: Final[Seconds] = 2.0
 """The pause before each look at the history. Skips that are already decided get their rows in that time."""
@@ -49,17 +49,17 @@ class LateSuccesses(RunObserver):
     """
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _run_claims: RunClaims
     _state: StateClient
-    _winners: Winners
+    _deduplicator: ActionDeduplicator
     _occurrences: OccurrenceReader
-    _standings: Standings
+    _standings: OccurrenceJudge
     _rerunning: Rerunning
-    _retries: Retries
-    _journal: Journal
+    _retries: RetryManager
+    _recorder: RunRecorder
     _ids: Ids
     _clock: Clock
     _log: logging.Logger
@@ -75,14 +75,14 @@ class LateSuccesses(RunObserver):
         """Return True if a retry of the run's work waits, or a later attempt has failed."""
         if key.scheduled_at is None:
             return False
-        last = find_result(self._journal.recent.get_history().get(key.job, ()), key.scheduled_at)
+        last = find_result(self._recorder.recent.get_history().get(key.job, ()), key.scheduled_at)
         return self._retries.find_waiting(key) is not None or (last is not None and not is_done(last))
 
     def _confirm(self, success: RunRecord) -> None:
         """Confirm the occurrence as a person would. Its last attempt would otherwise decide whether it is done."""
         reason, now = f"run {success.key.run_id} has succeeded", self._clock.now().wall
         row = make_confirmation(judge_row(success), None, LATE_SUCCESS, reason, now, self._ids.token(8))
-        self._journal.add_row(row)
+        self._recorder.add_row(row)
         self._retries.end_if_done(row, is_new=True)
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
@@ -94,12 +94,12 @@ class LateSuccesses(RunObserver):
 
     def _find_awaited_time(self, record: RunRecord) -> EpochSeconds | None:
         """Return the scheduled time of a parent's success, or None for any other row."""
-        is_awaited = record.outcome is Outcome.SUCCESS and record.key.job in self._current.config.rules.parents
+        is_awaited = record.outcome is Outcome.SUCCESS and record.key.job in self._loaded.config.rules.parents
         return record.key.scheduled_at if is_awaited else None
 
     async def _check_own_run(self, key: RunKey, at: EpochSeconds) -> None:
         """Start the children if another node has reported this node's run as interrupted."""
-        while (reported := await self._winners.read_keys()) is None and self._state.configured:
+        while (reported := await self._deduplicator.read_keys()) is None and self._state.configured:
             await self._clock.sleep(PAUSE)
         if key.run_id in (reported or ()):
             await self._start_children(key.job, at)
@@ -144,7 +144,7 @@ class LateSuccesses(RunObserver):
 
     async def _read_results(self, parent: str, at: EpochSeconds) -> dict[ParentOccurrence, RunRecord] | None:
         """Return the results of the parent and of the descendants that need it, or None if the store did not answer."""
-        jobs, rules = self._gate.jobs, self._current.config.rules
+        jobs, rules = self._gate.jobs, self._loaded.config.rules
         if parent not in jobs:
             return {}
         names = {parent, *(name for name in rules.list_blocked(parent) if name in jobs and self._may_run(jobs[name]))}
@@ -174,6 +174,6 @@ class LateSuccesses(RunObserver):
     def _record_miss(self, key: RunKey, parent: str) -> None:
         now, detail = self._clock.now().wall, f"the success of {parent} became known too late"
         reason = Reason.MISSED_BY_RULE.value
-        self._journal.add_row(
+        self._recorder.add_row(
             RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=reason, skip_detail=detail)
         )

@@ -9,11 +9,11 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec import Struct
 
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.admission import OccurrenceStatus
@@ -24,8 +24,8 @@ from cronstable.model.job import Job
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.commands import Rerun
-from cronstable_builtin.repairs.endings import Endings
 from cronstable_builtin.repairs.rerunning import AskRerun, Rerunning
+from cronstable_builtin.repairs.result_finder import ResultFinder
 
 STARTED_BY: Final = "rename"
 PAUSE: Final[Seconds] = 1.0
@@ -54,11 +54,11 @@ class RenamedWaits(RunObserver):
     _gate: Gate
     _scopes: JobScopes
     _versions: JobVersions
-    _admissions: Admissions
-    _endings: Endings
+    _admissions: AdmissionController
+    _endings: ResultFinder
     _rerunning: Rerunning
     _dispatcher: Dispatcher
-    _journal: Journal
+    _recorder: RunRecorder
     _clock: Clock
     _log: logging.Logger
 
@@ -167,6 +167,6 @@ class RenamedWaits(RunObserver):
         key, now = RunKey("", job.name, skip.at, skip.attempt), self._clock.now().wall
         reason = Reason.MISSED_BY_RULE.value
         detail = f"the job was renamed from {skip.name} while it waited, and {obstacle}"
-        self._journal.add_row(
+        self._recorder.add_row(
             RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=reason, skip_detail=detail)
         )

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.scope import JobScopes
 from cronstable.model.account import Standing
@@ -29,10 +29,10 @@ from cronstable_builtin.cluster_view.output.remote_copies import WAKE_TIMEOUT
 from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
 from cronstable_builtin.cluster_view.requests.messenger import Messenger
 from cronstable_builtin.repairs.batches import combine, merge
+from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_builtin.repairs.planned_reruns import describe_occurrence, get_key
 from cronstable_builtin.repairs.rerunning import AskPlan, AskRerun, Rerunning, RerunPlan
 from cronstable_builtin.repairs.rules.reruns import MAX_RERUNS
-from cronstable_builtin.repairs.standings import Standings
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -44,11 +44,11 @@ CONCURRENT_REQUESTS: Final = 20
 class RerunCommands:
     """Asks for a plan and then for its attempts: the job's owner, or the node that the command names."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
     _scopes: JobScopes
     _rerunning: Rerunning
-    _standings: Standings
+    _standings: OccurrenceJudge
     _runs: ClusterRuns
     _messenger: Messenger
     _handlers: RequestHandlers
@@ -61,7 +61,7 @@ class RerunCommands:
         """Return once the attempts wait or run. With a claim log, the next leader then knows them."""
         if isinstance(command, RerunJobs):
             return await self._do_batch(command, by)
-        if command.job not in self._current.jobs:
+        if command.job not in self._loaded.jobs:
             return NoSuchJob(command.job)
         plan = await self._plan(command)
         if command.dry_run and plan.reruns:
@@ -72,7 +72,7 @@ class RerunCommands:
     # -- one rerun ----------------------------------------------------------------------------------------------------
 
     async def _plan(self, command: RerunOccurrence) -> RerunPlan:
-        job = self._current.jobs.get(command.job)
+        job = self._loaded.jobs.get(command.job)
         is_elected = job is not None and self._scopes.is_elected(job)
         if is_elected and command.node is not None:
             return RerunPlan(refusal="the cluster chooses the node of this job, so leave out --node")
@@ -84,7 +84,7 @@ class RerunCommands:
 
     async def _check_node(self, plan: RerunPlan) -> RerunPlan:
         """Refuse a plan that repairs nothing here, if the occurrence needs a repair on another node."""
-        root, me = plan.reruns[0], self._current.node
+        root, me = plan.reruns[0], self._loaded.node
         if root.standing is Standing.NOT_DONE or root.status is OccurrenceStatus.PENDING:
             return plan
         nodes = await self._standings.list_failed_nodes(*get_key(root))
@@ -101,12 +101,12 @@ class RerunCommands:
 
     async def _ask(self, node: str | None, request: AskPlan | AskRerun) -> RerunPlan:
         """Raise ``OSError`` without an answer."""
-        if node is None or node == self._current.node:
+        if node is None or node == self._loaded.node:
             return await self._ask_here(request)
         await self._runs.refresh()
         member = next((each for each in self._runs.list_members() if each.name == node), None)
         if member is None or member.status != "up":
-            fact = f"{self._current.node} is not in contact with a node {node}"
+            fact = f"{self._loaded.node} is not in contact with a node {node}"
             return RerunPlan(refusal=f"nothing is rerun, because {fact}; send the command to that node")
         try:
             return await self._messenger.ask(node, request, RerunPlan, WAKE_TIMEOUT)
@@ -115,15 +115,15 @@ class RerunCommands:
             raise OSError(f"node {node}{address} cannot be asked: {error}") from error
 
     async def _ask_here(self, request: AskPlan | AskRerun) -> RerunPlan:
-        job = self._current.jobs.get(request.job)
+        job = self._loaded.jobs.get(request.job)
         if job is None or job.name in self._gate.elsewhere:
-            return RerunPlan(refusal=f"nothing is rerun, because the job does not run on {self._current.node}")
+            return RerunPlan(refusal=f"nothing is rerun, because the job does not run on {self._loaded.node}")
         return await self._rerunning.ask(job, request)
 
     # -- several reruns -----------------------------------------------------------------------------------------------
 
     async def _do_batch(self, batch: RerunJobs, by: str) -> CommandOutcome:
-        commands, jobs = batch.occurrences, self._current.jobs
+        commands, jobs = batch.occurrences, self._loaded.jobs
         if not 0 < len(commands) <= MAX_RERUNS:
             return Refused(f"a command reruns 1 to {MAX_RERUNS} jobs, not {len(commands)}", invalid=True)
         if any(each.force or each.dry_run for each in commands):
@@ -132,7 +132,7 @@ class RerunCommands:
             return NoSuchJob(unknown[0])
         by_node: dict[str, list[RerunOccurrence]] = {}
         for each in dict.fromkeys(commands):
-            by_node.setdefault(each.node or self._current.node, []).append(each)
+            by_node.setdefault(each.node or self._loaded.node, []).append(each)
         # A node that does not answer must not delay the reruns on the others.
         parts = await _map(partial(self._do_on_node, by=by, dry_run=batch.dry_run), list(by_node.values()))
         outcomes = {command: outcome for part in parts for command, outcome in part.items()}

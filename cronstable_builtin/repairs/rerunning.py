@@ -14,14 +14,14 @@ from typing import Final
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
-from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.admission.controller import AdmissionController
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.values import Start
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
@@ -34,11 +34,12 @@ from cronstable.model.results import is_done, name_occurrence
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.answers.other_schedules import explain_moved
-from cronstable_builtin.audit.rollbacks import Rollbacks
+from cronstable_builtin.audit.rollbacks import RollbackHandler
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
+from cronstable_builtin.repairs.coordinator import RepairCoordinator
 from cronstable_builtin.repairs.date_finder import DateFinder
-from cronstable_builtin.repairs.endings import Endings, OccurrenceEnd
+from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_builtin.repairs.planned_reruns import (
     PlannedRerun,
     add_standing,
@@ -49,7 +50,7 @@ from cronstable_builtin.repairs.planned_reruns import (
     mark_if_newer,
     split_spared,
 )
-from cronstable_builtin.repairs.repairs import Repairs
+from cronstable_builtin.repairs.result_finder import OccurrenceEnd, ResultFinder
 from cronstable_builtin.repairs.rules.reruns import (
     MAX_RERUNS,
     explain_pending,
@@ -59,7 +60,6 @@ from cronstable_builtin.repairs.rules.reruns import (
     list_occurrences,
     select_trusted,
 )
-from cronstable_builtin.repairs.standings import Standings
 
 LOG_TIMEOUT: Final[Seconds] = 5.0
 CHECK_INTERVAL: Final[Seconds] = 0.02
@@ -104,18 +104,18 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
 class Rerunning:
     """Plans reruns and adds their attempts, on the node that starts the job's occurrences."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
-    _claims: LocalClaims
-    _admissions: Admissions
-    _endings: Endings
-    _retries: Retries
-    _repairs: Repairs
-    _standings: Standings
+    _claims: ClaimLogClient
+    _admissions: AdmissionController
+    _endings: ResultFinder
+    _retries: RetryManager
+    _repairs: RepairCoordinator
+    _standings: OccurrenceJudge
     _dates: DateFinder
     _history: RunHistory
     _undone: UndoneList
-    _rollbacks: Rollbacks
+    _rollbacks: RollbackHandler
     _dispatcher: Dispatcher
     _calls: LeaderCalls
     _clock: Clock
@@ -158,7 +158,7 @@ class Rerunning:
             return RerunPlan(refusal="the leader does not know the job")
         is_claimed, children = (
             self._claims.needs_claim(job),
-            list_descendants(jobs, self._current.config.rules, job.name),
+            list_descendants(jobs, self._loaded.config.rules, job.name),
         )
         if len(children) > MAX_RERUNS:
             return RerunPlan(refusal=_TOO_MANY)
@@ -178,7 +178,7 @@ class Rerunning:
         if not request.force and (refusal := _explain_never_due(planned[0], histories[job.name])):
             return RerunPlan(refusal=refusal)
         planned = [mark_if_newer(each, histories[each.job.name], histories[job.name]) for each in planned]
-        repeated, spared = split_spared(planned, found, self._current.config.rules, force=request.force)
+        repeated, spared = split_spared(planned, found, self._loaded.config.rules, force=request.force)
         plan = self._check(repeated, spared, force=request.force)
         return plan if request.force or plan.refusal else await self._check_dates(plan, repeated)
 
@@ -241,7 +241,7 @@ class Rerunning:
         """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
         reruns, spared = tuple(each.rerun for each in planned), tuple(each.rerun for each in left)
         if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(planned, force=force)) is None:
-            blocked = None if force else explain_blocked(planned[0], self._current.config.rules)
+            blocked = None if force else explain_blocked(planned[0], self._loaded.config.rules)
             return RerunPlan(reruns, self._check_gate(planned[0].job) or blocked, spared=spared)
         if self._claims.needs_claim(planned[0].job) and self._claims.is_in_open_gap(*planned[0].key):
             return RerunPlan(reruns, _TOO_EARLY, is_temporary=True, spared=spared)
@@ -284,7 +284,7 @@ class Rerunning:
         The rules may remember a failure that a manual run on another node has repaired. They also find no row that is
         in a peer's store, so that is stored once more.
         """
-        jobs, rules, repeated = self._gate.jobs, self._current.config.rules, {each.job for each in reruns}
+        jobs, rules, repeated = self._gate.jobs, self._loaded.config.rules, {each.job for each in reruns}
         needs = {(name, each.scheduled_at): None for each in reruns for name in rules.list_parents(each.job)}
         for name, child_time in (each for each in needs if each[0] in jobs and each[0] not in repeated):
             if (row := await self._find_result(jobs[name], child_time)) is None:
@@ -311,7 +311,7 @@ class Rerunning:
         return replace(series.row, key=replace(series.row.key, job=parent.name))
 
     async def _add(self, request: AskRerun) -> RerunPlan:
-        for root in (roots := list_roots(request.reruns, self._current.config.rules)):
+        for root in (roots := list_roots(request.reruns, self._loaded.config.rules)):
             if await self._has_succeeded_since(root):
                 return RerunPlan(refusal="nothing is rerun, because a manual run has just succeeded")
         await self._pass_on_results(request.reruns)

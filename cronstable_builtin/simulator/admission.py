@@ -6,10 +6,10 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol
 
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.lookups import POLL_INTERVAL
 from cronstable.engine.admission.rules.statuses import STATUSES
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.model.admission import ActiveAttempt, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
@@ -95,12 +95,12 @@ class HasKey(Protocol):
 class SimAdmissions:
     """The counterpart of the daemon's admission loop and lookups. There is no state store to ask."""
 
-    def __init__(self, process: DaemonProcess, claims: LocalClaims, daemon: SimAdmissionContext) -> None:
+    def __init__(self, process: DaemonProcess, claims: ClaimLogClient, daemon: SimAdmissionContext) -> None:
         self._claims = claims
         self._jobs = daemon.jobs
         self._woken = FiberWakeup(process.node)
         log = logging.getLogger("cronstable.simulate")
-        self.component = Admissions(
+        self.component = AdmissionController(
             daemon=daemon,
             claims=claims,
             open_gaps=OpenGaps(claims),

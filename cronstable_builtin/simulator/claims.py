@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.driver import STOP_TIMEOUT
 from cronstable.engine.claims.launch import ClaimLauncher
-from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.rules.gaps import GapKind
 from cronstable.engine.claims.rules.handover import Handover
@@ -28,7 +28,7 @@ from cronstable_builtin.simulator.world import World
 class _WatchedSession(Session):
     """A session that reports the moment between a won claim and its launch."""
 
-    def __init__(self, world: World, node: Node, token: str, claims: LocalClaims) -> None:
+    def __init__(self, world: World, node: Node, token: str, claims: ClaimLogClient) -> None:
         handover, setup = Handover(token, world.timings[node].ttl), world.setup
         super().__init__(
             node.name, token, handover, window=world.window, mode=setup.mode, limit=setup.limit, runs=claims.runs
@@ -47,7 +47,7 @@ class SimClaims:
     """The counterpart of ``ClaimsDriver``, for one election that never restarts. Implements ``LogListener``."""
 
     def __init__(
-        self, process: DaemonProcess, network: Network, lease: SimLease, claims: LocalClaims, runs: SimScheduler
+        self, process: DaemonProcess, network: Network, lease: SimLease, claims: ClaimLogClient, runs: SimScheduler
     ) -> None:
         self._process = process
         self._node = node = process.node

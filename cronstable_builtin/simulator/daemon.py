@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.testing.memory import MemoryLeaseStore
@@ -42,8 +42,8 @@ class SimDaemon:
         world = network.world
         woken = FiberWakeup(self.node)
         self.lease = SimLease(process, network, store, on_change=woken.set)
-        current = _State(process, world.jobs)
-        local = LocalClaims(current=current, cluster=self.lease, woken=woken, clock=FiberClock(self.node))
+        loaded = _State(process, world.jobs)
+        local = ClaimLogClient(loaded=loaded, cluster=self.lease, woken=woken, clock=FiberClock(self.node))
         self.runs = SimScheduler(process, world, network.checker, self.lease, local)
         self.claims = SimClaims(process, network, self.lease, local, self.runs)
         self.lease_fiber = process.start(self.lease.run()) if world.elects else None

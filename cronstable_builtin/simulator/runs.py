@@ -9,8 +9,8 @@ from functools import partial
 from msgspec import Struct, field
 
 from cronstable.election.rules import gate
-from cronstable.engine.admission.admissions import AdmittingLauncher
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.admission.controller import AdmittingLauncher
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.gate import CHECKS, make_final
 from cronstable.engine.journal.deferred_ends import DeferredEnds
@@ -62,7 +62,7 @@ class SimScheduler:
     """The counterpart of the daemon's scheduler, gate, launcher, active runs and retry driver."""
 
     def __init__(
-        self, process: DaemonProcess, world: World, checker: Checker, lease: SimLease, claims: LocalClaims
+        self, process: DaemonProcess, world: World, checker: Checker, lease: SimLease, claims: ClaimLogClient
     ) -> None:
         self._process = process
         self._world = world

@@ -26,7 +26,7 @@ from cronstable.engine.occurrences.ids import make_start_id
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import judge_cancellation
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.engine.runs.prepare import add_date, prepare
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
@@ -77,7 +77,7 @@ class Trial:
         """Build the components, and end their tasks afterwards."""
         host = self._host
         async with anyio.create_task_group() as self._tasks:
-            self._secrets = Secrets(
+            self._secrets = SecretReader(
                 list_sources=lambda: self._config.secret_sources,
                 environ=os.environ,
                 threads=host.threads,

@@ -73,13 +73,13 @@ def test_no_feature_writes_a_field_of_the_core(host_sources):
 
 
 EXAMPLE = """
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 
 class Watch:
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     woken: Wakeup
 
-    def check(self, claims: LocalClaims, other: Watch):
+    def check(self, claims: ClaimLogClient, other: Watch):
         {}
 """
 

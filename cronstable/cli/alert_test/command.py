@@ -21,7 +21,7 @@ from cronstable.cli.alert_test.sending import send_sample
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.config.model import Config
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.model.job import Job, Json
 
 
@@ -97,7 +97,7 @@ async def _send_all(config: Config, destinations: Sequence[Destination], *, as_j
         now=host.snapshot().at,
         run_id=host.ids.token(8),
     )
-    secrets = Secrets(
+    secrets = SecretReader(
         list_sources=lambda: config.secret_sources,
         environ=os.environ,
         threads=host.threads,

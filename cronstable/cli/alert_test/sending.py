@@ -16,7 +16,7 @@ from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.descriptions import describe_error
 from cronstable.engine.reporting.group_window import takes_groups
 from cronstable.engine.reporting.reports import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier
 from cronstable.plugin.errors import NotDelivered, PluginError
@@ -35,7 +35,7 @@ class SampleResult(Struct, frozen=True):
 
 
 async def send_sample(
-    destination: Destination, samples: Samples, host: Host, secrets: Secrets
+    destination: Destination, samples: Samples, host: Host, secrets: SecretReader
 ) -> AsyncIterator[SampleResult]:
     """Yield the masked answers of each receiver of a destination."""
     sample, end = samples.build(destination)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cronstable.daemon.components.components import Components
-from cronstable.engine.admission.admissions import AdmittingLauncher
+from cronstable.engine.admission.controller import AdmittingLauncher
 from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.driver import ClaimsDriver
@@ -13,7 +13,7 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.recovery.elsewhere import UnclaimedRuns
 from cronstable.engine.recovery.old_streams import OldStreams
-from cronstable.engine.recovery.repeats import Repeats
+from cronstable.engine.recovery.repeats import RepeatStarter
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.schedule.reboot import RebootJobs
 from cronstable.engine.schedule.scheduler import Scheduler
@@ -25,42 +25,42 @@ def build_claims_driver(parts: Components) -> None:
     """Build the writer of the claim log. Its sweep makes the attempts for due occurrences, without the dispatcher."""
     logged_skips = LoggedSkips(
         tasks=parts.tasks,
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         history=parts.run_history,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         clock=parts.clock,
         log=parts.log,
     )
     abandoned_claims = AbandonedClaims(
-        resolver=parts.interruptions,
+        resolver=parts.interruption_resolver,
         skips=logged_skips,
-        claims=parts.local_claims,
-        journal=parts.journal,
+        claims=parts.claim_log_client,
+        recorder=parts.run_recorder,
         clock=parts.clock,
         log=parts.log,
     )
     parts.claims_driver = ClaimsDriver(
-        current=parts.current,
+        loaded=parts.loaded_config,
         cluster=parts.cluster_manager,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         open_gaps=parts.open_gaps,
         launch=ClaimLauncher(
-            claims=parts.local_claims,
+            claims=parts.claim_log_client,
             gate=parts.gate,
-            launcher=AdmittingLauncher(parts.admissions, parts.launcher),
+            launcher=AdmittingLauncher(parts.admission_controller, parts.launcher),
             active=parts.active_runs,
             progress=EventWakeup(),
             clock=parts.clock,
         ),
         abandoned=abandoned_claims,
-        admissions=parts.admissions,
+        admissions=parts.admission_controller,
         take_over=lambda: parts.claimed_runs.sync() | parts.manual_runs.list_held(),
         gate=parts.gate,
-        pauses=parts.pauses,
+        pauses=parts.pause_tracker,
         runners=parts.runner_factories,
         active=parts.active_runs,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         observers=parts.observers,
         on_append=parts.metrics_collector.record_append,
         clock=parts.clock,
@@ -71,34 +71,34 @@ def build_claims_driver(parts: Components) -> None:
 
 def build_dispatcher(parts: Components) -> None:
     """Build the dispatcher, and the watches on the run lists, which repeat interrupted runs through it."""
-    parts.admissions.queue.elsewhere = UnclaimedRuns(
-        current=parts.current,
+    parts.admission_controller.queue.elsewhere = UnclaimedRuns(
+        loaded=parts.loaded_config,
         tasks=parts.tasks,
         state=parts.state_client,
         scopes=parts.job_scopes,
         lists=parts.run_lists,
         listed=parts.listed_runs,
-        advisers=parts.advisers,
+        advisers=parts.adviser_registry,
         runners=parts.runner_factories,
-        admissions=parts.admissions,
+        admissions=parts.admission_controller,
         active=parts.active_runs,
         clock=parts.clock,
     )
     parts.dispatcher = Dispatcher(
         gate=parts.gate,
-        admissions=parts.admissions,
-        claims=parts.local_claims,
+        admissions=parts.admission_controller,
+        claims=parts.claim_log_client,
         launcher=parts.launcher,
         active=parts.active_runs,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
     )
-    parts.repeats = Repeats(
+    parts.repeat_starter = RepeatStarter(
         tasks=parts.tasks,
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         run_claims=parts.run_claims,
         scopes=parts.job_scopes,
-        winners=parts.winners,
+        deduplicator=parts.action_deduplicator,
         forgotten=parts.forgotten_period,
         gate=parts.gate,
         dispatcher=parts.dispatcher,
@@ -111,17 +111,17 @@ def build_dispatcher(parts: Components) -> None:
         cluster=parts.cluster_manager,
         lists=parts.run_lists,
         listed=parts.listed_runs,
-        interruptions=parts.interruptions,
-        repeats=parts.repeats,
+        interruptions=parts.interruption_resolver,
+        repeats=parts.repeat_starter,
         clock=parts.clock,
         log=parts.log,
     )
     parts.old_streams = OldStreams(
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         lists=parts.run_lists,
         watch=parts.run_list_watch,
-        winners=parts.winners,
+        deduplicator=parts.action_deduplicator,
         clock=parts.clock,
     )
 
@@ -129,30 +129,30 @@ def build_dispatcher(parts: Components) -> None:
 def build_schedule(parts: Components) -> None:
     """Build what makes the attempts for due occurrences and for @reboot."""
     parts.scheduler = Scheduler(
-        current=parts.current,
+        loaded=parts.loaded_config,
         gate=parts.gate,
         scopes=parts.job_scopes,
         dispatcher=parts.dispatcher,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         cluster=parts.cluster_manager,
         due=parts.due_queue,
-        downtime=parts.downtime,
+        downtime=parts.downtime_detector,
         early=parts.early_starts,
         snapshots=parts.job_set_snapshots,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         deferred_ends=parts.deferred_ends,
         clock=parts.clock,
         log=parts.log,
     )
     parts.reboot_jobs = RebootJobs(
-        current=parts.current,
+        loaded=parts.loaded_config,
         cluster=parts.cluster_manager,
         scopes=parts.job_scopes,
         gate=parts.gate,
-        pauses=parts.pauses,
+        pauses=parts.pause_tracker,
         dispatcher=parts.dispatcher,
         markers=parts.boot_markers,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         log=parts.log,
     )
     parts.warm_up = WarmUp(
@@ -164,18 +164,18 @@ def build_lookups(parts: Components) -> None:
     """Build what finds the status of the occurrences that waiting attempts depend on."""
     parts.occurrence_lookup = OccurrenceLookup(
         state=parts.state_client,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
-        downtime=parts.downtime,
+        downtime=parts.downtime_detector,
         catch_up=parts.catch_up,
         history=parts.run_history,
         history_reader=parts.history_reader,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
     )
     parts.status_lookups = StatusLookups(
-        admissions=parts.admissions,
-        claims=parts.local_claims,
+        admissions=parts.admission_controller,
+        claims=parts.claim_log_client,
         gate=parts.gate,
         occurrences=parts.occurrence_lookup,
         retries=parts.retry_lookup,

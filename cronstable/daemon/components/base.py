@@ -7,44 +7,44 @@ from functools import partial
 import anyio
 
 from cronstable.config import Config
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import DaemonHost
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.advisers import Advisers
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.logged_stamp import find_logged_stamp
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.paused_parents import explain_paused_ancestor
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.schedule.boot_markers import BootMarkers
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.deduplicator import ActionDeduplicator
 from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.locks import StoreLeases
-from cronstable.engine.state.node_records import Counters, Manifests
+from cronstable.engine.state.node_records import CounterStore, ManifestWriter
 from cronstable.engine.state.output_archive import Archive
 from cronstable.engine.state.row_reader import RowReader
 from cronstable.engine.state.run_lists import RunLists
-from cronstable.engine.state.slots import Slots
-from cronstable.engine.state.winners import Winners
+from cronstable.engine.state.slots import SlotManager
 from cronstable.model.open_run import DaemonId
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
@@ -58,7 +58,7 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
     parts.ids = deps.seams.ids
     parts.tasks = anyio.create_task_group()
     parts.background_tasks = BackgroundTasks(parts.tasks)
-    parts.current = Current(config, deps.hostname)
+    parts.loaded_config = LoadedConfig(config, deps.hostname)
     parts.event_bus = EventBus(parts.log)
     parts.recent_output = RecentOutput()
     parts.daemon_host = DaemonHost(seams=deps.seams, log=parts.log, bus=parts.event_bus, hub=parts.recent_output)
@@ -66,7 +66,7 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
         make=deps.make_store, host=parts.daemon_host, clock=parts.clock, rng=deps.seams.rng, log=parts.log
     )
     parts.cluster_manager = ClusterManager(
-        current=parts.current,
+        current=parts.loaded_config,
         make=deps.make_election,
         host=parts.daemon_host,
         bus=parts.event_bus,
@@ -74,33 +74,33 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
         log=parts.log,
     )
     parts.job_scopes = JobScopes(parts.cluster_manager, parts.state_client)
-    parts.advisers = Advisers()
+    parts.adviser_registry = AdviserRegistry()
     parts.observers = Observers(parts.log)
     parts.deferred_ends = DeferredEnds(parts.clock)
-    parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends, parts.current.names)
+    parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends, parts.loaded_config.names)
     parts.log_stores = LogStores(
         tasks=parts.tasks,
         plugins=deps.plugins,
-        current=parts.current,
+        loaded=parts.loaded_config,
         active=parts.active_runs,
         output=parts.recent_output,
         host=parts.daemon_host,
     )
-    parts.recent_runs = RecentRuns(parts.clock, parts.current)
-    parts.metrics_collector = MetricsCollector(current=parts.current, recent=parts.recent_runs, clock=parts.clock)
-    parts.local_claims = LocalClaims(
-        current=parts.current, cluster=parts.cluster_manager, woken=EventWakeup(), clock=parts.clock
+    parts.recent_runs = RecentRuns(parts.clock, parts.loaded_config)
+    parts.metrics_collector = MetricsCollector(loaded=parts.loaded_config, recent=parts.recent_runs, clock=parts.clock)
+    parts.claim_log_client = ClaimLogClient(
+        loaded=parts.loaded_config, cluster=parts.cluster_manager, woken=EventWakeup(), clock=parts.clock
     )
-    parts.open_gaps = OpenGaps(parts.local_claims)
-    parts.run_claims = RunClaims(parts.local_claims, parts.clock)
+    parts.open_gaps = OpenGaps(parts.claim_log_client)
+    parts.run_claims = RunClaims(parts.claim_log_client, parts.clock)
 
 
 def _build_run_history(parts: Components) -> None:
     """Build the stored history, and what makes it follow a rename."""
-    names = parts.current.names
-    parts.line_records = LineRecords(current=parts.current, state=parts.state_client, clock=parts.clock)
+    names = parts.loaded_config.names
+    parts.line_records = LineRecords(loaded=parts.loaded_config, state=parts.state_client, clock=parts.clock)
     parts.job_versions = JobVersions(
-        current=parts.current,
+        loaded=parts.loaded_config,
         cluster=parts.cluster_manager,
         state=parts.state_client,
         line_records=parts.line_records,
@@ -108,13 +108,13 @@ def _build_run_history(parts: Components) -> None:
     )
     parts.row_reader = RowReader(names=names, state=parts.state_client, clock=parts.clock)
     parts.run_history = RunHistory(
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         line_records=parts.line_records,
         versions=parts.job_versions,
         rows=parts.row_reader,
         recent=parts.recent_runs,
-        advisers=parts.advisers,
+        advisers=parts.adviser_registry,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
@@ -125,9 +125,9 @@ def _build_run_history(parts: Components) -> None:
 def build_history(parts: Components, deps: Dependencies) -> None:
     """Build what keeps the records of jobs and runs in the state store."""
     _build_run_history(parts)
-    parts.pauses = Pauses(
+    parts.pause_tracker = PauseTracker(
         versions=parts.job_versions,
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         line_records=parts.line_records,
         clock=parts.clock,
@@ -136,7 +136,7 @@ def build_history(parts: Components, deps: Dependencies) -> None:
     parts.archive = Archive(state=parts.state_client, output=parts.recent_output)
     parts.daemon_id = DaemonId(parts.ids.token(6), deps.hostname, (deps.pid, deps.table.identify(deps.pid) or ""))
     parts.run_lists = RunLists(
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         me=parts.daemon_id,
         table=deps.table,
@@ -145,10 +145,10 @@ def build_history(parts: Components, deps: Dependencies) -> None:
         deferred_ends=parts.deferred_ends,
         clock=parts.clock,
     )
-    parts.outbox_store = OutboxStore(parts.local_claims, parts.run_lists)
+    parts.outbox_store = OutboxStore(parts.claim_log_client, parts.run_lists)
     parts.outbox = Outbox(
-        current=parts.current,
-        claims=parts.local_claims,
+        loaded=parts.loaded_config,
+        claims=parts.claim_log_client,
         run_claims=parts.run_claims,
         state=parts.state_client,
         history=parts.run_history,
@@ -156,12 +156,12 @@ def build_history(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
         log=parts.log,
     )
-    parts.journal = Journal(
-        current=parts.current,
+    parts.run_recorder = RunRecorder(
+        loaded=parts.loaded_config,
         recent=parts.recent_runs,
         store_row=parts.outbox.add_row,
-        explain_pause=parts.pauses.explain,
-        explain_paused_ancestor=partial(explain_paused_ancestor, parts.current, parts.pauses),
+        explain_pause=parts.pause_tracker.explain,
+        explain_paused_ancestor=partial(explain_paused_ancestor, parts.loaded_config, parts.pause_tracker),
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
@@ -171,14 +171,14 @@ def build_history(parts: Components, deps: Dependencies) -> None:
 def build_storage(parts: Components, deps: Dependencies) -> None:
     """Build what keeps markers, slots and counters in the state store, and removes old records."""
     parts.boot_markers = BootMarkers(
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         active=parts.active_runs,
         fs=deps.seams.fs,
         threads=deps.seams.threads,
         clock=parts.clock,
     )
-    parts.winners = Winners(parts.state_client, parts.daemon_id.token)
+    parts.action_deduplicator = ActionDeduplicator(parts.state_client, parts.daemon_id.token)
     parts.forgotten_period = ForgottenPeriod(
         state=parts.state_client,
         cluster=parts.cluster_manager,
@@ -187,12 +187,12 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
     )
     parts.runner_factories = RunnerFactories(tasks=parts.tasks, backends=deps.plugins.runners, host=parts.daemon_host)
-    parts.slots = Slots(
+    parts.slot_manager = SlotManager(
         tasks=parts.tasks,
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         leases=StoreLeases(
-            find=parts.state_client.lease, current=parts.current, clock=parts.clock, ids=parts.ids, log=parts.log
+            find=parts.state_client.lease, loaded=parts.loaded_config, clock=parts.clock, ids=parts.ids, log=parts.log
         ),
         lists=parts.run_lists,
         is_durable=parts.runner_factories.is_durable,
@@ -202,15 +202,15 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
         log=parts.log,
     )
-    parts.counters = Counters(
-        current=parts.current, state=parts.state_client, counts=parts.metrics_collector, clock=parts.clock
+    parts.counter_store = CounterStore(
+        loaded=parts.loaded_config, state=parts.state_client, counts=parts.metrics_collector, clock=parts.clock
     )
-    parts.manifests = Manifests(
-        current=parts.current,
+    parts.manifest_writer = ManifestWriter(
+        loaded=parts.loaded_config,
         state=parts.state_client,
         versions=parts.job_versions,
         history=parts.run_history,
-        advisers=parts.advisers,
+        advisers=parts.adviser_registry,
         clock=parts.clock,
     )
     parts.garbage_collector = GarbageCollector(

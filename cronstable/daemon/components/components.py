@@ -6,37 +6,37 @@ import logging
 
 from anyio.abc import TaskGroup
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.daemon.host import DaemonHost
 from cronstable.daemon.plugin_observers import PluginObservers
 from cronstable.daemon.reload import Reloader
-from cronstable.daemon.services import Services
+from cronstable.daemon.services import ServiceSupervisor
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.admission.stored import StoredWaits
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.driver import ClaimsDriver
-from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.events import RunEvents
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.catch_up import CatchUp
-from cronstable.engine.missed.checkpoints import Checkpoints
-from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.checkpoints import CheckpointStore
+from cronstable.engine.missed.downtime_detector import DowntimeDetector
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
@@ -48,24 +48,24 @@ from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
-from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.interruptions import InterruptionResolver
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.recovery.manual_runs import ManualRuns
 from cronstable.engine.recovery.old_streams import OldStreams
-from cronstable.engine.recovery.repeats import Repeats
+from cronstable.engine.recovery.repeats import RepeatStarter
 from cronstable.engine.recovery.run_list_watch import RunListWatch
-from cronstable.engine.recovery.survivors import Survivors
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.recovery.survivors import ProcessAdopter
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.groups import AlertGrouper
 from cronstable.engine.reporting.lost_groups import LostGroupFinder
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
-from cronstable.engine.reporting.outcomes import Outcomes
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
+from cronstable.engine.reporting.result_reporter import ResultReporter
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.lookup import RetryLookup
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.saved.leaving import RetryLeaving
 from cronstable.engine.retry.scan.agenda import ScanAgenda
 from cronstable.engine.retry.scan.inherited import InheritedRetries
@@ -74,7 +74,7 @@ from cronstable.engine.retry.timer import RetryTimer
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.lost_runs import LostRuns
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.engine.runs.output_sink import OutputSink
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.schedule.boot_markers import BootMarkers
@@ -84,17 +84,17 @@ from cronstable.engine.schedule.scheduler import Scheduler
 from cronstable.engine.schedule.warm_up import WarmUp
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.deduplicator import ActionDeduplicator
 from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
-from cronstable.engine.state.node_records import Counters, Manifests
+from cronstable.engine.state.node_records import CounterStore, ManifestWriter
 from cronstable.engine.state.output_archive import Archive
 from cronstable.engine.state.row_reader import RowReader
 from cronstable.engine.state.run_lists import RunLists
-from cronstable.engine.state.slots import Slots
-from cronstable.engine.state.winners import Winners
+from cronstable.engine.state.slots import SlotManager
 from cronstable.model.clock import Clock
 from cronstable.model.open_run import DaemonId
 from cronstable.plugin.contract.system import Ids
@@ -116,21 +116,21 @@ class Components:
     tasks: TaskGroup
     """The task group for work that outlasts the last run. The daemon enters it."""
     background_tasks: BackgroundTasks
-    current: Current
+    loaded_config: LoadedConfig
     event_bus: EventBus
     recent_output: RecentOutput
     daemon_host: DaemonHost
     state_client: StateClient
     cluster_manager: ClusterManager
     job_scopes: JobScopes
-    advisers: Advisers
+    adviser_registry: AdviserRegistry
     observers: Observers
     deferred_ends: DeferredEnds
     active_runs: ActiveRuns
     log_stores: LogStores
     recent_runs: RecentRuns
     metrics_collector: MetricsCollector
-    local_claims: LocalClaims
+    claim_log_client: ClaimLogClient
     open_gaps: OpenGaps
     run_claims: RunClaims
 
@@ -139,44 +139,44 @@ class Components:
     job_versions: JobVersions
     row_reader: RowReader
     run_history: RunHistory
-    pauses: Pauses
+    pause_tracker: PauseTracker
     archive: Archive
     daemon_id: DaemonId
     run_lists: RunLists
     outbox_store: OutboxStore
     outbox: Outbox
-    journal: Journal
+    run_recorder: RunRecorder
 
     # base.build_storage
     boot_markers: BootMarkers
-    winners: Winners
+    action_deduplicator: ActionDeduplicator
     forgotten_period: ForgottenPeriod
     runner_factories: RunnerFactories
-    slots: Slots
-    counters: Counters
-    manifests: Manifests
+    slot_manager: SlotManager
+    counter_store: CounterStore
+    manifest_writer: ManifestWriter
     garbage_collector: GarbageCollector
 
     # runs.build_admission
     gate: Gate
     stored_waits: StoredWaits
-    admissions: Admissions
+    admission_controller: AdmissionController
 
     # runs.build_reporting
-    secrets: Secrets
-    reports: Reports
+    secret_reader: SecretReader
+    report_sender: ReportSender
     cluster_events: ClusterEvents
     alert_grouper: AlertGrouper
-    alerts: Alerts
+    alert_sender: AlertSender
     lost_group_finder: LostGroupFinder
-    outcomes: Outcomes
+    result_reporter: ResultReporter
 
     # retries.build_saved
     retry_leaving: RetryLeaving
 
     # retries.build_sequences
     retry_ends: RetryEnds
-    retries: Retries
+    retry_manager: RetryManager
     retry_lookup: RetryLookup
 
     # retries.build_scan
@@ -195,8 +195,8 @@ class Components:
     launcher: Launcher
 
     # runs.build_recovery
-    survivors: Survivors
-    interruptions: Interruptions
+    process_adopter: ProcessAdopter
+    interruption_resolver: InterruptionResolver
     claimed_runs: ClaimedRuns
     manual_runs: ManualRuns
     listed_runs: ListedRuns
@@ -206,14 +206,14 @@ class Components:
 
     # attempts.build_dispatcher
     dispatcher: Dispatcher
-    repeats: Repeats
+    repeat_starter: RepeatStarter
     run_list_watch: RunListWatch
     old_streams: OldStreams
 
     # missed.build_catch_up
     due_queue: DueQueue
     job_set_snapshots: JobSetSnapshots
-    checkpoints: Checkpoints
+    checkpoint_store: CheckpointStore
     last_leader: LastLeader
     history_reader: HistoryReader
     early_starts: EarlyStarts
@@ -222,7 +222,7 @@ class Components:
 
     # missed.build_downtime
     saved_waits: SavedWaits
-    downtime: Downtime
+    downtime_detector: DowntimeDetector
 
     # missed.build_log_gaps
     history_beginning: HistoryBeginning
@@ -244,5 +244,5 @@ class Components:
     # services.build_services
     run_events: RunEvents
     plugin_observers: PluginObservers
-    services: Services
+    service_supervisor: ServiceSupervisor
     reloader: Reloader

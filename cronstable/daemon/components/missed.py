@@ -5,8 +5,8 @@ from __future__ import annotations
 from cronstable.daemon.components.components import Components
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.catch_up import CatchUp
-from cronstable.engine.missed.checkpoints import Checkpoints
-from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.checkpoints import CheckpointStore
+from cronstable.engine.missed.downtime_detector import DowntimeDetector
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_gaps import JobGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
@@ -27,58 +27,58 @@ def build_catch_up(parts: Components) -> None:
     """Build what catches up on missed occurrences, or records their skips."""
     parts.due_queue = DueQueue()
     parts.job_set_snapshots = JobSetSnapshots(
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         versions=parts.job_versions,
         scopes=parts.job_scopes,
         gate=parts.gate,
-        admissions=parts.admissions,
+        admissions=parts.admission_controller,
         due=parts.due_queue,
         clock=parts.clock,
     )
-    parts.checkpoints = Checkpoints(
-        current=parts.current,
+    parts.checkpoint_store = CheckpointStore(
+        loaded=parts.loaded_config,
         state=parts.state_client,
         scopes=parts.job_scopes,
         gate=parts.gate,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         clock=parts.clock,
     )
     parts.last_leader = LastLeader(
         state=parts.state_client, history=parts.run_history, lists=parts.run_lists, clock=parts.clock
     )
     parts.history_reader = HistoryReader(
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         scopes=parts.job_scopes,
         snapshots=parts.job_set_snapshots,
-        checkpoints=parts.checkpoints,
+        checkpoints=parts.checkpoint_store,
         lists=parts.run_lists,
         active=parts.active_runs,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         due=parts.due_queue,
         clock=parts.clock,
     )
     parts.early_starts = EarlyStarts(
         gate=parts.gate,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         history_reader=parts.history_reader,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
     )
     parts.catch_up = CatchUp(
         gate=parts.gate,
-        pauses=parts.pauses,
-        claims=parts.local_claims,
+        pauses=parts.pause_tracker,
+        claims=parts.claim_log_client,
         open_gaps=parts.open_gaps,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
-        checkpoints=parts.checkpoints,
-        admissions=parts.admissions,
+        checkpoints=parts.checkpoint_store,
+        admissions=parts.admission_controller,
         dispatcher=parts.dispatcher,
         active=parts.active_runs,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         woken=EventWakeup(),
         clock=parts.clock,
         log=parts.log,
@@ -88,7 +88,7 @@ def build_catch_up(parts: Components) -> None:
         state=parts.state_client,
         gate=parts.gate,
         catch_up=parts.catch_up,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         observers=parts.observers,
         background=parts.background_tasks,
         clock=parts.clock,
@@ -99,33 +99,33 @@ def build_catch_up(parts: Components) -> None:
 def build_downtime(parts: Components) -> None:
     """Build what finds the missed occurrences of the jobs that need no claim."""
     parts.saved_waits = SavedWaits(
-        current=parts.current,
+        loaded=parts.loaded_config,
         gate=parts.gate,
         scopes=parts.job_scopes,
-        claims=parts.local_claims,
-        admissions=parts.admissions,
+        claims=parts.claim_log_client,
+        admissions=parts.admission_controller,
         stored=parts.stored_waits,
         forgotten=parts.forgotten_period,
         dispatcher=parts.dispatcher,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         history_reader=parts.history_reader,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         clock=parts.clock,
     )
-    parts.downtime = Downtime(
+    parts.downtime_detector = DowntimeDetector(
         state=parts.state_client,
         cluster=parts.cluster_manager,
         scopes=parts.job_scopes,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         gate=parts.gate,
-        advisers=parts.advisers,
-        pauses=parts.pauses,
+        advisers=parts.adviser_registry,
+        pauses=parts.pause_tracker,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         waits=parts.saved_waits,
         forgotten=parts.forgotten_period,
-        checkpoints=parts.checkpoints,
+        checkpoints=parts.checkpoint_store,
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
         seen_writes=parts.daemon_host.seen_writes,
@@ -148,18 +148,18 @@ def build_log_gaps(parts: Components) -> None:
     )
     term_checkpoints = TermCheckpoints(
         state=parts.state_client,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         open_gaps=parts.open_gaps,
         gate=parts.gate,
-        pauses=parts.pauses,
+        pauses=parts.pause_tracker,
         snapshots=parts.job_set_snapshots,
-        checkpoints=parts.checkpoints,
+        checkpoints=parts.checkpoint_store,
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
     )
     job_gaps = JobGaps(
         state=parts.state_client,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         due=parts.due_queue,
         last_leader=parts.last_leader,
         seen_writes=parts.daemon_host.seen_writes,
@@ -169,10 +169,10 @@ def build_log_gaps(parts: Components) -> None:
     )
     parts.log_gaps = LogGaps(
         state=parts.state_client,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         open_gaps=parts.open_gaps,
         gate=parts.gate,
-        pauses=parts.pauses,
+        pauses=parts.pause_tracker,
         history=parts.run_history,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
@@ -190,11 +190,11 @@ def build_log_gaps(parts: Components) -> None:
         log=parts.log,
     )
     parts.unstored_runs = UnstoredRuns(
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
-        claims=parts.local_claims,
-        checkpoints=parts.checkpoints,
-        reports=parts.reports,
+        claims=parts.claim_log_client,
+        checkpoints=parts.checkpoint_store,
+        reports=parts.report_sender,
         clock=parts.clock,
         log=parts.log,
     )
@@ -203,7 +203,7 @@ def build_log_gaps(parts: Components) -> None:
 def _make_loss_detector(parts: Components) -> LossDetector:
     return LossDetector(
         state=parts.state_client,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         seen_writes=parts.daemon_host.seen_writes,
         forgotten=parts.forgotten_period,
         last_leader=parts.last_leader,
@@ -215,7 +215,7 @@ def _make_loss_detector(parts: Components) -> LossDetector:
 
 def _make_loss_recorder(parts: Components) -> LossRecorder:
     return LossRecorder(
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         history=parts.run_history,
         snapshots=parts.job_set_snapshots,
         history_reader=parts.history_reader,

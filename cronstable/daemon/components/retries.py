@@ -10,9 +10,9 @@ from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.lookup import RetryLookup
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.reservations import Reservations
-from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.saved.closing import RetryClosing
 from cronstable.engine.retry.saved.launching import RetryLaunching
 from cronstable.engine.retry.saved.leaving import RetryLeaving
@@ -53,7 +53,7 @@ class SequenceParts(Struct, frozen=True):
 def build_saved(parts: Components) -> SavedParts:
     """Build what keeps this daemon's retries in the state store and the claim log."""
     retry_log = RetryLog(
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
         cluster=parts.cluster_manager,
         scopes=parts.job_scopes,
@@ -62,10 +62,10 @@ def build_saved(parts: Components) -> SavedParts:
         log=parts.log,
     )
     retry_entries = RetryEntries(
-        claims=parts.local_claims, outbox_store=parts.outbox_store, cluster=parts.cluster_manager
+        claims=parts.claim_log_client, outbox_store=parts.outbox_store, cluster=parts.cluster_manager
     )
     earlier_starts = EarlierStarts(
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         outbox_store=parts.outbox_store,
         history=parts.run_history,
         forgotten=parts.forgotten_period,
@@ -108,17 +108,19 @@ def build_saved(parts: Components) -> SavedParts:
 
 def build_sequences(parts: Components, saved: SavedParts) -> SequenceParts:
     """Build what plans the retries and ends their sequences."""
-    parts.retry_ends = RetryEnds(journal=parts.journal, outcomes=parts.outcomes, clock=parts.clock, log=parts.log)
-    job_checks = JobChecks(
-        current=parts.current, gate=parts.gate, cluster=parts.cluster_manager, scopes=parts.job_scopes
+    parts.retry_ends = RetryEnds(
+        recorder=parts.run_recorder, reporter=parts.result_reporter, clock=parts.clock, log=parts.log
     )
-    reservations = Reservations(admissions=parts.admissions, clock=parts.clock)
+    job_checks = JobChecks(
+        loaded=parts.loaded_config, gate=parts.gate, cluster=parts.cluster_manager, scopes=parts.job_scopes
+    )
+    reservations = Reservations(admissions=parts.admission_controller, clock=parts.clock)
     retry_sequences = RetrySequences(
         job_checks=job_checks,
         saved=saved.saved_retries,
         closing=saved.retry_closing,
         reservations=reservations,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
@@ -129,26 +131,28 @@ def build_sequences(parts: Components, saved: SavedParts) -> SequenceParts:
         closing=saved.retry_closing,
         retry_ends=parts.retry_ends,
         job_checks=job_checks,
-        current=parts.current,
+        loaded=parts.loaded_config,
         state=parts.state_client,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         scopes=parts.job_scopes,
         active=parts.active_runs,
         log=parts.log,
     )
-    parts.retries = Retries(
+    parts.retry_manager = RetryManager(
         sequences=retry_sequences,
         sequence_ending=sequence_ending,
         saved=saved.saved_retries,
         launching=saved.retry_launching,
         job_checks=job_checks,
-        current=parts.current,
-        advisers=parts.advisers,
+        loaded=parts.loaded_config,
+        advisers=parts.adviser_registry,
         active=parts.active_runs,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         clock=parts.clock,
     )
-    parts.retry_lookup = RetryLookup(retries=parts.retries, outbox_store=parts.outbox_store, retry_log=saved.retry_log)
+    parts.retry_lookup = RetryLookup(
+        retries=parts.retry_manager, outbox_store=parts.outbox_store, retry_log=saved.retry_log
+    )
     return SequenceParts(job_checks, reservations, retry_sequences, sequence_ending)
 
 
@@ -157,16 +161,16 @@ def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -
     parts.scan_agenda = ScanAgenda()
     parts.inherited_retries = InheritedRetries(
         agenda=parts.scan_agenda,
-        retries=parts.retries,
+        retries=parts.retry_manager,
         saved=saved.saved_retries,
         retry_ends=parts.retry_ends,
         earlier_starts=saved.earlier_starts,
         outbox_store=parts.outbox_store,
-        current=parts.current,
+        loaded=parts.loaded_config,
         scopes=parts.job_scopes,
     )
     found_retries = FoundRetries(
-        retries=parts.retries,
+        retries=parts.retry_manager,
         saved=saved.saved_retries,
         closing=saved.retry_closing,
         inherited=parts.inherited_retries,
@@ -180,7 +184,7 @@ def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -
         found=found_retries,
         earlier_starts=saved.earlier_starts,
         retry_entries=saved.retry_entries,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         history=parts.run_history,
         active=parts.active_runs,
     )
@@ -211,7 +215,7 @@ def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -
         agenda=parts.scan_agenda,
         saved=saved.saved_retries,
         retry_log=saved.retry_log,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         history=parts.run_history,
         scopes=parts.job_scopes,
         log=parts.log,
@@ -235,12 +239,12 @@ def build_timer(parts: Components, saved: SavedParts, sequences: SequenceParts) 
     parts.retry_timer = RetryTimer(
         sequences=sequences.retry_sequences,
         sequence_ending=sequences.sequence_ending,
-        retries=parts.retries,
+        retries=parts.retry_manager,
         job_checks=sequences.job_checks,
         reservations=sequences.reservations,
         launching=saved.retry_launching,
         dispatcher=parts.dispatcher,
-        advisers=parts.advisers,
+        advisers=parts.adviser_registry,
         active=parts.active_runs,
         state=parts.state_client,
         clock=parts.clock,

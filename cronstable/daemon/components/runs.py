@@ -8,30 +8,30 @@ from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.json_log import format_json_lines
 from cronstable.daemon.runners import Runners
-from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.context import DaemonAdmissionContext
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.stored import StoredWaits
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
-from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.interruptions import InterruptionResolver
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.recovery.manual_runs import ManualRuns
-from cronstable.engine.recovery.survivors import Survivors
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.recovery.survivors import ProcessAdopter
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.groups import AlertGrouper
-from cronstable.engine.reporting.incidents import Incidents
+from cronstable.engine.reporting.incidents import IncidentStore
 from cronstable.engine.reporting.lost_groups import LostGroupFinder
-from cronstable.engine.reporting.outcomes import Outcomes
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
+from cronstable.engine.reporting.result_reporter import ResultReporter
 from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.lost_runs import LostRuns
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.engine.runs.output_sink import OutputSink
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.state.site import SiteName
@@ -41,26 +41,26 @@ from cronstable.system.wakeup import EventWakeup
 def build_admission(parts: Components) -> None:
     """Build the gate and the admission rules, which decide whether an attempt may start."""
     parts.gate = Gate(
-        current=parts.current,
+        loaded=parts.loaded_config,
         cluster=parts.cluster_manager,
-        advisers=parts.advisers,
-        pauses=parts.pauses,
+        advisers=parts.adviser_registry,
+        pauses=parts.pause_tracker,
         history=parts.run_history,
         clock=parts.clock,
         log=parts.log,
     )
     daemon_admission_context = DaemonAdmissionContext(
-        current=parts.current,
+        loaded=parts.loaded_config,
         scopes=parts.job_scopes,
         gate=parts.gate,
-        pauses=parts.pauses,
+        pauses=parts.pause_tracker,
         active=parts.active_runs,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
     )
     parts.stored_waits = StoredWaits(state=parts.state_client, clock=parts.clock, ids=parts.ids)
-    parts.admissions = Admissions(
+    parts.admission_controller = AdmissionController(
         daemon=daemon_admission_context,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         open_gaps=parts.open_gaps,
         stored=parts.stored_waits,
         woken=EventWakeup(),
@@ -71,66 +71,66 @@ def build_admission(parts: Components) -> None:
 
 def build_reporting(parts: Components, deps: Dependencies) -> None:
     """Build what turns the results of runs into reports and alerts."""
-    parts.secrets = Secrets(
-        list_sources=parts.current.list_secret_sources,
+    parts.secret_reader = SecretReader(
+        list_sources=parts.loaded_config.list_secret_sources,
         environ=deps.environ,
         threads=deps.seams.threads,
         start=parts.tasks.start_soon,
         clock=parts.clock,
     )
-    parts.reports = Reports(
-        advisers=parts.advisers,
+    parts.report_sender = ReportSender(
+        advisers=parts.adviser_registry,
         tasks=parts.tasks,
-        current=parts.current,
+        loaded=parts.loaded_config,
         notifiers=deps.plugins.notifiers,
         make=deps.make_notifier,
-        mask=parts.secrets.mask_answer,
+        mask=parts.secret_reader.mask_answer,
         host=parts.daemon_host,
         observers=parts.observers,
     )
     parts.cluster_events = ClusterEvents(
-        current=parts.current,
+        loaded=parts.loaded_config,
         cluster=parts.cluster_manager,
         state=parts.state_client,
-        reports=parts.reports,
+        reports=parts.report_sender,
         host=parts.daemon_host,
     )
-    incidents = Incidents(state=parts.state_client, clock=parts.clock)
+    incidents = IncidentStore(state=parts.state_client, clock=parts.clock)
     parts.alert_grouper = AlertGrouper(
-        current=parts.current, incidents=incidents, reports=parts.reports, clock=parts.clock
+        loaded=parts.loaded_config, incidents=incidents, reports=parts.report_sender, clock=parts.clock
     )
-    parts.alerts = Alerts(
+    parts.alert_sender = AlertSender(
         incidents=incidents,
         grouper=parts.alert_grouper,
         tasks=parts.tasks,
-        current=parts.current,
+        loaded=parts.loaded_config,
         active=parts.active_runs,
         recent=parts.recent_runs,
         host=parts.daemon_host,
         state=parts.state_client,
         gate=parts.gate,
         scopes=parts.job_scopes,
-        reports=parts.reports,
-        advisers=parts.advisers,
+        reports=parts.report_sender,
+        advisers=parts.adviser_registry,
     )
     parts.lost_group_finder = LostGroupFinder(
-        alerts=parts.alerts,
+        alerts=parts.alert_sender,
         gate=parts.gate,
         state=parts.state_client,
         cluster=parts.cluster_manager,
         host=parts.daemon_host,
     )
-    parts.outcomes = Outcomes(
+    parts.result_reporter = ResultReporter(
         tasks=parts.tasks,
-        current=parts.current,
-        claims=parts.local_claims,
+        loaded=parts.loaded_config,
+        claims=parts.claim_log_client,
         run_claims=parts.run_claims,
         state=parts.state_client,
         history=parts.run_history,
-        winners=parts.winners,
+        deduplicator=parts.action_deduplicator,
         outbox=parts.outbox,
-        reports=parts.reports,
-        alerts=parts.alerts,
+        reports=parts.report_sender,
+        alerts=parts.alert_sender,
         grouper=parts.alert_grouper,
         observers=parts.observers,
         clock=parts.clock,
@@ -141,10 +141,10 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
 def build_launcher(parts: Components, deps: Dependencies) -> None:
     """Build the runners, the launcher, and the steps after a run."""
     parts.run_ending = RunEnding(
-        journal=parts.journal,
-        retries=parts.retries,
+        recorder=parts.run_recorder,
+        retries=parts.retry_manager,
         inherited_retries=parts.inherited_retries,
-        outcomes=parts.outcomes,
+        reporter=parts.result_reporter,
         outbox=parts.outbox,
         log=parts.log,
     )
@@ -159,18 +159,18 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         active=parts.active_runs,
         host=parts.daemon_host,
         sink=parts.output_sink,
-        secrets=parts.secrets,
+        secrets=parts.secret_reader,
         read_site=SiteName(parts.state_client, parts.cluster_manager, parts.daemon_id.token).read,
     )
     parts.durable_runs = DurableRuns(
-        current=parts.current,
+        loaded=parts.loaded_config,
         cluster=parts.cluster_manager,
         runners=parts.runner_factories,
         remote=remote_runs,
         lists=parts.run_lists,
         history=parts.run_history,
         guard=parts.lease_guard,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         clock=parts.clock,
         log=parts.log,
     )
@@ -179,7 +179,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         parts.clock,
         deps.seams.threads,
         parts.output_sink,
-        parts.secrets,
+        parts.secret_reader,
         parts.log,
         deps.environ,
         deps.streams,
@@ -189,14 +189,14 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
     runners = Runners(tools=run_tools, factories=parts.runner_factories, remote=remote_runs, durable=parts.durable_runs)
     parts.launcher = Launcher(
         tasks=parts.run_tasks,
-        current=parts.current,
+        loaded=parts.loaded_config,
         gate=parts.gate,
-        advisers=parts.advisers,
+        advisers=parts.adviser_registry,
         active=parts.active_runs,
-        slots=parts.slots,
+        slots=parts.slot_manager,
         execute=runners.execute,
         ending=parts.run_ending,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         observers=parts.observers,
         output=parts.recent_output,
         clock=parts.clock,
@@ -205,10 +205,10 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
     )
     parts.lost_runs = LostRuns(
         tasks=parts.tasks,
-        current=parts.current,
+        loaded=parts.loaded_config,
         remote=remote_runs,
         launcher=parts.launcher,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         is_stored=parts.outbox.is_stored,
         clock=parts.clock,
     )
@@ -216,40 +216,40 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
 
 def build_recovery(parts: Components, deps: Dependencies) -> None:
     """Build what adopts the runs of other daemons, or records them as interrupted."""
-    parts.survivors = Survivors(
-        current=parts.current,
+    parts.process_adopter = ProcessAdopter(
+        loaded=parts.loaded_config,
         launcher=parts.launcher,
         on_stuck=parts.active_runs.set_stuck,
         guard=parts.lease_guard,
         lists=parts.run_lists,
         table=deps.table,
         sink=parts.output_sink,
-        secrets=parts.secrets,
+        secrets=parts.secret_reader,
         threads=deps.seams.threads,
         clock=parts.clock,
         log=parts.log,
     )
-    parts.interruptions = Interruptions(
-        current=parts.current,
+    parts.interruption_resolver = InterruptionResolver(
+        loaded=parts.loaded_config,
         state=parts.state_client,
         lists=parts.run_lists,
         history=parts.run_history,
-        survivors=parts.survivors,
+        survivors=parts.process_adopter,
         outbox_store=parts.outbox_store,
         ending=parts.run_ending,
-        winners=parts.winners,
-        claims=parts.local_claims,
+        deduplicator=parts.action_deduplicator,
+        claims=parts.claim_log_client,
         run_claims=parts.run_claims,
-        journal=parts.journal,
+        recorder=parts.run_recorder,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
     )
     parts.claimed_runs = ClaimedRuns(
-        current=parts.current,
+        loaded=parts.loaded_config,
         durable_runs=parts.durable_runs,
         launcher=parts.launcher,
-        claims=parts.local_claims,
+        claims=parts.claim_log_client,
         run_claims=parts.run_claims,
         cluster=parts.cluster_manager,
         state=parts.state_client,
@@ -258,11 +258,11 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
     )
     parts.manual_runs = ManualRuns(
-        current=parts.current,
+        loaded=parts.loaded_config,
         durable_runs=parts.durable_runs,
         launcher=parts.launcher,
-        interruptions=parts.interruptions,
-        claims=parts.local_claims,
+        interruptions=parts.interruption_resolver,
+        claims=parts.claim_log_client,
         outbox_store=parts.outbox_store,
         state=parts.state_client,
         lists=parts.run_lists,
@@ -276,8 +276,8 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
         launcher=parts.launcher,
         state=parts.state_client,
         lists=parts.run_lists,
-        winners=parts.winners,
-        claims=parts.local_claims,
+        deduplicator=parts.action_deduplicator,
+        claims=parts.claim_log_client,
         run_claims=parts.run_claims,
         cluster=parts.cluster_manager,
         gate=parts.gate,

@@ -7,7 +7,7 @@ from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
 from cronstable.daemon.reload import Reloader
-from cronstable.daemon.services import Services
+from cronstable.daemon.services import ServiceSupervisor
 from cronstable.engine.journal.events import RunEvents
 
 
@@ -18,7 +18,7 @@ def build_services(parts: Components, first: LoadResult, deps: Dependencies) -> 
     parts.plugin_observers = PluginObservers(
         tasks=parts.tasks, providers=deps.plugins.observers, context=daemon_context, observers=parts.observers
     )
-    parts.services = Services(
+    parts.service_supervisor = ServiceSupervisor(
         tasks=parts.tasks,
         providers=deps.plugins.services,
         make=deps.make_service,

@@ -1,1 +1,1 @@
-"""Lets attempts wait for a pool or a parent job. Start at ``admissions.py``. See README.md."""
+"""Lets attempts wait for a pool or a parent job. Start at ``controller.py``. See README.md."""

@@ -7,12 +7,12 @@ from typing import Protocol
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.admission.stored import StoredWait
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.scope import JobScopes
 from cronstable.model.admission import ActiveAttempt
 from cronstable.model.clock import EpochSeconds
@@ -59,12 +59,12 @@ class WaitStore(Protocol):
 class DaemonAdmissionContext:
     """Implements ``AdmissionContext`` in a daemon."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _scopes: JobScopes
     _gate: Gate
-    _pauses: Pauses
+    _pauses: PauseTracker
     _active: ActiveRuns
-    _journal: Journal
+    _recorder: RunRecorder
 
     @property
     def jobs(self) -> Mapping[str, Job]:
@@ -72,11 +72,11 @@ class DaemonAdmissionContext:
 
     @property
     def rules(self) -> JobRules:
-        return self._current.config.rules
+        return self._loaded.config.rules
 
     @property
     def names(self) -> JobNames:
-        return self._current.names
+        return self._loaded.names
 
     def list_runs(self) -> Iterable[RunKey]:
         return (run.key for run in self._active.list_all())
@@ -86,7 +86,7 @@ class DaemonAdmissionContext:
 
     @property
     def node(self) -> str:
-        return self._current.node
+        return self._loaded.node
 
     def find_pause_end(self, job: Job) -> float | None:
         return None if self._pauses.check(job) is None else self._pauses.active[job.name].until
@@ -98,11 +98,11 @@ class DaemonAdmissionContext:
         return not self._scopes.is_elected(job)
 
     def has_started(self, job: str, at: EpochSeconds) -> bool:
-        record = self._journal.decisions.get(job, at)
+        record = self._recorder.decisions.get(job, at)
         return record is not None and record.decision.verdict is Verdict.RUN
 
     def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None:
-        self._journal.record(job, at, decision, rerun=rerun)
+        self._recorder.record(job, at, decision, rerun=rerun)
 
 
 def get_detail(decision: Decision) -> str:

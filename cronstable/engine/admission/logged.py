@@ -11,7 +11,7 @@ from cronstable.engine.admission.context import AdmissionContext, get_detail
 from cronstable.engine.admission.rules.queue import AdmissionQueue, explain_overflow
 from cronstable.engine.admission.rules.statuses import Statuses
 from cronstable.engine.admission.rules.waiter import Waiter
-from cronstable.engine.claims.local import NOT_NOW, LocalClaims
+from cronstable.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable.engine.claims.open_log import AdmissionLog
 from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait, should_start_unclaimed
 from cronstable.model.admission import ActiveAttempt, AdmissionRequest
@@ -29,7 +29,7 @@ class LoggedWaits:
     """Puts the waiting occurrences of the current term into the queue, and the queue's answers into the log."""
 
     def __init__(
-        self, *, queue: AdmissionQueue, statuses: Statuses, claims: LocalClaims, daemon: AdmissionContext
+        self, *, queue: AdmissionQueue, statuses: Statuses, claims: ClaimLogClient, daemon: AdmissionContext
     ) -> None:
         self._queue = queue
         self._statuses = statuses

@@ -10,9 +10,9 @@ from typing import Final, Protocol
 import anyio
 from attrs import define
 
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.gate.gate import Gate
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
@@ -67,8 +67,8 @@ class RetryReader(Protocol):
 class StatusLookups:
     """Gives each wanted occurrence its final status."""
 
-    _admissions: Admissions
-    _claims: LocalClaims
+    _admissions: AdmissionController
+    _claims: ClaimLogClient
     _gate: Gate
     _occurrences: OccurrenceReader
     _retries: RetryReader

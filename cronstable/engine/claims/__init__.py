@@ -1,1 +1,1 @@
-"""Starts each occurrence at most once, whichever node leads. Start at ``local.py``. See README.md."""
+"""Starts each occurrence at most once, whichever node leads. Start at ``client.py``. See README.md."""

@@ -10,13 +10,13 @@ from typing import Final, Protocol
 import anyio
 from attrs import define
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.rules import open_claims, records
 from cronstable.engine.claims.rules.run_tracker import describe_claim
 from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.types import OpenClaim, Skip
 from cronstable.engine.claims.skips import LoggedSkips
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.open_run import Fate, OpenRun
 from cronstable.plugin.contract.lease_store import Claims
@@ -32,7 +32,7 @@ RUNS_REMEMBERED: Final = 10_000
 
 
 class Resolver(Protocol):
-    """The part of ``Interruptions`` that the claims driver uses."""
+    """The part of ``InterruptionResolver`` that the claims driver uses."""
 
     async def resolve_claim(self, run: OpenRun) -> Fate: ...
     async def prepare_reviews(self) -> None: ...
@@ -46,8 +46,8 @@ class AbandonedClaims:
 
     _resolver: Resolver
     _skips: LoggedSkips
-    _claims: LocalClaims
-    _journal: Journal
+    _claims: ClaimLogClient
+    _recorder: RunRecorder
     _clock: Clock
     _log: logging.Logger
 
@@ -88,7 +88,7 @@ class AbandonedClaims:
         for run_id in sorted(self._interrupted.keys() & session.handover.results.keys()):
             run = self._interrupted.pop(run_id)
             record = replace(session.handover.results[run_id].make_record(run.key), node=run.node)
-            self._journal.correct_row(record)
+            self._recorder.correct_row(record)
 
     def take_recorded(self, skip: Skip) -> bool:
         """Return True, once, if a logged skip closes a claim that already has its history row."""

@@ -11,12 +11,12 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.config.validation.queue_capacity import get_wait_bytes
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.abandoned import AbandonedClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.launch import ClaimLauncher
-from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.reports import ClaimReports
 from cronstable.engine.claims.rules import pause_metadata
@@ -27,10 +27,10 @@ from cronstable.engine.claims.rules.sweep import CatchUpMode, compute_auto_windo
 from cronstable.engine.claims.rules.types import Spawned, TermPhase
 from cronstable.engine.claims.writer import ClaimWriter
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.job import Json
@@ -51,19 +51,19 @@ class ClaimsDriver:
     ``on_append`` receives the duration and result of each append.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _open_gaps: OpenGaps
     _launch: ClaimLauncher
     _abandoned: AbandonedClaims
     _admissions: Admitter
     _take_over: Callable[[], frozenset[str]]
     _gate: Gate
-    _pauses: Pauses
+    _pauses: PauseTracker
     _runners: RunnerFactories
     _active: ActiveRuns
-    _journal: Journal
+    _recorder: RunRecorder
     _observers: Observers
     _on_append: Callable[[Seconds, str], None]
     _clock: Clock
@@ -73,7 +73,7 @@ class ClaimsDriver:
     def __attrs_post_init__(self) -> None:
         self._reports = ClaimReports(
             gate=self._gate,
-            journal=self._journal,
+            recorder=self._recorder,
             abandoned=self._abandoned,
             record_append=self._on_append,
             clock=self._clock,
@@ -164,11 +164,11 @@ class ClaimsDriver:
     def _open_log(self, claims: Claims) -> ClaimWriter:
         settings, token = self._cluster.catch_up, self._ids.token(6)
         window, limit = settings.get("window", "auto"), settings.get("limit", 100)
-        cluster = self._current.config.cluster
+        cluster = self._loaded.config.cluster
         session = Session(
-            self._current.node,
+            self._loaded.node,
             token,
-            Handover(token, claims.ttl, self._tokens, self._current.names),
+            Handover(token, claims.ttl, self._tokens, self._loaded.names),
             window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
             mode=CatchUpMode(str(settings.get("mode", "all"))),
             limit=limit if isinstance(limit, int) else 100,
@@ -249,7 +249,7 @@ class ClaimsDriver:
             yield
         finally:
             writer.session.follow_term(None, self._clock.now())
-            writer.session.closing = self._current.stopping
+            writer.session.closing = self._loaded.stopping
             self._claims.wake()
 
     def _give_back(self, writer: ClaimWriter) -> None:

@@ -7,8 +7,8 @@ from typing import Protocol
 
 from attrs import define
 
+from cronstable.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable.engine.claims.handover import LocalRuns
-from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.rules.pending import LAUNCH_BATCH_SIZE, LAUNCH_TIMEOUT, explain_launch, is_retry
 from cronstable.engine.claims.rules.session import STORE_RETRY_DELAY, Session
 from cronstable.engine.claims.rules.types import Claim
@@ -38,7 +38,7 @@ class RunStarter(Protocol):
 class ClaimLauncher:
     """Launches claims, and the occurrences that may start without one because the store has stopped answering."""
 
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _gate: JobGate
     _launcher: RunStarter
     _active: LocalRuns
@@ -107,7 +107,7 @@ class _HeldClaim:
 
     _claim: Claim
     _session: Session
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _progress: Wakeup
     _clock: Clock
 

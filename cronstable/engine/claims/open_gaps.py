@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.rules.gaps import Gap, read_backlog
 from cronstable.engine.claims.rules.withdrawn import Leftover
 from cronstable.engine.occurrences.ranges import TimeRange, subtract
@@ -22,7 +22,7 @@ class OpenGaps:
     or adds it to the backlog to catch it up. Then it closes the gap.
     """
 
-    def __init__(self, claims: LocalClaims) -> None:
+    def __init__(self, claims: ClaimLogClient) -> None:
         self._claims = claims
 
     @property

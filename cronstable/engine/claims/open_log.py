@@ -1,4 +1,4 @@
-"""What the other stages of a leader may ask of the claim log. ``LocalClaims`` hands out these views."""
+"""What the other stages of a leader may ask of the claim log. ``ClaimLogClient`` hands out these views."""
 
 from __future__ import annotations
 
@@ -287,7 +287,7 @@ class AdmissionLog(TermView):
         self.session.handover.read_again(boot)
 
     def follow(self) -> list[tuple[str, EpochSeconds]]:
-        """Bring ``waits`` and ``LocalClaims.results`` up to date. Return the occurrences that have a new result."""
+        """Bring ``waits`` and ``ClaimLogClient.results`` up to date. Return the occurrences that have a new result."""
         self.waits.follow(self._ledger)
         return self.session.runs.outcomes.follow(self._ledger, self.session.handover.results)
 

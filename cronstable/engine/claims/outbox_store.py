@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.rules.metadata import (
     DONE,
     METADATA_BYTES_PER_NOTE,
@@ -31,7 +31,7 @@ class OutboxStore:
     The daemon that inherits an entry is notified through ``RunObserver.on_inherited``.
     """
 
-    def __init__(self, claims: LocalClaims, lists: RunLists) -> None:
+    def __init__(self, claims: ClaimLogClient, lists: RunLists) -> None:
         self._claims = claims
         self._lists = lists
         self._own = claims.runs.outbox

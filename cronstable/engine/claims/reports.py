@@ -12,7 +12,7 @@ from attrs import define
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.rules.types import Skip
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -27,7 +27,7 @@ class ClaimReports:
     """Implements the log writer's ``LogListener``."""
 
     _gate: Gate
-    _journal: Journal
+    _recorder: RunRecorder
     _abandoned: AbandonedClaims
     record_append: Callable[[Seconds, str], None]
     _clock: Clock
@@ -38,7 +38,7 @@ class ClaimReports:
 
     def record(self, name: str, at: EpochSeconds, decision: Decision) -> None:
         # A claim is retried while the log is full. Record the deferral only once.
-        before = self._journal.decisions.get(name, at) if decision.verdict is Verdict.DEFER else None
+        before = self._recorder.decisions.get(name, at) if decision.verdict is Verdict.DEFER else None
         if before is None or before.decision.reason is not decision.reason:
             self._record(name, at, decision, provisional=False)
 
@@ -54,7 +54,7 @@ class ClaimReports:
         if skip.reason == Reason.DISABLED and skip.job not in self._gate.jobs:
             # A removed job has no decisions, but its history is kept.
             key, now = RunKey("", skip.job, skip.at, skip.attempt), self._clock.now().wall
-            self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
+            self._recorder.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
 
     def warn(self, kind: str, text: str) -> None:
         boot = self._clock.now().boot
@@ -66,4 +66,4 @@ class ClaimReports:
     def _record(self, name: str, at: EpochSeconds, decision: Decision, *, provisional: bool, rerun: int = 0) -> None:
         job = self._gate.jobs.get(name)
         if job is not None:
-            self._journal.record(job, at, decision, provisional=provisional, rerun=rerun)
+            self._recorder.record(job, at, decision, provisional=provisional, rerun=rerun)

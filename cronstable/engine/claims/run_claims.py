@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.rules.handover_notes import RunResult
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.model.clock import Clock
@@ -15,7 +15,7 @@ from cronstable.model.runs import LiveRun, RunKey, RunRecord
 class RunClaims(RunObserver):
     """The claims of the runs that this daemon has started or adopted. It has their starts and ends logged."""
 
-    def __init__(self, claims: LocalClaims, clock: Clock) -> None:
+    def __init__(self, claims: ClaimLogClient, clock: Clock) -> None:
         self._claims = claims
         self._tracker = claims.runs
         self._clock = clock

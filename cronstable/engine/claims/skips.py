@@ -9,9 +9,9 @@ from typing import Final
 from anyio.abc import TaskGroup
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.claims.rules.types import Ledger, LoggedDecision, OccurrenceState
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -31,10 +31,10 @@ class LoggedSkips:
     """Compares the last skips of the log with the shared history at the start of each term."""
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _history: RunHistory
-    _journal: Journal
+    _recorder: RunRecorder
     _clock: Clock
     _log: logging.Logger
 
@@ -59,7 +59,7 @@ class LoggedSkips:
             await self._clock.sleep(DELAY)
             await self._state.wait_open()
             for job in tuple(self._unchecked):
-                if not self._state.shared or job not in self._current.jobs or await self._check_job(job):
+                if not self._state.shared or job not in self._loaded.jobs or await self._check_job(job):
                     del self._unchecked[job]
 
     async def _check_job(self, job: str) -> bool:
@@ -67,7 +67,7 @@ class LoggedSkips:
         stored = await self._history.read_since(OpenRun(RunKey("", job, min(skips)), None, None))
         if stored is None:
             return False
-        rows = (*stored, *self._journal.recent.get_history().get(job, ()))
+        rows = (*stored, *self._recorder.recent.get_history().get(job, ()))
         spans = {(row.key.scheduled_at, row.skipped_until) for row in rows}
         gaps = [(first, last) for first, last in spans if first is not None and last is not None]
         # A full stream may have been trimmed.
@@ -78,5 +78,5 @@ class LoggedSkips:
                 continue
             self._log.info("job %s: skipped (%s) by an earlier leader, which left no row", job, decision.reason)
             key, decided_at = RunKey("", job, at), float(decision.at)
-            self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, decided_at, None, None, decision.reason))
+            self._recorder.add_row(RunRecord(key, Outcome.SKIPPED, None, None, decided_at, None, None, decision.reason))
         return True

@@ -12,9 +12,9 @@ from typing import Final, Protocol, assert_never
 from attrs import define
 from msgspec.structs import replace
 
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.handover import HandoverNotes, LocalRuns, NoteStore
 from cronstable.engine.claims.launch import ClaimLauncher
-from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.rules import clocks
 from cronstable.engine.claims.rules.health import LOG_FULL, describe_full_log, describe_silence
 from cronstable.engine.claims.rules.pending import Admitter, LocalFacts
@@ -78,7 +78,7 @@ class ClaimWriter:
     log: Claims
     _entries: NoteStore
     session: Session
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _launch: ClaimLauncher
     _active: LocalRuns
     _admissions: Admitter

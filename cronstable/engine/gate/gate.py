@@ -12,11 +12,11 @@ import anyio
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.election.rules.gate import NO_ELECTION, decide, has_job_moved
-from cronstable.engine.advisers import Advisers
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.attempt import Attempt, Cause
@@ -58,18 +58,18 @@ _MANUAL: Final = Decision(Verdict.RUN, Reason.MANUAL)
 class Gate:
     """Holds the jobs that may start, and checks each attempt."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
-    _pauses: Pauses
-    _advisers: Advisers
+    _pauses: PauseTracker
+    _advisers: AdviserRegistry
     _history: RunHistory
     _clock: Clock
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._loaded = anyio.Event()
+        self._jobs_loaded = anyio.Event()
         self.jobs: Mapping[str, Job] = MappingProxyType({})
-        """The jobs that may start. During a reload they lag behind ``Current.jobs`` until the election has changed."""
+        """The jobs that may start. In a reload they lag behind ``LoadedConfig.jobs`` until the election has changed."""
         self.elsewhere: Mapping[str, Job] = {}
         """The enabled jobs that ``onNodes`` keeps off this node. In ``jobs`` they are disabled."""
         self.configured: Mapping[str, Job] = self.jobs
@@ -77,26 +77,26 @@ class Gate:
 
     def load(self) -> None:
         """Let the jobs of the current configuration start. Active runs are not affected."""
-        jobs, node = self._current.jobs, self._current.node
+        jobs, node = self._loaded.jobs, self._loaded.node
         self.configured = jobs
         self.elsewhere = {
             name: job for name, job in jobs.items() if not job.options.runs_on(node) and job.options.enabled
         }
         off = {name: replace(job, options=replace(job.options, enabled=False)) for name, job in self.elsewhere.items()}
         self.jobs = MappingProxyType({**jobs, **off}) if off else jobs
-        loaded, self._loaded = self._loaded, anyio.Event()
+        loaded, self._jobs_loaded = self._jobs_loaded, anyio.Event()
         loaded.set()
 
     async def wait_for_load(self) -> None:
         """Wait until another job set is loaded."""
-        await self._loaded.wait()
+        await self._jobs_loaded.wait()
 
     # -- attempts -----------------------------------------------------------------------------------------------------
 
     def admit(self, attempt: Attempt, *, is_last_try: bool = False) -> Decision:
         """Decide whether the attempt belongs on this node. After a stale view, refresh the election and ask again."""
         if not CHECKS[attempt.cause].ownership:
-            return _STOPPING if self._current.stopping else _MANUAL
+            return _STOPPING if self._loaded.stopping else _MANUAL
         at = attempt.scheduled_at
         due_at = at if attempt.cause is Cause.DUE else None
         decision = self.check_ownership(attempt.job, due_at)
@@ -161,8 +161,8 @@ class Gate:
     # -- jobs ---------------------------------------------------------------------------------------------------------
 
     def find_job(self, name: str) -> Job | None:
-        """Act like ``Current.find_job``, for the jobs that may start."""
-        return self.jobs.get(self._current.names.get_present(name))
+        """Act like ``LoadedConfig.find_job``, for the jobs that may start."""
+        return self.jobs.get(self._loaded.names.get_present(name))
 
     def find_hold(self, job: Job) -> RunRecord | None:
         """Return the run because of which ``onlyIfLastSucceeded`` skips the job."""
@@ -187,7 +187,7 @@ class Gate:
 
     def check_leadership(self, job: Job, due_at: EpochSeconds | None = None) -> Decision:
         """Decide whether the election lets this node start ``job`` now. An error counts as no."""
-        if self._current.stopping:
+        if self._loaded.stopping:
             return _STOPPING
         try:
             if not self._cluster.elects:

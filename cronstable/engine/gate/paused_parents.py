@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from cronstable.config.current import Current
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.model.clock import EpochSeconds
 
 
-def explain_paused_ancestor(current: Current, pauses: Pauses, job: str, at: EpochSeconds) -> str | None:
+def explain_paused_ancestor(loaded: LoadedConfig, pauses: PauseTracker, job: str, at: EpochSeconds) -> str | None:
     """Return who had paused the nearest ancestor that the job's occurrence ``at`` needs, and why."""
     queue, times = [job], {job: at}
     for name in queue:
-        scopes = current.config.rules.scopes.get(name, ())
+        scopes = loaded.config.rules.scopes.get(name, ())
         for parent in (each for scope in scopes for each in scope.required):
-            if parent in times or parent not in current.jobs:
+            if parent in times or parent not in loaded.jobs:
                 continue
             # A child with a schedule of its own follows an earlier occurrence of its parent.
-            times[parent] = current.jobs[parent].schedule.prev_before(times[name] + 1) or times[name]
+            times[parent] = loaded.jobs[parent].schedule.prev_before(times[name] + 1) or times[name]
             if text := pauses.explain(parent, times[parent]):
                 return f"{parent} was {text}"
             queue.append(parent)

@@ -14,7 +14,7 @@ import anyio
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.gate.rules import pause_set as pause_rules
 from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.gate.rules.pauses import (
@@ -63,13 +63,13 @@ class _JobPauses(Struct, frozen=True):
     protected: PauseInterval | None
 
 
-class Pauses:
+class PauseTracker:
     """Holds the pauses of jobs, and keeps them in step with the state store."""
 
     def __init__(
         self,
         *,
-        current: Current,
+        loaded: LoadedConfig,
         state: StateClient,
         line_records: LineRecords,
         versions: JobVersions,
@@ -80,7 +80,7 @@ class Pauses:
         self._line_records = line_records
         self._log = log
         self._state = state
-        self._current = current
+        self._loaded = loaded
         self._clock = clock
         self._intervals: dict[str, tuple[PauseInterval, ...]] = {}
         self._protected: dict[str, PauseInterval] = {}
@@ -89,8 +89,8 @@ class Pauses:
         self._groups: dict[str, PauseChange] = {}  # the changes in GROUP_STREAM, by id
         self._shared: dict[str, PauseChange] = {}  # those and the changes in the pause set
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
-        self._matched_jobs = current.jobs
-        self._lines_version = current.names.lines.version
+        self._matched_jobs = loaded.jobs
+        self._lines_version = loaded.names.lines.version
         self._told: set[float] = set()  # the orders of the pauses whose command is gone
         self._highest = 0.0
         self._restored = anyio.Event()
@@ -144,7 +144,7 @@ class Pauses:
 
     def stamp(self, change: PauseChange, key: str) -> PauseChange:
         """Return ``change`` with the id ``key``, and an order above that of every change known here, and line keys."""
-        lines = tuple(self._current.names.lines.keys.get(name, "") for name in change.names)
+        lines = tuple(self._loaded.names.lines.keys.get(name, "") for name in change.names)
         lines = lines if any(lines) and len(lines) <= MAX_JOB_RECORDS else ()
         return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP), lines=lines)
 
@@ -168,7 +168,7 @@ class Pauses:
         self._highest = max(self._highest, change.order)
         written = jobs if len(jobs) <= MAX_JOB_RECORDS else [job for job in jobs if job in self._stored]
         for job in written:
-            own = replace(change, lines=(key,) if (key := self._current.names.lines.keys.get(job)) else ())
+            own = replace(change, lines=(key,) if (key := self._loaded.names.lines.keys.get(job)) else ())
             self._stored[job] = (*self._stored.get(job, ()), own)[-CHANGES_KEPT:]
             self._written[job] = record = {**encode_change(own), "job": job}
             stream = make_stream_name("paused", job)
@@ -196,9 +196,9 @@ class Pauses:
 
     def match(self, pattern: str) -> list[str]:
         """Return the loaded jobs whose names match a shell pattern."""
-        if self._matched_jobs is self._current.jobs and pattern in self._matches:
+        if self._matched_jobs is self._loaded.jobs and pattern in self._matches:
             return self._matches[pattern]
-        return list(filter(re.compile(translate(pattern)).match, self._current.jobs))
+        return list(filter(re.compile(translate(pattern)).match, self._loaded.jobs))
 
     def _add_groups(self, changes: Iterable[PauseChange]) -> None:
         known = self._groups | {change.id: change for change in changes}
@@ -218,17 +218,17 @@ class Pauses:
                 by_name.setdefault(name, []).append(change)
             for pattern in change.patterns:
                 by_pattern.setdefault(pattern, []).append(change)
-        if self._matched_jobs is not self._current.jobs:
+        if self._matched_jobs is not self._loaded.jobs:
             # A pattern that has gone may have matched a job that has come back.
             patterns.update(by_pattern)
             jobs = [*jobs, *self._intervals]
         self._matches = {pattern: self.match(pattern) for pattern in by_pattern}
-        self._matched_jobs = self._current.jobs
+        self._matched_jobs = self._loaded.jobs
         outdated = {*jobs, *chain(*map(self._list_owners, changed)), *chain(*map(self.match, patterns))}
-        outdated.update(self.active.keys() - self._current.jobs.keys() if patterns else ())
+        outdated.update(self.active.keys() - self._loaded.jobs.keys() if patterns else ())
         stored, renamed = self._group_stored()
-        if self._lines_version != self._current.names.lines.version:
-            self._lines_version = self._current.names.lines.version
+        if self._lines_version != self._loaded.names.lines.version:
+            self._lines_version = self._loaded.names.lines.version
             outdated.update(self._intervals, self.active, by_name, stored)
         if outdated:
             self._replay(outdated | renamed, by_name, by_pattern, stored)
@@ -237,7 +237,7 @@ class Pauses:
 
     def _find_key(self, name: str, key: str, change: PauseChange) -> str | None:
         """Return ``key``, or else the line key that the name had at the time. Older versions send none."""
-        return key or self._current.names.lines.find_key(name, change.at)
+        return key or self._loaded.names.lines.find_key(name, change.at)
 
     def _list_keys(self, change: PauseChange) -> list[tuple[str, str | None]]:
         pairs = zip_longest(change.names, change.lines[: len(change.names)], fillvalue="")
@@ -245,7 +245,7 @@ class Pauses:
 
     def _list_owners(self, change: PauseChange) -> Sequence[str]:
         """Return today's names of the jobs that ``change`` names."""
-        lines = self._current.names.lines
+        lines = self._loaded.names.lines
         if not lines.keys:
             return change.names
         return [owner for name, key in self._list_keys(change) if (owner := lines.find_job(name, key)) is not None]
@@ -256,26 +256,26 @@ class Pauses:
 
     def _group_stored(self) -> tuple[Mapping[str, Sequence[PauseChange]], set[str]]:
         """Return the stored changes by the job that owns them, and the jobs that own some under another name."""
-        if not self._current.names.lines.keys:
+        if not self._loaded.names.lines.keys:
             return self._stored, set()
         groups: dict[str, list[PauseChange]] = {}
         renamed = set()
         for name, key, change in self._list_stored():
-            if (owner := self._current.names.lines.find_job(name, key)) is not None:
+            if (owner := self._loaded.names.lines.find_job(name, key)) is not None:
                 groups.setdefault(owner, []).append(change)
                 renamed.update({owner} - {name})
         return groups, renamed
 
     def _tell_of_lost_pauses(self) -> None:
         """Warn once of each pause whose command has been edited or removed."""
-        lines, now = self._current.names.lines, self._clock.now().wall
+        lines, now = self._loaded.names.lines, self._clock.now().wall
         if not lines.keys:
             return
         shared = ((name, key, change) for change in self._shared.values() for name, key in self._list_keys(change))
         changes = sorted(chain(shared, self._list_stored()), key=lambda each: each[2].order)
         latest = {get_command_hash(key): (name, key, change) for name, key, change in changes if key}
         for name, key, change in latest.values():
-            is_lost = lines.find_job(name, key) not in self._current.jobs
+            is_lost = lines.find_job(name, key) not in self._loaded.jobs
             if is_lost and change.is_in_force(now) and change.order not in self._told:
                 self._told.add(change.order)
                 text = "job %s: the paused command has been edited or removed, and no other command gets its pause"
@@ -295,7 +295,7 @@ class Pauses:
             for job in jobs.intersection(matches):
                 patterns[job] = (*patterns.get(job, ()), pattern)
         # A pattern may have ended the pause of a job that is no longer loaded.
-        for job in (each for each in jobs if each not in self._current.jobs and (each in by_name or each in stored)):
+        for job in (each for each in jobs if each not in self._loaded.jobs and (each in by_name or each in stored)):
             patterns[job] = tuple(pattern for pattern in by_pattern if fnmatchcase(job, pattern))
         # The jobs that only patterns apply to share their result.
         results: dict[tuple[str | None, tuple[str, ...]], _JobPauses] = {}
@@ -378,8 +378,8 @@ class Pauses:
             unread += 1
         await self._versions.wait_current()
         # A catch-up leaves out the times that were paused under a former name.
-        jobs = (name for job in self._current.jobs for name in self._current.names.list_all(job))
-        names = {make_stream_name("paused", name): name for name in (*jobs, *self._current.names.lines.history)}
+        jobs = (name for job in self._loaded.jobs for name in self._loaded.names.list_all(job))
+        names = {make_stream_name("paused", name): name for name in (*jobs, *self._loaded.names.lines.history)}
         for name in known:
             if name != GROUP_STREAM and name not in names:
                 continue
@@ -393,7 +393,7 @@ class Pauses:
                 self._update(())
             else:
                 self._apply_stored(names[name], records)
-        if self._lines_version != self._current.names.lines.version:
+        if self._lines_version != self._loaded.names.lines.version:
             self._update(())
         self._tell_of_lost_pauses()
         return unread

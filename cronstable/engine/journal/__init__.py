@@ -1,1 +1,1 @@
-"""What this node knows of its runs in memory: active runs, decisions, rows and output. Start at ``journal.py``."""
+"""What this node knows of its runs in memory: active runs, decisions, rows and output. Start at ``recorder.py``."""

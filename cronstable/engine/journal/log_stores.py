@@ -14,7 +14,7 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec import Struct, field
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.config.log_stores import list_log_stores
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.capture import LineBatch
@@ -83,7 +83,7 @@ class LogStores(RunObserver):
 
     _tasks: TaskGroup
     _plugins: Plugins
-    _current: Current
+    _loaded: LoadedConfig
     _active: ActiveRuns
     _output: RecentOutput
     _host: Host
@@ -121,7 +121,7 @@ class LogStores(RunObserver):
 
     async def reconcile(self) -> None:
         """Open the store of the current configuration, unless it is open. Active runs keep the store that they have."""
-        settings, old = self._current.config.settings, self._latest
+        settings, old = self._loaded.config.settings, self._latest
         wanted = [(each, settings[each.descriptor.section]) for each in list_log_stores(self._plugins, settings)]
         if old is not None and wanted == [(old.provided, old.settings)] and not old.ended.is_set():
             return
@@ -273,9 +273,9 @@ class LogStores(RunObserver):
         """Return a run's log, or None if there is no store or no such log."""
         if self._latest is None:
             return None
-        for name in self._current.names.list_stored(job):
+        for name in self._loaded.names.list_stored(job):
             log = await self._ask(partial(self._get_store(run_id).find, name, run_id))
-            if log is not None and self._current.names.owns(job, name, log.started_at):
+            if log is not None and self._loaded.names.owns(job, name, log.started_at):
                 return log
         return None
 
@@ -287,12 +287,12 @@ class LogStores(RunObserver):
         """See ``LogStore.list_logs``. The logs of the job's former names follow those of its own, on later pages."""
         if self._latest is None:
             return ()
-        names = self._current.names.list_stored(job)
+        names = self._loaded.names.list_stored(job)
         if before is not None and before.job in names:
             names = names[names.index(before.job) :]
         for name in names:
             while page := await self._ask(partial(self._get_store().list_logs, name, limit, before)):
-                if own := [log for log in page if self._current.names.owns(job, name, log.started_at)]:
+                if own := [log for log in page if self._loaded.names.owns(job, name, log.started_at)]:
                     return own
                 before = page[-1]
             before = None

@@ -7,7 +7,7 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.rules.row_order import is_fresh, order_stored, set_back
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock
@@ -30,9 +30,9 @@ class RecentRuns:
     The query methods return the same object until their content changes, so callers can cache by identity.
     """
 
-    def __init__(self, clock: Clock, current: Current) -> None:
+    def __init__(self, clock: Clock, loaded: LoadedConfig) -> None:
         self._clock = clock
-        self._current = current
+        self._loaded = loaded
         self._history: dict[str, tuple[RunRecord, ...]] = {}
         self._last: dict[str, LastRun] = {}
         self._older: dict[str, list[RunRecord]] = {}  # the rows of a job's state that have left its history
@@ -97,7 +97,7 @@ class RecentRuns:
         count = self.count_new(record)
         if record.outcome is Outcome.SKIPPED:
             self._latest_skip = (record, count)
-        for (owned,) in self._current.names.group(record.key.job, [record]).values():
+        for (owned,) in self._loaded.names.group(record.key.job, [record]).values():
             self._add(owned, count)
 
     def _add(self, record: RunRecord, count: int) -> None:
@@ -117,7 +117,7 @@ class RecentRuns:
 
     def merge(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
-        for owner, owned in self._current.names.group(job, rows).items():
+        for owner, owned in self._loaded.names.group(job, rows).items():
             self._merge(owner, owned)
 
     def _merge(self, job: str, rows: Sequence[RunRecord]) -> None:
@@ -152,7 +152,7 @@ class RecentRuns:
         self.forget(self._history.keys() - moves.keys())
         self._days |= {new: day for name, day in days.items() if (new := moves[name]) is not None}
         for name, found in rows.items():
-            for owner, owned in self._current.names.group(name, found).items():
+            for owner, owned in self._loaded.names.group(name, found).items():
                 self._insert(owner, owned)
                 self._limit_output(owner)
 
@@ -169,7 +169,7 @@ class RecentRuns:
         self._history_view = self._last_view = self._days_view = None
 
     def _is_own(self, record: RunRecord) -> bool:
-        return record.node is None or record.node == self._current.node
+        return record.node is None or record.node == self._loaded.node
 
     def _combine(
         self, job: str, known: Sequence[RunRecord], rows: Sequence[RunRecord], limit: int
@@ -180,9 +180,9 @@ class RecentRuns:
         return merge_rows(limit, (moved.get(id(row), row) for row in known), rows, own_node=self._get_own_node(job))
 
     def _get_own_node(self, job: str) -> str | None:
-        found = self._current.jobs.get(job)
+        found = self._loaded.jobs.get(job)
         is_per_node = found is not None and is_every_node(found)
-        return self._current.node if is_per_node else None
+        return self._loaded.node if is_per_node else None
 
     def _set_last_run(self, job: str, last: LastRun | None) -> None:
         before = self._last.get(job)

@@ -13,19 +13,19 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.admission.controller import AdmissionController
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import is_exclusive
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable.engine.occurrences.due import DueQueue
@@ -57,16 +57,16 @@ class CatchUp(RunObserver):
     """
 
     _gate: Gate
-    _pauses: Pauses
-    _claims: LocalClaims
+    _pauses: PauseTracker
+    _claims: ClaimLogClient
     _open_gaps: OpenGaps
     _due: DueQueue
     _snapshots: JobSetSnapshots
-    _checkpoints: Checkpoints
-    _admissions: Admissions
+    _checkpoints: CheckpointStore
+    _admissions: AdmissionController
     _dispatcher: Dispatcher
     _active: ActiveRuns
-    _journal: Journal
+    _recorder: RunRecorder
     _woken: Wakeup
     _clock: Clock
     _log: logging.Logger
@@ -109,7 +109,7 @@ class CatchUp(RunObserver):
             self._checkpoints.set_backlog(job, set(self.list_backlog(job)).difference(times))
             for at in times:
                 evidence = MappingProxyType({"late_by": self._clock.now().wall - at})
-                self._journal.record(job, at, Decision(Verdict.SKIP, reason, evidence))
+                self._recorder.record(job, at, Decision(Verdict.SKIP, reason, evidence))
 
     def list_pauses(self, job: Job) -> list[TimeRange]:
         """Return the times that the job's pauses cover. The pause of a former name ends with the rename."""
@@ -140,7 +140,7 @@ class CatchUp(RunObserver):
         has_older = bool(backlog) and backlog[0] <= at
         if not (has_older or name in self._taken or any(run.key.trigger is Trigger.CATCHUP for run in runs)):
             return False
-        rows = self._journal.recent.combine(name, (), HISTORY_LENGTH)
+        rows = self._recorder.recent.combine(name, (), HISTORY_LENGTH)
         durations = [row.duration for row in rows if row.duration is not None][-RUNS_AVERAGED:]
         period = at - (job.schedule.prev_before(at) or 0)
         if len(backlog) >= MAX_BEHIND or sum(durations) >= period * max(1, len(durations)):
@@ -328,7 +328,7 @@ class CatchUp(RunObserver):
 
         That happens when a clock that was ahead has put it into the backlog, and was then corrected.
         """
-        record = self._journal.decisions.get(name, at)
+        record = self._recorder.decisions.get(name, at)
         if record is None or record.provisional or record.decision.reason in ELECTION_SKIPS:
             return False
         return "count" not in record.decision.evidence

@@ -9,11 +9,11 @@ from typing import Final
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.cron.expression import Schedule
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable.engine.scope import JobScopes, StreamChoice
@@ -36,18 +36,18 @@ def has_checkpoint(job: Job) -> bool:
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Checkpoints(RunObserver):
+class CheckpointStore(RunObserver):
     """The checkpoints that this node holds. Each advances to its job's last decided occurrence.
 
     A node *holds* a checkpoint from ``adopt`` until ``release``, and advances it only then. At other times, the
     checkpoint is unread or may belong to another node. Without a state store, checkpoints stay in memory.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _scopes: JobScopes
     _gate: Gate
-    _journal: Journal
+    _recorder: RunRecorder
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -173,7 +173,7 @@ class Checkpoints(RunObserver):
         """
         if (streams := await self._state.streams(PREFIX)) is None:
             return False
-        suffix = f"/{self._current.node}"
+        suffix = f"/{self._loaded.node}"
         own = {each.removesuffix(suffix): each for each in streams if each.endswith(suffix)}
         common = () if self._scopes.of_node.checkpoint is StreamChoice.OWN else streams
         for stream in dict.fromkeys([*own.values(), *(each for each in common if each not in own)]):
@@ -189,13 +189,13 @@ class Checkpoints(RunObserver):
                 self._state.write(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT)
                 for at in found.backlog:
                     row = RunRecord(RunKey("", name, at), Outcome.SKIPPED, None, None, now, None, skip_reason=reason)
-                    self._journal.add_row(row)
+                    self._recorder.add_row(row)
         return True
 
     def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
         """Record the skip of backlog times that the job has lost through a removal or an edit."""
         for at in times:
-            self._journal.record(job, at, Decision(Verdict.SKIP, Reason.DISABLED))
+            self._recorder.record(job, at, Decision(Verdict.SKIP, Reason.DISABLED))
 
     def on_decided(self, record: DecisionRecord) -> None:
         """Advance the job's checkpoint to the decided occurrence."""
@@ -282,7 +282,7 @@ class Checkpoints(RunObserver):
 
     def _list_streams(self, job: Job) -> tuple[str, ...]:
         """Return the streams of the job's checkpoint. All are written, and the first that has a record is read."""
-        own, common = make_stream_name("catchup", job.name, self._current.node), make_stream_name("catchup", job.name)
+        own, common = make_stream_name("catchup", job.name, self._loaded.node), make_stream_name("catchup", job.name)
         streams = {
             StreamChoice.COMMON: (common,),
             StreamChoice.OWN: (own,),

@@ -9,11 +9,11 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.missed.checkpoints import Checkpoints
+from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.missed.checkpoints import CheckpointStore
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, has_occurrence, read_past
@@ -44,14 +44,14 @@ class RunsSnapshot(Struct, frozen=True):
 class HistoryReader:
     """A reader that combines a job's rows, listed runs and handled times into ``KnownOccurrences``."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _scopes: JobScopes
     _snapshots: JobSetSnapshots
-    _checkpoints: Checkpoints
+    _checkpoints: CheckpointStore
     _lists: RunLists
     _active: ActiveRuns
-    _journal: Journal
+    _recorder: RunRecorder
     _due: DueQueue
     _clock: Clock
 
@@ -61,7 +61,7 @@ class HistoryReader:
         listed: dict[str, list[OpenRun]] = {}
         for run in (run for stored in lists or () for run in stored.runs):
             listed.setdefault(run.key.job, []).append(run)
-        return RunsSnapshot(listed, self._journal.recent.get_history(), has_lists=lists is not None)
+        return RunsSnapshot(listed, self._recorder.recent.get_history(), has_lists=lists is not None)
 
     def recall(self, job: Job, runs: RunsSnapshot) -> KnownOccurrences:
         """Return which of the job's occurrences have a run or a row, without reading the stored history."""
@@ -132,7 +132,7 @@ class HistoryReader:
 
     def is_own(self, job: Job, run: RunRecord | OpenRun) -> bool:
         """Return True if a row or a run counts for this node. Another node's does not, if each node runs the job."""
-        if self._scopes.get(job).all_runs or run.node in (None, self._current.node):
+        if self._scopes.get(job).all_runs or run.node in (None, self._loaded.node):
             return True
         return self._snapshots.may_be_renamed and (run.key.nominal_time or 0) <= self._due.since
 

@@ -9,7 +9,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.election.seen_writes import SeenWrites
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import CatchUpMode, Gap, GapKind, Leftover, is_exclusive
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
@@ -57,7 +57,7 @@ class JobGaps:
     """
 
     _state: StateClient
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _due: DueQueue
     _last_leader: LastLeader
     _seen_writes: SeenWrites

@@ -12,9 +12,9 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.config.zones import find_zone
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.missed.rules.job_snapshot import (
     ID_BYTES,
@@ -90,17 +90,17 @@ class JobSetSnapshots:
     write the common stream. In a shared store, each node also has its own, for the jobs that it runs alone.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _versions: JobVersions
     _scopes: JobScopes
     _gate: Gate
-    _admissions: Admissions
+    _admissions: AdmissionController
     _due: DueQueue
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._had_store = self._current.config.state is not None
+        self._had_store = self._loaded.config.state is not None
         self._common: JobSetSnapshot | None = None
         self._own: JobSetSnapshot | None = None
         self._written: object = None  # the content of the last queued snapshot
@@ -189,14 +189,14 @@ class JobSetSnapshots:
 
     def list_former_names(self, job: Job) -> Sequence[str]:
         """Return the names whose undecided times pass to the job. A crontab's line that has moved counts as new."""
-        return () if job.options.from_crontab else self._current.names.list_former(job.name)
+        return () if job.options.from_crontab else self._loaded.names.list_former(job.name)
 
     def select_before_rename(self, job: Job, times: Sequence[TimeRange]) -> Sequence[TimeRange]:
         """Return those of the times at which the job still had a former name."""
         if not (times and self.list_former_names(job)):
             return ()
         # This node may have loaded the new name before the rename was stored.
-        renamed_at = min(self.find_start(job), self._current.names.find_rename_time(job.name))
+        renamed_at = min(self.find_start(job), self._loaded.names.find_rename_time(job.name))
         return subtract(times, clip(times, renamed_at))
 
     def _find_former(self, job: Job) -> FormerSchedule | None:
@@ -314,7 +314,7 @@ class JobSetSnapshots:
             await self._changed.wait()
             await self._state.wait_open()
             self._changed.clear()
-            if not self._current.stopping and not await self.write(None):
+            if not self._loaded.stopping and not await self.write(None):
                 await self._clock.sleep(RETRY_DELAY)
                 self.wake()
 
@@ -331,7 +331,7 @@ class JobSetSnapshots:
         return True
 
     def _list_streams(self) -> list[str]:
-        own = [make_stream_name("roster/node", self._current.node)] if self._state.shared else []
+        own = [make_stream_name("roster/node", self._loaded.node)] if self._state.shared else []
         return [COMMON_STREAM, *own]
 
     async def write(self, through: EpochSeconds | None) -> bool:
@@ -343,7 +343,7 @@ class JobSetSnapshots:
             return True
         snapshot = await self._build(through)
         # Another node may have replaced the common snapshot, so a stopping daemon always writes.
-        content = (self._state.policy, self._current.stopping, replace(snapshot, at=0.0))
+        content = (self._state.policy, self._loaded.stopping, replace(snapshot, at=0.0))
         if content == self._written:
             return True
         record = snapshot.encode()

@@ -11,12 +11,12 @@ from attrs import define
 from msgspec import Struct, field, to_builtins
 
 from cronstable.config.zones import find_zone
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import Gap, GapKind
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.checkpoints import has_checkpoint
@@ -80,10 +80,10 @@ class LogGaps(RunObserver):
     """
 
     _state: StateClient
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _open_gaps: OpenGaps
     _gate: Gate
-    _pauses: Pauses
+    _pauses: PauseTracker
     _history: RunHistory
     _due: DueQueue
     _snapshots: JobSetSnapshots

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from attrs import define
 
-from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.catch_up import CatchUp
-from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.downtime_detector import DowntimeDetector
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
@@ -33,14 +33,14 @@ class OccurrenceLookup:
     """
 
     _state: StateClient
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _due: DueQueue
     _snapshots: JobSetSnapshots
-    _downtime: Downtime
+    _downtime: DowntimeDetector
     _catch_up: CatchUp
     _history: RunHistory
     _history_reader: HistoryReader
-    _journal: Journal
+    _recorder: RunRecorder
 
     @property
     def is_store_unreachable(self) -> bool:
@@ -71,7 +71,7 @@ class OccurrenceLookup:
                 break
         if stored is None:
             return None
-        rows = (*stored, *self._journal.recent.combine(job.name, (), HISTORY_LENGTH))
+        rows = (*stored, *self._recorder.recent.combine(job.name, (), HISTORY_LENGTH))
         return [row for row in select_period(rows, at, until) if self._history_reader.is_own(job, row)]
 
     async def is_listed(self, job: Job, at: EpochSeconds) -> bool:

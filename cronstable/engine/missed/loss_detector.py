@@ -14,7 +14,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.election.seen_writes import SeenWrites
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import Loss
 from cronstable.engine.missed.beginning import HistoryBeginning
@@ -46,7 +46,7 @@ class LossDetector:
     """Compares the claim log, the state store and this node's memory, and keeps the stamp up to date."""
 
     _state: StateClient
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _seen_writes: SeenWrites
     _forgotten: ForgottenPeriod
     _last_leader: LastLeader

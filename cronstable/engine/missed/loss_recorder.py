@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from attrs import define
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
@@ -20,7 +20,7 @@ from cronstable.model.job import Job
 class LossRecorder:
     """The leader's work on the loss that ``LossDetector`` has logged. A successor continues it."""
 
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _history: RunHistory
     _snapshots: JobSetSnapshots
     _history_reader: HistoryReader

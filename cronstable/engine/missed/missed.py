@@ -1,6 +1,6 @@
 """Gives each occurrence of a gap a late run or a history row. One rule applies, whatever caused the gap.
 
-``downtime.py`` and ``log_gaps.py`` find the gaps. ``catch_up.py`` starts the late runs that are picked here.
+``downtime_detector.py`` and ``log_gaps.py`` find the gaps. ``catch_up.py`` starts the late runs that are picked here.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from typing import Final
 from attrs import define
 
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import (
@@ -53,7 +53,7 @@ class MissedRuns(RunObserver):
     _gate: Gate
     _catch_up: CatchUp
     _snapshots: JobSetSnapshots
-    _journal: Journal
+    _recorder: RunRecorder
     _observers: Observers
     _background: BackgroundTasks
     _clock: Clock
@@ -119,7 +119,7 @@ class MissedRuns(RunObserver):
         rows += [(each, Reason.COALESCED) for each in plan.coalesced]
         for stretch, why in sorted(rows, key=lambda row: row[0].first):
             text = detail if why is reason else None
-            row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why, text)
+            row = self._recorder.record_gap(job, stretch.first, stretch.last, stretch.count, why, text)
             if row.missed:
                 self._report(job, row)
             else:

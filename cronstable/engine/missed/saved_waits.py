@@ -9,14 +9,14 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.stored import RETRY_DELAY, StoredWait, StoredWaits, WaitDocument
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
@@ -40,18 +40,18 @@ class SavedWaits:
     They go back into the admission queue at the start. At a stop, those that cannot be stored are recorded as missed.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
     _scopes: JobScopes
-    _claims: LocalClaims
-    _admissions: Admissions
+    _claims: ClaimLogClient
+    _admissions: AdmissionController
     _stored: StoredWaits
     _forgotten: ForgottenPeriod
     _dispatcher: Dispatcher
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _history_reader: HistoryReader
-    _journal: Journal
+    _recorder: RunRecorder
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -68,7 +68,7 @@ class SavedWaits:
             if (job := self._gate.jobs.get(wait.job)) is not None:
                 evidence = MappingProxyType({"detail": self._admissions.left_waiting.get(wait.key, "")})
                 skip = Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, evidence)
-                self._journal.record(job, wait.at, skip, rerun=wait.attempt)
+                self._recorder.record(job, wait.at, skip, rerun=wait.attempt)
 
     async def run(self) -> None:
         """Resume the stored attempts once."""
@@ -77,7 +77,7 @@ class SavedWaits:
         while self._snapshots.is_first_store and (documents := await self._stored.read_all()) is None:
             await self._clock.sleep(RETRY_DELAY)
         # Release 2.2 left its waits in the snapshot.
-        node = self._current.node
+        node = self._loaded.node
         older = [StoredWait(node, w.job, w.at, w.attempt, w.is_late, w.deadline) for w in self._snapshots.waits]
         own = [each for each in documents or () if self._is_own(each)]
         rows: dict[str, Sequence[RunRecord]] = {}
@@ -101,7 +101,7 @@ class SavedWaits:
         wait, job = document.wait, self._gate.jobs.get(document.wait.job)
         # Other daemons may share the store, and have other jobs.
         scope = self._scopes.of_node if job is None else self._scopes.get(job)
-        is_own = wait.node == self._current.node or scope.all_runs or (bool(job) and self._snapshots.may_be_renamed)
+        is_own = wait.node == self._loaded.node or scope.all_runs or (bool(job) and self._snapshots.may_be_renamed)
         if not is_own and wait.at < self._clock.now().wall - FOREIGN_WAIT_AGE:
             self._stored.discard(document)
         return is_own
@@ -132,13 +132,13 @@ class SavedWaits:
             return
         if job is None or self._claims.needs_claim(job):
             key = RunKey("", wait.job, wait.at, wait.attempt)
-            self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
+            self._recorder.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
             self._stored.take(wait.key, partial(self._note_dropped, wait, forgot_until))
             return
         self._due.mark(job.name, TimeRange.of(wait.at))
         if wait.at <= forgot_until:
             skip = Decision(Verdict.SKIP, Reason.FATE_UNKNOWN, MappingProxyType({"detail": ROLLED_BACK}))
-            self._journal.record(job, wait.at, skip, rerun=wait.attempt)
+            self._recorder.record(job, wait.at, skip, rerun=wait.attempt)
             drop()
             return
         self._stored.keep(self._stored.get(wait.key) or wait)

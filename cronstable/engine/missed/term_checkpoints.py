@@ -8,11 +8,11 @@ from functools import partial
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
-from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.gate.pauses import PauseTracker
+from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.missed import MissedRuns
@@ -33,12 +33,12 @@ class TermCheckpoints:
     """
 
     _state: StateClient
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _open_gaps: OpenGaps
     _gate: Gate
-    _pauses: Pauses
+    _pauses: PauseTracker
     _snapshots: JobSetSnapshots
-    _checkpoints: Checkpoints
+    _checkpoints: CheckpointStore
     _history_reader: HistoryReader
     _missed: MissedRuns
 

@@ -9,12 +9,12 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.occurrences.ids import format_scheduled_at
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.retry.record_log import get_retry_stream
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import make_stream_name
@@ -38,11 +38,11 @@ class UnstoredRuns(RunObserver):
     the claim log prevents a second start.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
-    _claims: LocalClaims
-    _checkpoints: Checkpoints
-    _reports: Reports
+    _claims: ClaimLogClient
+    _checkpoints: CheckpointStore
+    _reports: ReportSender
     _clock: Clock
     _log: logging.Logger
 
@@ -50,7 +50,7 @@ class UnstoredRuns(RunObserver):
         self._last: dict[tuple[str, Trigger], RunRecord] = {}
 
     def on_recorded(self, record: RunRecord) -> None:
-        job, trigger = self._current.jobs.get(record.key.job), record.key.trigger
+        job, trigger = self._loaded.jobs.get(record.key.job), record.key.trigger
         if job is None or not (trigger is Trigger.RETRY or (trigger is Trigger.SCHEDULE and has_checkpoint(job))):
             return
         if not (record.outcome is Outcome.SKIPPED or record.interrupted or self._claims.uses_log_for(job)):
@@ -58,7 +58,7 @@ class UnstoredRuns(RunObserver):
 
     def load(self) -> None:
         """Forget the jobs that a reload has removed."""
-        self._last = {key: record for key, record in self._last.items() if key[0] in self._current.jobs}
+        self._last = {key: record for key, record in self._last.items() if key[0] in self._loaded.jobs}
 
     async def finish(self) -> None:
         """At the stop, queue a report for each run whose start the store still lacks.
@@ -69,14 +69,14 @@ class UnstoredRuns(RunObserver):
             return
         names = []
         for record in self._last.values():
-            if (job := self._current.jobs.get(record.key.job)) is not None and self._may_repeat(job, record, lost):
+            if (job := self._loaded.jobs.get(record.key.job)) is not None and self._may_repeat(job, record, lost):
                 names.append(f"{job.name} ({_describe_run(record)})")
                 self._report(job, record)
         if names:
             detail = f"it stops now, and these jobs may run again: {format_names(names, NAMED_RUNS)}"
             self._log.warning("state: the store lacks starts of this daemon; %s", detail)
-            now, current = self._clock.now().wall, self._current
-            self._reports.announce(HealthChange("state_store_failure", current.node, now, detail, current.hostname))
+            now, loaded = self._clock.now().wall, self._loaded
+            self._reports.announce(HealthChange("state_store_failure", loaded.node, now, detail, loaded.hostname))
 
     def _may_repeat(self, job: Job, record: RunRecord, lost: Collection[str]) -> bool:
         """Return True if the ``lost`` streams include all that would show the next daemon that the run started."""
@@ -97,7 +97,7 @@ class UnstoredRuns(RunObserver):
             report = Report("onFailure", job, row, alert=Alert("failing", 0, record.finished_at))
             self._reports.send_alert(report, dict(policy.reporters), lambda reporter: None)
             return
-        for report in (Report(event, job, row, self._current.hostname) for event in FAILURE_EVENTS):
+        for report in (Report(event, job, row, self._loaded.hostname) for event in FAILURE_EVENTS):
             if reporters := self._reports.list_reporters(report):
                 self._reports.send_to(report, reporters)
                 return

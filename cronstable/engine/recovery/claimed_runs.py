@@ -6,9 +6,9 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.claims.values import should_start_unclaimed
@@ -42,10 +42,10 @@ class ClaimedRuns(RunObserver):
     This is a ``Registry``. That protocol documents the methods which have no docstring here.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _durable_runs: DurableRuns
     _launcher: Launcher
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _run_claims: RunClaims
     _cluster: ClusterManager
     _state: StateClient
@@ -98,13 +98,13 @@ class ClaimedRuns(RunObserver):
         boot, active = self._clock.now().boot, self._durable_runs.active
         held = []
         for found, is_kept in log.list_adoptable():
-            if (job := self._current.find_job(found.key.job)) is None:
+            if (job := self._loaded.find_job(found.key.job)) is None:
                 continue
             is_local = self._runners.is_node_local(job)
             if is_local and log.is_in_live_note(found.key.run_id, boot):
                 continue  # Its node finishes it. The note applies `concurrencyPolicy`, as it does for a command.
             # A node that has lost the lease gets one ttl to write its note.
-            may_return = is_local and found.node != self._current.node and not log.is_abandoned(found.key.run_id)
+            may_return = is_local and found.node != self._loaded.node and not log.is_abandoned(found.key.run_id)
             if is_kept or may_return:
                 held.append(job)
             else:
@@ -114,7 +114,7 @@ class ClaimedRuns(RunObserver):
         recent = self._adopted_at.items()
         self._adopted_at = {run_id: at for run_id, at in recent if run_id in active and boot < at + HOLD_SECONDS}
         held += [active[run_id].request.job for run_id in self._adopted_at]
-        return frozenset(self._current.names.get_present(job.name) for job in held if _depends_on_last_run(job))
+        return frozenset(self._loaded.names.get_present(job.name) for job in held if _depends_on_last_run(job))
 
     def is_findable(self, run: DurableRun) -> bool:
         is_restarting = self._cluster.elects and self._cluster.view() is None

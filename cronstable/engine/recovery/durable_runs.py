@@ -14,10 +14,10 @@ from attrs import define
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.journal.request import RunRequest, build_variables
 from cronstable.engine.runs.launcher import Adoption, RunLeft
 from cronstable.engine.runs.lease_guard import LeaseGuard
@@ -88,14 +88,14 @@ class DurableRuns(RunObserver):
     Each run has a ``Registry``, which says when the run can be left and when its end may be recorded.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _runners: RunnerFactories
     _remote: RemoteRuns
     _lists: RunLists
     _history: RunHistory
     _guard: LeaseGuard
-    _journal: Journal
+    _recorder: RunRecorder
     _clock: Clock
     _log: logging.Logger
 
@@ -131,10 +131,10 @@ class DurableRuns(RunObserver):
             found.node,
             extra=about_run(found.key),
         )
-        variables = build_variables(job, found.key, self._current.node, found.first_run_id, None)
+        variables = build_variables(job, found.key, self._loaded.node, found.first_run_id, None)
         request = RunRequest(found.key, job, variables=variables, first_run_id=found.first_run_id)
         run = DurableRun(request, registry, found.node)
-        run.must_leave = self._current.stopping
+        run.must_leave = self._loaded.stopping
         self.active[run.id] = run
         live = LiveRun(found.key, 0, found.started_at or self._clock.now().wall)
         follow = partial(self._follow, run, found, live.started_at)
@@ -147,7 +147,7 @@ class DurableRuns(RunObserver):
             has_row = self._history.find_row(found, await self._history.read_since(found)) is not None
             listed = self._lists.get_own(run.id) or await self._lists.find(run.id) or found
         if not has_row:
-            self._lists.add(replace(listed, node=self._current.node, left=False))
+            self._lists.add(replace(listed, node=self._loaded.node, left=False))
             if listed.cancelled_by is not None:
                 run.request.cancellation.request("cancelled", by=listed.cancelled_by)
             handle = listed.handle[1] if listed.handle and listed.handle[0] == job.runner else None
@@ -194,7 +194,7 @@ class DurableRuns(RunObserver):
         self._log.info(
             "job %s: run %s is left to the next daemon", run.request.job.name, run.id, extra=about_run(run.request.key)
         )
-        if self._current.stopping and (listed := self._lists.get_own(run.id)) is not None:
+        if self._loaded.stopping and (listed := self._lists.get_own(run.id)) is not None:
             self._lists.add(replace(listed, left=True))
         else:
             self._lists.remove(run.id)
@@ -229,8 +229,8 @@ class DurableRuns(RunObserver):
         """Show a takeover in ``cronstable why``. It does not count as a start, so events and metrics leave it out."""
         key, now = run.request.key, self._clock.now().wall
         decision = Decision(Verdict.RUN, Reason.TAKEN_OVER, MappingProxyType({"from": run.origin}))
-        self._journal.decisions.add(
-            DecisionRecord(self._current.node, key.job, key.scheduled_at, now, decision, run.id)
+        self._recorder.decisions.add(
+            DecisionRecord(self._loaded.node, key.job, key.scheduled_at, now, decision, run.id)
         )
 
     def leave(self, run: DurableRun) -> None:
@@ -276,9 +276,9 @@ class DurableRuns(RunObserver):
         It could not if it has another engine, or after a reload has removed the job or changed its runner. At a stop,
         this daemon also keeps a run that succeeded at once, because its engine may have no record of it.
         """
-        if self._stays_with_node(run.request.job) or (run.is_instant and self._current.stopping):
+        if self._stays_with_node(run.request.job) or (run.is_instant and self._loaded.stopping):
             return False
-        job = self._current.find_job(run.request.job.name)
+        job = self._loaded.find_job(run.request.job.name)
         return job is not None and job.runner == run.request.job.runner
 
     def _stays_with_node(self, job: Job) -> bool:

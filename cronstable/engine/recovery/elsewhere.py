@@ -11,10 +11,10 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.rules.elsewhere import RunsElsewhere, Sighting
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.recovery.claimed_runs import HOLD_SECONDS
 from cronstable.engine.recovery.listed_runs import ListedRuns
@@ -57,14 +57,14 @@ class UnclaimedRuns(RunsElsewhere):
     """
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _scopes: JobScopes
     _lists: RunLists
     _listed: ListedRuns
-    _advisers: Advisers
+    _advisers: AdviserRegistry
     _runners: RunnerFactories
-    _admissions: Admissions
+    _admissions: AdmissionController
     _active: ActiveRuns
     _clock: Clock
 
@@ -124,7 +124,7 @@ class UnclaimedRuns(RunsElsewhere):
         boot = self._clock.now().boot
         found = (_Listing(run, stored.version, boot) for stored in lists for run in stored.runs)
         scheduled = (each for each in found if each.run.key.scheduled_at is not None and not each.run.claimed)
-        get_present = self._current.names.get_present
+        get_present = self._loaded.names.get_present
         return {get_present(each.run.key.job): each for each in scheduled if not self._listed.has_moved(each.run)}
 
     async def _search_lists(self, job: Job, first: _Listing | None) -> Sighting | None:

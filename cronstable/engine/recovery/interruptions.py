@@ -10,20 +10,20 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.ending import RunEnding
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.recovery.survivors import Survivors
+from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recovery.survivors import ProcessAdopter
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.deduplicator import ActionDeduplicator, make_repeat_key, make_reported_key
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.rules.result_entries import list_row_keys
 from cronstable.engine.state.run_lists import RunLists, StoredList
-from cronstable.engine.state.winners import Winners, make_repeat_key, make_reported_key
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
 from cronstable.model.job_names import restore_name
@@ -63,22 +63,22 @@ def _has_failed(row: RunRecord) -> bool:
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Interruptions:
+class InterruptionResolver:
     """The resolver of open runs. It finds out whether a run has ended, is still going or was interrupted.
 
     It adopts a run that is still going. It records an interruption, and has one daemon of the cluster report it.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _lists: RunLists
     _history: RunHistory
-    _survivors: Survivors
-    _winners: Winners
-    _claims: LocalClaims
+    _survivors: ProcessAdopter
+    _deduplicator: ActionDeduplicator
+    _claims: ClaimLogClient
     _run_claims: RunClaims
     _outbox_store: OutboxStore
-    _journal: Journal
+    _recorder: RunRecorder
     _ending: RunEnding
     _observers: Observers
     _clock: Clock
@@ -88,7 +88,7 @@ class Interruptions:
         self._resolving = anyio.Lock()
         self._inherited: set[str] = set()  # the names of the run lists whose outbox entries were taken over
         self._presumed: set[str] = set()  # the runs whose interrupted row is only in memory
-        self._reported: Collection[str] = ()  # the keys of `Winners` at the last read
+        self._reported: Collection[str] = ()  # the keys of `ActionDeduplicator` at the last read
 
     async def find_orphans(self) -> frozenset[str]:
         """Return the ids of this node's runs whose process has outlived its daemon.
@@ -106,12 +106,12 @@ class Interruptions:
         orphans = await self._survivors.search() if self._state.shared else {}
         for run_id, orphan in orphans.items():
             if self._lists.get_own(run_id) is None:
-                unknown = OpenRun(RunKey(run_id, orphan.job, None), self._current.node, None)
+                unknown = OpenRun(RunKey(run_id, orphan.job, None), self._loaded.node, None)
                 if (stored := await self._history.read_since(unknown)) is None:
                     return False
                 if (row := self._history.find_row(unknown, stored)) is not None and row.interrupted:
                     # The node that recorded the interruption has settled the repeat, perhaps in the claim log.
-                    if await self._winners.win(make_repeat_key(run_id)) is None:
+                    if await self._deduplicator.win(make_repeat_key(run_id)) is None:
                         return False
                     await self.resolve(OpenRun(row.key, unknown.node, row.started_at))
         return True
@@ -162,13 +162,13 @@ class Interruptions:
     async def accept(self, rows: Sequence[RunRecord]) -> None:
         """Take a peer's interrupted rows of this node's runs, so that those runs are not reported or repeated again."""
         for row in rows:
-            self._journal.recent.merge(row.key.job, [row])
+            self._recorder.recent.merge(row.key.job, [row])
         if rows:
-            await self._winners.win_all([make_repeat_key(row.key.run_id) for row in rows])
+            await self._deduplicator.win_all([make_repeat_key(row.key.run_id) for row in rows])
 
     async def prepare_reviews(self) -> None:
         """Read which runs are marked as reported, because the store may be away when ``review`` needs to know."""
-        if self._state.shared and (keys := await self._winners.read_keys()) is not None:
+        if self._state.shared and (keys := await self._deduplicator.read_keys()) is not None:
             self._reported = keys
 
     async def review(self, run: OpenRun) -> Fate | None:
@@ -180,7 +180,7 @@ class Interruptions:
         if (row := self._history.find_row(run, stored)) is None:
             return None if stored is None else Fate.FINISHED
         # Only a shared store shows whether that daemon has delivered its report.
-        job = self._current.jobs.get(run.key.job) if self._state.shared else None
+        job = self._loaded.jobs.get(run.key.job) if self._state.shared else None
         if job is not None and await self._is_failure_unreported(run, row):
             if row.interrupted:
                 self._report(job, run, row)
@@ -202,7 +202,7 @@ class Interruptions:
         if (listed := await self._lists.find(run.key.run_id)) is not None:
             # The list may belong to a daemon that has adopted the run, and not to the one that is gone.
             run = replace(listed, daemon=run.daemon or listed.daemon)
-        present = self._current.find_job(run.key.job)
+        present = self._loaded.find_job(run.key.job)
         job = present and restore_name(present, run.key.job)
         # The outbox is checked before the history. A row that leaves the outbox during the read has been stored.
         is_in_outbox = any(map(self._outbox_store.is_offered, list_row_keys(run.key.run_id)))
@@ -236,7 +236,7 @@ class Interruptions:
         is_own_command = run.daemon is not None and run.process is not None and row.node == run.node
         if run.claimed or not (is_own_command and _has_failed(row)):
             return False
-        return bool(await self._winners.win(make_reported_key(run.key.run_id)))
+        return bool(await self._deduplicator.win(make_reported_key(run.key.run_id)))
 
     async def _is_reported(self, run_id: str) -> bool:
         """Return True if a daemon has marked the run as reported. While the store is away, its last answer counts."""
@@ -301,7 +301,7 @@ class Interruptions:
         The run gets an interrupted row in memory, which its real result replaces.
         """
         if found.job is not None and found.job.options.only_if_last_succeeded:
-            self._journal.recent.merge(found.run.key.job, [self._describe_interruption(found)])
+            self._recorder.recent.merge(found.run.key.job, [self._describe_interruption(found)])
             if not self._is_recorded(found):
                 self._presumed.add(found.id)
 
@@ -315,7 +315,7 @@ class Interruptions:
 
     async def _win(self, found: _FoundRun) -> bool | None:
         """Return True if this daemon is the first to resolve the run, or None if the store did not answer."""
-        return None if found.stored is None else await self._winners.win(found.id)
+        return None if found.stored is None else await self._deduplicator.win(found.id)
 
     def _report(self, job: Job, run: OpenRun, record: RunRecord) -> None:
         log = self._claims.open_log
@@ -330,9 +330,9 @@ class Interruptions:
         )
         if key.run_id in self._presumed:
             self._presumed.remove(key.run_id)
-            self._journal.publish_row(record)
+            self._recorder.publish_row(record)
         else:
-            self._journal.add_row(record)
+            self._recorder.add_row(record)
         output = {name: text for name, text in (("stdout", record.stdout), ("stderr", record.stderr)) if text}
         if output and policy is not None:
             data: dict[str, Json] = {

@@ -9,7 +9,7 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
@@ -18,8 +18,8 @@ from cronstable.engine.recovery.manual_runs import ManualRuns
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.deduplicator import ActionDeduplicator
 from cronstable.engine.state.run_lists import RunLists
-from cronstable.engine.state.winners import Winners
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import Job
@@ -32,7 +32,7 @@ OUTAGE_WAIT: Final[Seconds] = 30.0
 
 
 def _make_key(run: OpenRun) -> str:
-    """Return the ``Winners`` key that a daemon must win to take the run over. Each takeover has its own."""
+    """Return the ``ActionDeduplicator`` key that a daemon must win to take the run over. Each takeover has its own."""
     return f"{run.key.run_id}/{run.takeovers}"
 
 
@@ -48,8 +48,8 @@ class ListedRuns(RunObserver):
     _launcher: Launcher
     _state: StateClient
     _lists: RunLists
-    _winners: Winners
-    _claims: LocalClaims
+    _deduplicator: ActionDeduplicator
+    _claims: ClaimLogClient
     _run_claims: RunClaims
     _cluster: ClusterManager
     _gate: Gate
@@ -57,7 +57,7 @@ class ListedRuns(RunObserver):
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._won_keys = SharedRead(self._winners.read_keys)
+        self._won_keys = SharedRead(self._deduplicator.read_keys)
         self._wanted: dict[str, tuple[Job, OpenRun]] = {}  # by key: the takeovers that are still to be won
         self._decided: set[str] = set()  # the keys of the takeovers that this or another daemon has won
         self.gone: dict[str, OpenRun] = {}
@@ -120,7 +120,7 @@ class ListedRuns(RunObserver):
         """
         # The runs are listed before they are won, so that they are found again if this daemon dies in between.
         wanted = self._wanted
-        won = await self._winners.win_all(wanted) if wanted and await self._lists.write() else None
+        won = await self._deduplicator.win_all(wanted) if wanted and await self._lists.write() else None
         if won is not None:
             self._wanted = {}
             self._decided.update(wanted)

@@ -10,12 +10,12 @@ from attrs import define
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
-from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.interruptions import InterruptionResolver
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.state.client import StateClient
@@ -39,11 +39,11 @@ class ManualRuns(RunObserver):
     This is a ``Registry``. That protocol documents the methods which have no docstring here.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _durable_runs: DurableRuns
     _launcher: Launcher
-    _interruptions: Interruptions
-    _claims: LocalClaims
+    _interruptions: InterruptionResolver
+    _claims: ClaimLogClient
     _outbox_store: OutboxStore
     _state: StateClient
     _lists: RunLists
@@ -67,7 +67,7 @@ class ManualRuns(RunObserver):
             return
         handle = (job.runner or "", live.handle or "")
         # `claimed` keeps the node's next daemon from taking the run out of a local run list too.
-        run = OpenRun(live.key, self._current.node, live.started_at, claimed=True, handle=handle)
+        run = OpenRun(live.key, self._loaded.node, live.started_at, claimed=True, handle=handle)
         run = replace(run, first_run_id=durable.request.first_run_id)
         entry = to_builtins(run)
         if not self._outbox_store.fits_beside_reports(self._entries | {key: entry}):
@@ -94,7 +94,7 @@ class ManualRuns(RunObserver):
         if not key.startswith(PREFIX) or key in self._entries or (run := decode_as(OpenRun, entry)) is None:
             return
         self._entries[key] = entry
-        if (job := self._current.find_job(run.key.job)) is None:
+        if (job := self._loaded.find_job(run.key.job)) is None:
             self._log.warning(
                 "job %s: run %s cannot be followed: no such job", run.key.job, run.key.run_id, extra=about_run(run.key)
             )
@@ -110,7 +110,7 @@ class ManualRuns(RunObserver):
             return frozenset()
         boot, held = self._clock.now().boot, set[str]()
         for run in filter(None, (decode_as(OpenRun, entry) for entry in self._outbox_store.list_open(PREFIX))):
-            job = self._current.find_job(run.key.job)
+            job = self._loaded.find_job(run.key.job)
             if job is None or job.options.concurrency_policy not in EXCLUSIVE:
                 continue
             if PREFIX + run.key.run_id not in self._entries and not log.runs_elsewhere(job.name, boot):

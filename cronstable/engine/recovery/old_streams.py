@@ -9,12 +9,12 @@ import anyio
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.deduplicator import ActionDeduplicator, make_repeat_key
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.engine.state.run_lists import RunLists
-from cronstable.engine.state.winners import Winners, make_repeat_key
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
@@ -74,11 +74,11 @@ class OldStreams:
     After a crash between these two writes, the next daemon only closes the record.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _lists: RunLists
     _watch: RunListWatch
-    _winners: Winners
+    _deduplicator: ActionDeduplicator
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -105,7 +105,7 @@ class OldStreams:
         if (streams := await self._state.streams("inflight/")) is None:
             return False
         unread = set(streams) - done
-        jobs = [job for job in self._current.jobs.values() if _name_stream(job.name) in unread]
+        jobs = [job for job in self._loaded.jobs.values() if _name_stream(job.name) in unread]
         # Jobs that must not overlap come first, because the daemon waits only a limited time for its state.
         jobs.sort(key=lambda job: job.options.concurrency_policy is ConcurrencyPolicy.ALLOW and not job.schedule.reboot)
 
@@ -123,7 +123,7 @@ class OldStreams:
         assert daemon is not None
         if await self._lists.find(run_id) is None:
             # The record may be months old. Winning the key here keeps every daemon from starting a repeat.
-            if await self._winners.win(make_repeat_key(run_id)) is None:
+            if await self._deduplicator.win(make_repeat_key(run_id)) is None:
                 return False
             if not await self._lists.abandon(daemon, (run,)):
                 return False

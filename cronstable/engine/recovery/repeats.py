@@ -9,7 +9,7 @@ from typing import Final
 from anyio.abc import TaskGroup
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
@@ -17,8 +17,8 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.deduplicator import ActionDeduplicator, make_repeat_key
 from cronstable.engine.state.forgotten import ForgottenPeriod
-from cronstable.engine.state.winners import Winners, make_repeat_key
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, Reason, Verdict
@@ -42,18 +42,18 @@ class RepeatState(Enum):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Repeats(RunObserver):
+class RepeatStarter(RunObserver):
     """The repeats that ``onUnfinishedClaim: rerun`` asks for, of runs without a claim.
 
     A repeat waits in the admission queue while its job runs or is paused.
     """
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _run_claims: RunClaims
     _scopes: JobScopes
-    _winners: Winners
+    _deduplicator: ActionDeduplicator
     _forgotten: ForgottenPeriod
     _gate: Gate
     _dispatcher: Dispatcher
@@ -64,20 +64,20 @@ class Repeats(RunObserver):
         key = record.key
         if not (record.interrupted and needs_repeat(job, key)) or self._run_claims.owns_claim(key.run_id):
             return
-        if is_repeated_from_memory(job, has_state=self._state.configured, stopping=self._current.stopping):
-            self._tasks.start_soon(self._start_later, OpenRun(key, self._current.node, record.started_at))
+        if is_repeated_from_memory(job, has_state=self._state.configured, stopping=self._loaded.stopping):
+            self._tasks.start_soon(self._start_later, OpenRun(key, self._loaded.node, record.started_at))
 
     async def _start_later(self, run: OpenRun) -> None:
         await self._clock.sleep(DELAY)
-        if (job := self._current.jobs.get(run.key.job)) is not None:
+        if (job := self._loaded.jobs.get(run.key.job)) is not None:
             self.start(job, run)
 
     async def settle(self, run: OpenRun) -> RepeatState:
-        """Start the repeat of a listed run, if ``Winners`` picks this daemon. Calls may be repeated."""
-        job = self._current.jobs.get(run.key.job)
+        """Start the repeat of a listed run, if ``ActionDeduplicator`` picks this daemon. Calls may be repeated."""
+        job = self._loaded.jobs.get(run.key.job)
         if job is None or run.claimed or not needs_repeat(job, run.key):
             return RepeatState.SETTLED
-        is_foreign = not self._scopes.get(job).all_runs and run.node != self._current.node
+        is_foreign = not self._scopes.get(job).all_runs and run.node != self._loaded.node
         if (decision := self._gate.check_ownership(job)).reason is Reason.PAUSED:
             decision = self._gate.check_leadership(job)
         if is_foreign or decision.reason in SILENT_SKIPS:
@@ -86,7 +86,7 @@ class Repeats(RunObserver):
             return RepeatState.WAITING
         # The store may have lost the end of the run, or its repeat.
         is_doubtful = run.started_at is not None and int(run.started_at) <= await self._forgotten.read_end()
-        if (is_first := await self._winners.win(make_repeat_key(run.key.run_id))) is None:
+        if (is_first := await self._deduplicator.win(make_repeat_key(run.key.run_id))) is None:
             return RepeatState.WAITING
         if is_first and is_doubtful:
             self._give_up(job, run, Decision(Verdict.SKIP, Reason.FATE_UNKNOWN))

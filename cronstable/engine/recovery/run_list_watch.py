@@ -13,9 +13,9 @@ from msgspec import Struct
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.interruptions import InterruptionResolver
 from cronstable.engine.recovery.listed_runs import ListedRuns
-from cronstable.engine.recovery.repeats import Repeats, RepeatState
+from cronstable.engine.recovery.repeats import RepeatStarter, RepeatState
 from cronstable.engine.recovery.rules.heartbeats import Heartbeats
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
@@ -56,7 +56,7 @@ class RunListWatch(RunObserver):
 
     It reads them at startup, when the cluster changes or a node falls silent, and when runs start. The leader then
     polls until the runs that it found have ended. A dead daemon's durable runs go to ``ListedRuns``. Its other runs go
-    to ``Interruptions``, and from there to ``Repeats``.
+    to ``InterruptionResolver``, and from there to ``RepeatStarter``.
     """
 
     _tasks: TaskGroup
@@ -64,8 +64,8 @@ class RunListWatch(RunObserver):
     _cluster: ClusterManager
     _lists: RunLists
     _listed: ListedRuns
-    _interruptions: Interruptions
-    _repeats: Repeats
+    _interruptions: InterruptionResolver
+    _repeats: RepeatStarter
     _clock: Clock
     _log: logging.Logger
 

@@ -12,12 +12,12 @@ import anyio
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.capture import LineSink
 from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.launcher import Adoption, Launcher, RunLeft
 from cronstable.engine.runs.lease_guard import LeaseGuard
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.engine.runs.process_group import GroupRunner, OnStuck
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor
@@ -77,20 +77,20 @@ class _SurvivorRunner(GroupRunner):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Survivors:
+class ProcessAdopter:
     """The processes of this node's runs that are still going although their daemon is gone.
 
     Only a parent process learns an exit code, so an adopted run ends with an unknown outcome.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _launcher: Launcher
     _on_stuck: OnStuck
     _guard: LeaseGuard
     _lists: RunLists
     _table: ProcessTable
     _sink: LineSink
-    _secrets: Secrets
+    _secrets: SecretReader
     _threads: Threads
     _clock: Clock
     _log: logging.Logger
@@ -102,7 +102,7 @@ class Survivors:
     async def search(self) -> Mapping[str, Orphan]:
         """Search the process table for this node's runs that have lost their daemon, and return them by run id."""
         with suppress(TimeoutError):
-            search = partial(self._table.find_orphans, self._current.node)
+            search = partial(self._table.find_orphans, self._loaded.node)
             self._orphans = await self._threads.run(search, timeout=SEARCH_TIMEOUT, lane="spawn")
         return self._orphans
 
@@ -114,7 +114,7 @@ class Survivors:
         if process is None or not is_alive(self._table, process):
             return None
         live = LiveRun(run.key, process[0], self._clock.now().wall if run.started_at is None else run.started_at)
-        if not self._current.stopping:
+        if not self._loaded.stopping:
             self._log.warning(
                 "job %s: run %s outlived its daemon and is still running (pid %d)",
                 job.name,

@@ -17,17 +17,17 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
-from cronstable.engine.advisers import Advisers
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.alert_output import READ_TIMEOUT, add_output
 from cronstable.engine.reporting.groups import AlertGrouper
-from cronstable.engine.reporting.incidents import PREFIX, Change, Incidents
+from cronstable.engine.reporting.incidents import PREFIX, Change, IncidentStore
 from cronstable.engine.reporting.inherited_pages import InheritedPages
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.alerts import (
     Incident,
     MissedRow,
@@ -82,21 +82,21 @@ class _Place(NamedTuple):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Alerts(RunObserver):
+class AlertSender(RunObserver):
     """Turns the results of runs into alerts. The updates of one job are applied in order, in the background."""
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _active: ActiveRuns
     _recent: RecentRuns
     _host: Host
     _state: StateClient
     _gate: Gate
     _scopes: JobScopes
-    _incidents: Incidents
-    _reports: Reports
+    _incidents: IncidentStore
+    _reports: ReportSender
     _grouper: AlertGrouper
-    _advisers: Advisers
+    _advisers: AdviserRegistry
 
     def __attrs_post_init__(self) -> None:
         self._queue = DeliveryQueue(
@@ -108,7 +108,7 @@ class Alerts(RunObserver):
             limit=QUEUE_LIMIT,
         )
         self._pages = InheritedPages(
-            current=self._current, state=self._state, reports=self._reports, queue=self._queue, host=self._host
+            loaded=self._loaded, state=self._state, reports=self._reports, queue=self._queue, host=self._host
         )
         self._missed: dict[str, list[MissedRow]] = {}  # by incident: the rows of a queued update that has not begun
         self._dismissals: dict[str, Sequence[RunRecord]] = {}  # by job: those that were read, and still count
@@ -116,7 +116,7 @@ class Alerts(RunObserver):
         """This node's part of ``HostSnapshot.alerts``."""
         self._listed: dict[str, _Place] = {}  # by incident: its keys in ``open``
         self._grouped: dict[str, tuple[float, int, int]] = {}  # by incident: the transmission that has waited here
-        self._current.names.watch(self._review_names)
+        self._loaded.names.watch(self._review_names)
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
@@ -155,7 +155,7 @@ class Alerts(RunObserver):
         if event == "onSuccess" and self._has_hanging_run(job):
             return  # Later runs succeed during a stall, but the job has not recovered while earlier ones hang.
         record = shorten_output(report.record)
-        row = encode_run(record, self._current.node)
+        row = encode_run(record, self._loaded.node)
 
         async def change(incident: Incident | None) -> Incident | None:
             if event == "onSuccess":
@@ -189,7 +189,7 @@ class Alerts(RunObserver):
         async def change(incident: Incident | None) -> Incident | None:
             if self._find_hold(job) is None or (incident is not None and incident.is_failing):
                 return incident
-            row, opened = encode_run(held, self._current.node), await self._open(job, incident, held.finished_at)
+            row, opened = encode_run(held, self._loaded.node), await self._open(job, incident, held.finished_at)
             return add_failure(opened, row, job.options, policy, self._now(), final=True)
 
         self._submit(name, change)
@@ -204,12 +204,12 @@ class Alerts(RunObserver):
 
     def end_incident(self, job: Job, success: RunRecord) -> None:
         """End a job's alert and its pages with a success that is not sent to ``onSuccess``."""
-        report = Report("onSuccess", job, success, self._current.hostname)
+        report = Report("onSuccess", job, success, self._loaded.hostname)
         self.on_report(report)
         self._reports.close_incidents(report, self._reports.pages.close(success))
 
     def _is_own(self, job: Job, row: RunRecord) -> bool:
-        return not is_every_node(job) or row.node in (None, self._current.node)
+        return not is_every_node(job) or row.node in (None, self._loaded.node)
 
     def _find_hold(self, job: Job) -> RunRecord | None:
         """Return the run that holds the job, unless it belongs to the incident of another node."""
@@ -217,7 +217,7 @@ class Alerts(RunObserver):
         return held if held is not None and self._is_own(job, held) else None
 
     def _needs_time(self, job: Job) -> bool:
-        return self._advisers.undone.is_counted(job.name) or bool(self._current.config.rules.list_blocked(job.name))
+        return self._advisers.undone.is_counted(job.name) or bool(self._loaded.config.rules.list_blocked(job.name))
 
     def _is_overtaken(self, job: Job, failure: RunRecord) -> bool:
         """Return True if a later row has closed a failure. The end of its retries can become known after that."""
@@ -234,7 +234,7 @@ class Alerts(RunObserver):
             return incident
         is_tracked = self._advisers.undone.is_tracked(job.name)
         undone = await self._advisers.undone.read_for_alert(job.name, int(incident.since)) if is_tracked else ()
-        row = encode_run(success, self._current.node)
+        row = encode_run(success, self._loaded.node)
         return add_recovery(incident, row, policy, self._now(), has_undone=bool(undone))
 
     def review_undone(self, job: Job, rows: Sequence[RunRecord], *, has_changed: bool) -> None:
@@ -248,11 +248,11 @@ class Alerts(RunObserver):
             return
         if is_dismissed and not has_changed and self._find_hold(job) is None:
             self._pages.note_dismissal(job, dismissals[-1])
-        names = (job.name, *self._current.config.rules.list_required([job.name]))
+        names = (job.name, *self._loaded.config.rules.list_required([job.name]))
         for each in filter(None, map(self._gate.jobs.get, names)):
             self._close_if_settled(each)
             if has_changed and (is_dismissed or self._gate.may_start(each)) and self._find_hold(each) is None:
-                success = Report("onSuccess", each, rows[-1], self._current.hostname)
+                success = Report("onSuccess", each, rows[-1], self._loaded.hostname)
                 self._reports.close_incidents(success, FAILURE_EVENTS)
 
     def _close_if_settled(self, job: Job) -> None:
@@ -274,7 +274,7 @@ class Alerts(RunObserver):
             # This node may not have the latest rows yet.
             if is_left or await undone.read_for_alert(job.name, int(incident.since)):
                 return incident
-            row = incident.run if dismissal is None else encode_run(dismissal, self._current.node)
+            row = incident.run if dismissal is None else encode_run(dismissal, self._loaded.node)
             return add_recovery(incident, row, policy, self._now(), has_undone=False)
 
         self._submit(self._name_incident(job), change)
@@ -297,7 +297,7 @@ class Alerts(RunObserver):
         policy = self._find_policy(job)
         if policy is None or not policy.on_missed or not new:
             return
-        name, row = self._name_incident(job), MissedRow(record, encode_run(record, self._current.node), new)
+        name, row = self._name_incident(job), MissedRow(record, encode_run(record, self._loaded.node), new)
         if (waiting := self._missed.get(name)) is not None:
             # One outage often has several rows, with different reasons.
             waiting.append(row)
@@ -328,7 +328,7 @@ class Alerts(RunObserver):
         if incident is None or last is None or not incident.is_failing:
             return
         if last.run.outcome is Outcome.SUCCESS and last.run.finished_at > incident.since:
-            self.on_report(Report("onSuccess", job, last.run, self._current.hostname))
+            self.on_report(Report("onSuccess", job, last.run, self._loaded.hostname))
 
     async def _open(self, job: Job, incident: Incident | None, since: float) -> Incident:
         """Return the incident of the job's present streak, or a new one."""
@@ -338,7 +338,7 @@ class Alerts(RunObserver):
         opened = Incident(job.name, {}, since, self._now(), _find_last_success(rows, since))
         if failed := self._list_renamed_failures(job, rows):
             opened = replace(opened, since=min(since, failed[0].finished_at))
-            return recount(opened, failed, encode_run(failed[-1], self._current.node))
+            return recount(opened, failed, encode_run(failed[-1], self._loaded.node))
         return opened
 
     def _list_renamed_failures(self, job: Job, rows: Sequence[RunRecord]) -> list[RunRecord]:
@@ -353,7 +353,7 @@ class Alerts(RunObserver):
         """Drop an incident whose name has passed to another job. If a rename was undone, add the results since."""
         if (last := decode_run(incident.job, incident.run)) is None:
             return incident
-        if not self._current.names.select(incident.job, incident.job, [last]):
+        if not self._loaded.names.select(incident.job, incident.job, [last]):
             return None
         job = self._gate.jobs.get(incident.job)
         if job is None or not incident.is_failing or not self._is_own(job, last):
@@ -364,7 +364,7 @@ class Alerts(RunObserver):
             return incident
         failed = self._list_renamed_failures(job, rows)
         if failed and failed[-1] in later:
-            return recount(incident, failed, encode_run(failed[-1], self._current.node))
+            return recount(incident, failed, encode_run(failed[-1], self._loaded.node))
         successes = [row for row in later if row.outcome is Outcome.SUCCESS]
         return await self._add_success(job, incident, successes[-1], policy) if successes else incident
 
@@ -514,7 +514,7 @@ class Alerts(RunObserver):
             return ()
         judge, jobs = make_judge(self._host.snapshot()), self._gate.configured
         known = ((jobs[each.job], each) for each in listed if each.job in jobs)
-        return tuple(judge.advise(job, self._current.node if is_every_node(job) else None, each) for job, each in known)
+        return tuple(judge.advise(job, self._loaded.node if is_every_node(job) else None, each) for job, each in known)
 
     async def _advise_row(self, job: Job, row: RunRecord) -> Repair | None:
         """Return the repair of a row, if the row alone does not show it."""
@@ -532,7 +532,7 @@ class Alerts(RunObserver):
         if row.outcome is not Outcome.SKIPPED or row.skip_reason == STUCK or (newest := judge_incident(row)) is None:
             return None
         series = judge_row(row) if undone.is_counted(job.name) else newest
-        if ancestors := self._current.config.rules.list_required([job.name]):
+        if ancestors := self._loaded.config.rules.list_required([job.name]):
             await self._wait_for_rows(ancestors, series.first, row.finished_at)
             await undone.read(ancestors, series.first)
         return next((each.repair for each in self._advise([series])), None)
@@ -542,7 +542,7 @@ class Alerts(RunObserver):
         with anyio.move_on_after(PARENT_TIMEOUT - abs(self._now() - since)):
             for job in filter(None, map(self._gate.jobs.get, names)):
                 due = job.schedule.prev_before(at + 1) or 0
-                while not self._current.stopping and self._find_newest_time(job) < due:
+                while not self._loaded.stopping and self._find_newest_time(job) < due:
                     await self._host.clock.sleep(PARENT_INTERVAL)
 
     def _find_newest_time(self, job: Job) -> int:
@@ -552,7 +552,7 @@ class Alerts(RunObserver):
         """Return the latest dismissal of work that an incident has waited for."""
         if not self._advisers.undone.is_tracked(job.name):
             return None
-        names = (job.name, *self._current.config.rules.list_blocked(job.name))
+        names = (job.name, *self._loaded.config.rules.list_blocked(job.name))
         rows = (row for name in names for row in self._dismissals.get(name, ()) if row.finished_at >= incident.since)
         return max(rows, key=lambda row: (row.key.job == job.name, row.finished_at), default=None)
 
@@ -562,7 +562,7 @@ class Alerts(RunObserver):
             found = await self._host.runs(job.name, limit)
             rows = [*reversed(found)]
             if not self._scopes.get(job).all_runs:
-                rows = [row for row in rows if row.node in (None, self._current.node)]
+                rows = [row for row in rows if row.node in (None, self._loaded.node)]
             if len(found) < limit or _find_last_success(rows, before) is not None:
                 break
         return rows
@@ -575,7 +575,7 @@ class Alerts(RunObserver):
 
     def _name_incident(self, job: Job) -> str:
         if is_every_node(job):
-            node = _find_only_node(job) if job.name in self._gate.elsewhere else self._current.node
+            node = _find_only_node(job) if job.name in self._gate.elsewhere else self._loaded.node
             if node is not None:
                 return make_stream_name(f"{PREFIX}/node", node, job.name)
         return make_stream_name(f"{PREFIX}/job", job.name)

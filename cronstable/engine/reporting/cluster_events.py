@@ -8,10 +8,10 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.election.quorum_loss import explain_quorum_loss
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Seconds, time_until_next_tick
@@ -30,10 +30,10 @@ WRITES_WAIT: Final = "writes to its state store wait in memory, and a restart ca
 class ClusterEvents:
     """Sends the messages of the ``notify`` section. One outage gets one ``QuorumLoss`` from each node."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _state: StateClient
-    _reports: Reports
+    _reports: ReportSender
     _host: Host
 
     def __attrs_post_init__(self) -> None:
@@ -48,14 +48,14 @@ class ClusterEvents:
 
     async def run(self) -> None:
         """Announce the election's events until cancelled."""
-        hostname = self._current.hostname
+        hostname = self._loaded.hostname
         async for event in self._host.events(LeaderChanged, QuorumChanged):
             self._checks = 0
             if isinstance(event, LeaderChanged):
                 self._reports.announce(
                     LeaderChange(event.node, event.is_leader, event.leader, event.at, event.reason, hostname)
                 )
-            elif isinstance(event, QuorumChanged) and not event.quorate and not self._current.stopping:
+            elif isinstance(event, QuorumChanged) and not event.quorate and not self._loaded.stopping:
                 # Leaving the cluster at shutdown is not reported as a loss of quorum.
                 self._note_loss(QuorumLoss(event.node, event.at, self._add_store_risk(event.reason), hostname))
             elif isinstance(event, QuorumChanged):
@@ -93,35 +93,35 @@ class ClusterEvents:
     def _note_loss(self, loss: QuorumLoss) -> None:
         """Announce a loss at once, or leave it to ``_check_outage`` if it must last first."""
         self._is_noted = True
-        self._is_held = self._current.config.min_problem_duration > 0
+        self._is_held = self._loaded.config.min_problem_duration > 0
         if not self._is_held:
             self._outage.begin(self._host.clock.now().boot)
             self._reports.announce(loss)
 
     def _check_outage(self, view: ClusterView | None, *, is_sound: bool) -> None:
         """Announce a held loss that has lasted, and the end of an announced one."""
-        current, now = self._current, self._host.clock.now()
+        loaded, now = self._loaded, self._host.clock.now()
         if is_sound:
             self._is_held = False
         if not (self._is_held or self._outage.is_open):
             return
-        if not self._outage.check(now.boot, is_failing=not is_sound, min_duration=current.config.min_problem_duration):
+        if not self._outage.check(now.boot, is_failing=not is_sound, min_duration=loaded.config.min_problem_duration):
             return
         if self._outage.is_open:
             # The cause may have changed during the wait, so the message has the present one.
             loss = self._describe_loss(view, "")
             self._reports.announce(replace(loss, detail=self._add_store_risk(loss.detail)))
         else:
-            self._reports.announce(HealthChange("quorum_recovery", current.node, now.wall, host=current.hostname))
+            self._reports.announce(HealthChange("quorum_recovery", loaded.node, now.wall, host=loaded.hostname))
 
     def _describe_loss(self, view: ClusterView | None, known_cause: str) -> QuorumLoss:
         """Say why nobody leads, or why this node has no quorum. ``known_cause`` applies only to the latter."""
-        current, wall = self._current, self._host.clock.now().wall
+        loaded, wall = self._loaded, self._host.clock.now().wall
         if view is not None and view.quorate:
             cause = "it is drained" if self._cluster.is_drained else ""
-            return QuorumLoss(current.node, wall, cause, current.hostname, quorate=True)
+            return QuorumLoss(loaded.node, wall, cause, loaded.hostname, quorate=True)
         detail = None if view is None else explain_quorum_loss(view)
-        return QuorumLoss(current.node, wall, _join(known_cause, detail), current.hostname)
+        return QuorumLoss(loaded.node, wall, _join(known_cause, detail), loaded.hostname)
 
     def _add_store_risk(self, detail: str) -> str:
         status = self._state.status()

@@ -15,12 +15,12 @@ from typing import Final
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.group_contents import make_group
 from cronstable.engine.reporting.group_window import WaitingAlert, Window, is_new_failure
-from cronstable.engine.reporting.incidents import Incidents
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.incidents import IncidentStore
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.rules.records import decode_run
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json, get_alert_policy
@@ -66,11 +66,11 @@ class _Destination(Struct, frozen=True):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class AlertGrouper:
-    """Passes alerts on to ``Reports``, at once or in groups."""
+    """Passes alerts on to ``ReportSender``, at once or in groups."""
 
-    _current: Current
-    _incidents: Incidents
-    _reports: Reports
+    _loaded: LoadedConfig
+    _incidents: IncidentStore
+    _reports: ReportSender
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -130,7 +130,7 @@ class AlertGrouper:
     def _end_settled_waits(self) -> None:
         """Recoveries wait only while another can follow, so that the end of a repair is told at once."""
         alerted = (each.job for each in self._incidents.known.values() if each.is_open and each.messages)
-        jobs = [self._current.jobs[name] for name in alerted if name in self._current.jobs]
+        jobs = [self._loaded.jobs[name] for name in alerted if name in self._loaded.jobs]
         for destination, window in self._windows.items():
             if window.has_only_good_news and not destination.select(jobs):
                 window.hurry(self._clock.now().boot)
@@ -173,7 +173,7 @@ class AlertGrouper:
     def _route(self, destination: _Destination, alert: WaitingAlert) -> list[_Destination]:
         """Return where the present configuration sends an alert that has waited for ``destination``."""
         former = alert.reports[-1].job
-        job = self._current.find_job(former.name) or former
+        job = self._loaded.find_job(former.name) or former
         before, policy = get_alert_policy(former.options), get_alert_policy(job.options)
         if before is None or policy is None:
             return []
@@ -185,7 +185,7 @@ class AlertGrouper:
         reports = [self._follow_rename(report) for alert in alerts for report in alert.reports]
         message = reports[0]
         if len(reports) > 1:
-            jobs = self._current.jobs
+            jobs = self._loaded.jobs
             own = destination.select(jobs.values())
             earlier = self._list_recent_failures(own, destination.interval)
             advised = [self._reports.add_advice(_drop_unmasked(report)) for report in reports]
@@ -216,7 +216,7 @@ class AlertGrouper:
 
     def _follow_rename(self, report: Report) -> Report:
         """Commands know only a job's present name. The repairs that were found for its former name are dropped."""
-        job = self._current.find_job(report.job.name)
+        job = self._loaded.find_job(report.job.name)
         if job is None or job.name == report.job.name or report.alert is None:
             return report
         return replace(report, job=job, alert=replace(report.alert, repair=None, to_repair=()))

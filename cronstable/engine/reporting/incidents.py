@@ -19,7 +19,7 @@ WRITE_TRIES: Final = 5
 Change: TypeAlias = Callable[[Incident | None], Awaitable[Incident | None]]
 
 
-class Incidents:
+class IncidentStore:
     """One document per incident. ``known`` has the latest copies, and ``unsaved`` names those that the store lacks."""
 
     def __init__(self, *, state: StateClient, clock: Clock) -> None:

@@ -8,8 +8,8 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.reporting.reports import Reports
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.pages import ends_failure
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
@@ -29,9 +29,9 @@ SEARCHED_ROWS: Final = (3, 20, 1000)
 class InheritedPages:
     """Learns of failures and successes from the history. It reads nothing for a job without a paging reporter."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
-    _reports: Reports
+    _reports: ReportSender
     _queue: DeliveryQueue
     _host: Host
 
@@ -40,14 +40,14 @@ class InheritedPages:
 
     def note_rows(self, name: str, rows: Sequence[RunRecord]) -> None:
         """Note a job's rows from the state store."""
-        if (job := self._current.jobs.get(name)) is not None and self._reports.has_pager(job):
+        if (job := self._loaded.jobs.get(name)) is not None and self._reports.has_pager(job):
             self.note_last_run(job, update_last_run(None, self._select(job, rows)))
 
     def note_last_run(self, job: Job, last: LastRun | None) -> None:
         """Note the last run of an earlier daemon or another node."""
         if last is not None and self._reports.has_pager(job):
-            events = self._reports.pages.learn(last, self._current.node)
-            self._reports.close_incidents(Report("onSuccess", job, last.run, self._current.hostname), events)
+            events = self._reports.pages.learn(last, self._loaded.node)
+            self._reports.close_incidents(Report("onSuccess", job, last.run, self._loaded.hostname), events)
 
     def note_success(self, report: Report) -> None:
         """Look for a stored failure before a success on this daemon. A local store is asked once per job."""
@@ -60,7 +60,7 @@ class InheritedPages:
     def note_dismissal(self, job: Job, dismissal: RunRecord) -> None:
         """Close the incident of a failure that an operator has dismissed."""
         if self._reports.has_pager(job, FAILURE_EVENTS):
-            report = Report("onSuccess", job, dismissal, self._current.hostname)
+            report = Report("onSuccess", job, dismissal, self._loaded.hostname)
             self._queue.submit(f"pages/{job.name}", partial(self._search, report))
 
     async def _search(self, report: Report) -> None:
@@ -75,4 +75,4 @@ class InheritedPages:
 
     def _select(self, job: Job, rows: Iterable[RunRecord]) -> list[RunRecord]:
         """Return the rows that concern this node's incident. An ``EveryNode`` job has one for each node."""
-        return [row for row in rows if not is_every_node(job) or row.node in (None, self._current.node)]
+        return [row for row in rows if not is_every_node(job) or row.node in (None, self._loaded.node)]

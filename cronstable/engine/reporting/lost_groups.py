@@ -8,7 +8,7 @@ from attrs import define
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.rules.alerts import LOST_AFTER
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Seconds, time_until_next_tick
@@ -27,7 +27,7 @@ CHECK_INTERVAL: Final[Seconds] = 5.0
 class LostGroupFinder:
     """Reads them from the stored incidents. Gossip without a shared store has only a silent peer's last rows."""
 
-    _alerts: Alerts
+    _alerts: AlertSender
     _gate: Gate
     _state: StateClient
     _cluster: ClusterManager

@@ -9,7 +9,7 @@ from types import MappingProxyType
 
 from msgspec import Struct, field
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.reports import NotifierCounts
@@ -88,9 +88,9 @@ class _JobCounters(Struct):
 class MetricsCollector(RunObserver):
     """Collects the daemon's metrics."""
 
-    def __init__(self, *, current: Current, recent: RecentRuns, clock: Clock) -> None:
+    def __init__(self, *, loaded: LoadedConfig, recent: RecentRuns, clock: Clock) -> None:
         self._recent = recent
-        self._current = current
+        self._loaded = loaded
         self._clock = clock
         self._bounds = DURATION_BOUNDS
         self._jobs: dict[str, _JobCounters] = {}
@@ -111,7 +111,7 @@ class MetricsCollector(RunObserver):
 
         Changing the buckets resets the duration histograms.
         """
-        jobs, bounds = self._current.jobs, parse_duration_bounds(self._current.config.sections.get("web"))
+        jobs, bounds = self._loaded.jobs, parse_duration_bounds(self._loaded.config.sections.get("web"))
         if bounds != self._bounds:
             self._bounds = bounds
             for job in self._jobs.values():
@@ -169,7 +169,7 @@ class MetricsCollector(RunObserver):
     def restore(self, jobs: Mapping[str, JobMetrics]) -> None:
         """Add the counts that an earlier daemon stored, for the jobs that still exist."""
         for name, counts in jobs.items():
-            if name in self._current.jobs:
+            if name in self._loaded.jobs:
                 self._touch_job(name).join(counts)
 
     async def run(self) -> None:

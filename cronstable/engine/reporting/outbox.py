@@ -15,8 +15,8 @@ from typing import Final
 from attrs import define
 from msgspec import Struct, field
 
-from cronstable.config.current import Current
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.journal.observer import RunObserver
@@ -61,8 +61,8 @@ class _PendingResult(Struct, eq=False):
 class Outbox(RunObserver):
     """Keeps the claim of an ended run open until its row and its reports are acknowledged or saved as entries."""
 
-    _current: Current
-    _claims: LocalClaims
+    _loaded: LoadedConfig
+    _claims: ClaimLogClient
     _run_claims: RunClaims
     _state: StateClient
     _history: RunHistory
@@ -161,7 +161,7 @@ class Outbox(RunObserver):
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         if key.startswith(ROW) and (found := self._take_over(key, entry)) is not None:
             result, _ = found
-            if self._current.find_job(result.record.key.job) is not None:
+            if self._loaded.find_job(result.record.key.job) is not None:
                 self._history.merge(result.record.key.job, [result.record])
             if not result.awaits_row:
                 self._write_row(result)
@@ -195,7 +195,7 @@ class Outbox(RunObserver):
             return result
         if record.stdout or record.stderr:
             record = replace(record, stdout=None, stderr=None, raw_output=())
-        is_due = self._current.stopping or (self._state.configured and not self._state.is_open)
+        is_due = self._loaded.stopping or (self._state.configured and not self._state.is_open)
         due_at = -math.inf if is_due else self._clock.now().boot + SAVE_DELAY
         result = self._pending[name] = _PendingResult(name, record, due_at, len(self._recent))
         return result
@@ -243,14 +243,14 @@ class Outbox(RunObserver):
             result.entries.remove(key)
             self._store.remove(key)
         for key in [key for key in wanted if key not in result.entries]:
-            value = entries.pack(result.record, self._current.node, wanted[key])
+            value = entries.pack(result.record, self._loaded.node, wanted[key])
             if (had_reports and wanted[key]) or self._store.can_take(key, value, is_failure=result.is_failure):
                 self._add_entry(result, key, value)
         return len(result.entries) == len(wanted)
 
     def _add_entry(self, result: _PendingResult, key: str, value: Mapping[str, Json]) -> None:
         result.entries.add(key)
-        run, job = result.record.key, self._current.jobs.get(result.record.key.job)
+        run, job = result.record.key, self._loaded.jobs.get(result.record.key.job)
         has_no_claim = job is not None and (run.trigger is Trigger.MANUAL or not self._claims.needs_claim(job))
         self._store.put(key, value, is_unclaimed=has_no_claim and result.is_failure)
 

@@ -4,7 +4,7 @@ Each distinct reporter section is a *target* with its own bounded queue and task
 A notifier with several receivers has one more target for each, and the section's own target only copies to them.
 Messages from one job to one kind of notifier are delivered in order, even across targets. A failure report that
 the receiver did not take moves to the target's backlog, where it delays no other message. So does any message that met
-a limit of this machine. ``rules/resending.py`` times its next try. ``outcomes.py`` resends the reports of a lost
+a limit of this machine. ``rules/resending.py`` times its next try. ``result_reporter.py`` resends the reports of a lost
 daemon, and ``alerts.py`` resends alerts.
 """
 
@@ -24,9 +24,9 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec import Struct, field, structs
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.config.report_sections import ADDRESS_KEYS, owns_mask_key, parse_notifier_settings
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event, name_page
@@ -120,7 +120,7 @@ class _QueuedMessage(Struct, eq=False):
         """Whether it moves to the backlog after a temporary error."""
         if self.audience is Audience.PAGERS:
             return True  # The delivery of its group would count for it too.
-        # ``Alerts`` resends an alert only until its first receiver has it.
+        # ``AlertSender`` resends an alert only until its first receiver has it.
         is_owed = self.is_closing or self.rest is not None or (self.chain[2] is not None and self.is_alert)
         return is_owed or self.met_local_fault or _as_failure_report(self.message) is not None
 
@@ -151,23 +151,23 @@ class _Target(Struct, eq=False):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Reports(RunObserver):
+class ReportSender(RunObserver):
     """Queues and delivers reports. Submitting a report neither blocks nor raises."""
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _notifiers: Mapping[str, Provided[NotifierBackend]]
     _make: MakeNotifier
     _mask: Callable[[Message, str], Awaitable[str]]  # for a notifier's error
     _host: Host
-    _advisers: Advisers
+    _advisers: AdviserRegistry
     _observers: Observers
 
     def __attrs_post_init__(self) -> None:
         self._clock = self._host.clock
         self._rng = self._host.rng
         self._log = self._host.log
-        self._hostname = self._current.hostname
+        self._hostname = self._loaded.hostname
         self._targets: dict[tuple[str, str], _Target] = {}
         self._chains: dict[Chain, deque[_QueuedMessage]] = {}
         self._settings: dict[tuple[str, str], object] = {}
@@ -182,7 +182,7 @@ class Reports(RunObserver):
         """Forget the parsed reporter sections, after a reload."""
         self._settings.clear()
         self._takes_groups.clear()
-        self.pages.forget(self._current.jobs)
+        self.pages.forget(self._loaded.jobs)
 
     @property
     def undelivered(self) -> tuple[UndeliveredReport, ...]:
@@ -243,11 +243,11 @@ class Reports(RunObserver):
     def announce(self, message: LeaderChange | QuorumLoss | HealthChange) -> None:
         """Queue a node's event for the reporters in the ``notify`` section, if it selects the event."""
         if self.is_selected(name_event(message)):
-            self._submit(message, self._current.config.sections.get("notify", {}).get("report"), "")
+            self._submit(message, self._loaded.config.sections.get("notify", {}).get("report"), "")
 
     def is_selected(self, event: str) -> bool:
         """Return True if ``notify.events`` has the event."""
-        events = self._current.config.sections.get("notify", {}).get("events")
+        events = self._loaded.config.sections.get("notify", {}).get("events")
         return event in (events if isinstance(events, list) else ("leader_change", "quorum_loss"))
 
     async def finish(self) -> None:
@@ -309,13 +309,13 @@ class Reports(RunObserver):
 
     def add_advice(self, report: Report) -> Report:
         """Return the report with its page, the jobs that it blocks, and this node."""
-        config, name = self._current.config, report.job.name
+        config, name = self._loaded.config, report.job.name
         base = config.sections.get("web", {}).get("publicUrl")
         url = f"{base.rstrip('/')}/#/{name_page(report)}" if isinstance(base, str) and base else None
         is_final = report.event == "onPermanentFailure" or (report.alert is not None and report.event == "onFailure")
         is_by_hand = report.record.key.nominal_time is None and report.record.key.started_by is not None
         blocked = config.rules.list_blocked(name) if is_final and not is_by_hand else ()
-        return replace(report, url=url, blocked=blocked, node=self._current.node)
+        return replace(report, url=url, blocked=blocked, node=self._loaded.node)
 
     def _choose_output(self, message: Message, name: str, section: Mapping[str, Json]) -> Message:
         is_masked = section.get(MASK_KEY) is not False or owns_mask_key(self._notifiers[name].descriptor)
@@ -459,7 +459,7 @@ class Reports(RunObserver):
     async def _reroute(self, target: _Target, entry: _QueuedMessage) -> bool:
         """Queue a message anew, if a reload has changed its section or its receiver is gone. Return True if so."""
         section, report = target.section, _as_failure_report(entry.message)
-        if report is not None and (job := self._current.jobs.get(report.job.name)) is not None:
+        if report is not None and (job := self._loaded.jobs.get(report.job.name)) is not None:
             section = self._select(_get_sections(job, report.event)).get(target.name, section)
             if target.section.get(MASK_KEY) is False and section.get(MASK_KEY) is not False:
                 entry.message = replace(report, record=discard_output(report.record))
@@ -609,7 +609,7 @@ def _identify_section(name: str, section: Mapping[str, Json]) -> tuple[str, str]
 
 
 def _as_failure_report(message: Message) -> Report | None:
-    """Return the message if it is for a failure hook. ``Alerts`` resends alerts itself."""
+    """Return the message if it is for a failure hook. ``AlertSender`` resends alerts itself."""
     if isinstance(message, Report) and message.alert is None and message.event in FAILURE_EVENTS:
         return message
     return None

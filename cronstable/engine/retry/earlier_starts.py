@@ -10,7 +10,7 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.rules.records import PlannedAttempt
@@ -43,7 +43,7 @@ class Trace(Enum):
 class EarlierStarts:
     """The search for an attempt's run: among the open claims, then in the outbox, and then in the state store."""
 
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _outbox_store: OutboxStore
     _history: RunHistory
     _forgotten: ForgottenPeriod

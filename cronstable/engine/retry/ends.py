@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
-from cronstable.engine.journal.journal import Journal
-from cronstable.engine.reporting.outcomes import Outcomes
+from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.reporting.result_reporter import ResultReporter
 from cronstable.engine.retry.rules.records import SettleReason
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Reason
@@ -48,9 +48,9 @@ ReportFailure: TypeAlias = Callable[[], None]
 class RetryEnds:
     """The log line, the history row and the failure report of a retry that will not be made."""
 
-    def __init__(self, *, journal: Journal, outcomes: Outcomes, clock: Clock, log: logging.Logger) -> None:
-        self._journal = journal
-        self._outcomes = outcomes
+    def __init__(self, *, recorder: RunRecorder, reporter: ResultReporter, clock: Clock, log: logging.Logger) -> None:
+        self._recorder = recorder
+        self._reporter = reporter
         self._clock = clock
         self._log = log
         self._reported: dict[str, None] = BoundedDict(RUNS_KEPT)
@@ -70,12 +70,12 @@ class RetryEnds:
             )
         else:
             row = RunRecord(key, Outcome.CANCELLED, None, None, now, None, text)
-        self._journal.add_row(row)
+        self._recorder.add_row(row)
 
     def give_up(self, job: Job, failed: RunRecord) -> None:
         """Report a failure as permanent, unless this daemon has already done so."""
         if self.mark_reported(failed.key.run_id):
-            self._outcomes.report_given_up(job, failed)
+            self._reporter.report_given_up(job, failed)
 
     def mark_reported(self, run_id: str) -> bool:
         """Note that a run's failure is reported as permanent. Return False if it was before."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.rules.entry_format import encode_entry, make_entry_key
 from cronstable.engine.retry.rules.records import OpenRecord, Pending
@@ -13,7 +13,7 @@ from cronstable.model.job import Job
 class RetryEntries:
     """The retries' part of the ``OutboxStore``. It finds an entry by the retry's record."""
 
-    def __init__(self, *, claims: LocalClaims, outbox_store: OutboxStore, cluster: ClusterManager) -> None:
+    def __init__(self, *, claims: ClaimLogClient, outbox_store: OutboxStore, cluster: ClusterManager) -> None:
         self._claims = claims
         self._outbox_store = outbox_store
         self._cluster = cluster

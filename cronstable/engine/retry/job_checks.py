@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.retry.rules.sequence import EndReason, GateAnswer
@@ -19,7 +19,7 @@ from cronstable.model.policies import ClusterPolicy
 class JobChecks:
     """The questions that the retries ask the gate and the election."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
     _cluster: ClusterManager
     _scopes: JobScopes
@@ -45,7 +45,7 @@ class JobChecks:
     def has_moved(self, job: Job) -> bool:
         """Return True if another node owns the job. A lease that still names this node after a crash does not count."""
         decision = self._gate.check_leadership(job)
-        names_other_node = decision.evidence.get("leader", "") not in (None, self._current.node)
+        names_other_node = decision.evidence.get("leader", "") not in (None, self._loaded.node)
         return decision.verdict is not Verdict.RUN and names_other_node and self._gate.has_moved(job)
 
     def check_gate(self, job: Job) -> GateAnswer:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from cronstable.engine.claims.outbox_store import OutboxStore
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.record_log import RetryLog
-from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.entry_format import PREFIX, decode_entry
 from cronstable.engine.retry.rules.records import PlannedAttempt, list_open
 from cronstable.model.clock import EpochSeconds
@@ -17,7 +17,7 @@ from cronstable.model.runs import RunKey
 class RetryLookup:
     """A view of the retries of all nodes. It is the ``RetryReader`` of ``engine/admission/lookups.py``."""
 
-    def __init__(self, *, retries: Retries, outbox_store: OutboxStore, retry_log: RetryLog) -> None:
+    def __init__(self, *, retries: RetryManager, outbox_store: OutboxStore, retry_log: RetryLog) -> None:
         self._retries = retries
         self._outbox_store = outbox_store
         self._retry_log = retry_log

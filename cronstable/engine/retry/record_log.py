@@ -10,7 +10,7 @@ from typing import Final, TypeVar, assert_never
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.retry.rules.ownership import (
     LOCK_TTL,
@@ -58,7 +58,7 @@ T = TypeVar("T")
 class RetryLog:
     """The streams ``retries/<job>`` in the state store. It also runs the operations of ``rules/ownership.py``."""
 
-    _current: Current
+    _loaded: LoadedConfig
     state: StateClient
     _cluster: ClusterManager
     _scopes: JobScopes
@@ -68,7 +68,7 @@ class RetryLog:
 
     def __attrs_post_init__(self) -> None:
         self._leases = StoreLeases(
-            find=self.state.lease, current=self._current, clock=self._clock, ids=self._ids, log=self._log
+            find=self.state.lease, loaded=self._loaded, clock=self._clock, ids=self._ids, log=self._log
         )
         self._locks: dict[str, anyio.Lock] = {}
         self.boot_id: str | None = None
@@ -77,7 +77,7 @@ class RetryLog:
     @property
     def node(self) -> str:
         """The name under which this node writes."""
-        return self._current.node
+        return self._loaded.node
 
     def get_lock(self, name: str) -> anyio.Lock:
         """Return the lock that serializes this daemon's store operations on one job."""
@@ -93,7 +93,7 @@ class RetryLog:
 
     def can_move(self, name: str) -> bool:
         """Return True if the job's retries can move to another node now."""
-        job = self._current.jobs.get(name)
+        job = self._loaded.jobs.get(name)
         return job is not None and self.supports_takeover and self._scopes.can_move_retry(job)
 
     # -- records ------------------------------------------------------------------------------------------------------
@@ -146,7 +146,7 @@ class RetryLog:
         return found is not None and found.record is None
 
     def _get_retention(self, name: str) -> int:
-        job = self._current.jobs.get(name)
+        job = self._loaded.jobs.get(name)
         if not self.state.shared:
             return RECORDS_KEPT[WriteKind.RETRY]
         # A removed job may have run on every node.

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Verdict
@@ -19,7 +19,7 @@ HOLD_INTERVAL: Final[Seconds] = 1.0
 class Reservations:
     """The places of due retries in the admission queue. A retry keeps its place until it is launched."""
 
-    def __init__(self, admissions: Admissions, clock: Clock) -> None:
+    def __init__(self, admissions: AdmissionController, clock: Clock) -> None:
         self._admissions = admissions
         self._clock = clock
         self._attempts: dict[str, Attempt] = {}

@@ -10,8 +10,8 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.retry.ends import (
     END_MESSAGES,
@@ -58,9 +58,9 @@ class SequenceEnding:
     _closing: RetryClosing
     _retry_ends: RetryEnds
     _job_checks: JobChecks
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _scopes: JobScopes
     _active: ActiveRuns
     _log: logging.Logger
@@ -127,7 +127,7 @@ class SequenceEnding:
         return failed.finished_at <= log.forgot_until
 
     def _hand_over(self, job: Job, sequence: RetrySequence) -> None:
-        why = STOPPING if self._current.stopping else OWNER_MOVED
+        why = STOPPING if self._loaded.stopping else OWNER_MOVED
         self._log.info("job %s: retry %d is handed over, %s", job.name, sequence.next_attempt, why)
         self._leaving.hand_over(job.name, self._make_report(job))
 
@@ -155,7 +155,7 @@ class SequenceEnding:
                 report = self._make_report(job)
             else:
                 self._postponed[run_id] = self._make_report(job)
-        is_owner = self._current.stopping or self._job_checks.is_owner(job)
+        is_owner = self._loaded.stopping or self._job_checks.is_owner(job)
         self._closing.close(job.name, stored_reason, report, is_owner=is_owner)
 
     def _find_active_retry(self, job: Job, sequence: RetrySequence) -> str | None:

@@ -10,7 +10,7 @@ from typing import assert_never
 import anyio
 from attrs import define
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.reservations import Reservations
@@ -57,7 +57,7 @@ class RetrySequences:
     _saved: SavedRetries
     _closing: RetryClosing
     _reservations: Reservations
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _observers: Observers
     _clock: Clock
     _log: logging.Logger

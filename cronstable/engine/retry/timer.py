@@ -8,12 +8,12 @@ from typing import Final, assert_never
 
 from attrs import define
 
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.retry.job_checks import JobChecks
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.reservations import Reservations
-from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.ownership import LaunchVerdict
 from cronstable.engine.retry.rules.sequence import EndReason, GateAnswer, Relaunch, RetryDue, RetrySequence
 from cronstable.engine.retry.saved.launching import RetryLaunching
@@ -42,12 +42,12 @@ class RetryTimer:
 
     _sequences: RetrySequences
     _sequence_ending: SequenceEnding
-    _retries: Retries
+    _retries: RetryManager
     _job_checks: JobChecks
     _reservations: Reservations
     _launching: RetryLaunching
     _dispatcher: Dispatcher
-    _advisers: Advisers
+    _advisers: AdviserRegistry
     _active: ActiveRuns
     _state: StateClient
     _clock: Clock

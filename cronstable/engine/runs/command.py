@@ -19,7 +19,7 @@ from cronstable.engine.journal.capture import LineBatch, LineSink
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest
 from cronstable.engine.runs.helper_starts import HelperStarts
 from cronstable.engine.runs.line_relay import LineRelay
-from cronstable.engine.runs.masking import MaskedRelay, Secrets
+from cronstable.engine.runs.masking import MaskedRelay, SecretReader
 from cronstable.engine.runs.prepare import add_date, needs_lookups, prepare
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
 from cronstable.engine.runs.rules.outcome import describe_timeout
@@ -55,7 +55,7 @@ class RunTools(Struct, frozen=True):
     clock: Clock
     threads: Threads
     sink: LineSink
-    secrets: Secrets
+    secrets: SecretReader
     log: logging.Logger
     environ: Mapping[str, str]
     streams: Sequence[StandardStream]

@@ -9,7 +9,7 @@ from typing import Final, Literal
 import anyio
 
 from cronstable.engine.journal.request import START_TIMEOUT, RunRequest
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.model.clock import Seconds
 from cronstable.model.log_fields import about_run
 from cronstable.plugin.contract.host import Host
@@ -45,7 +45,7 @@ async def _drop_output(stream: str, data: bytes) -> None:
 class GuardedRunner:
     """A ``Runner`` that wraps the runner of one run. It raises only ``StartRefused`` and ``RunnerUnavailable``."""
 
-    def __init__(self, runner: Runner, run: RunRequest, host: Host, secrets: Secrets, *, idempotent: bool) -> None:
+    def __init__(self, runner: Runner, run: RunRequest, host: Host, secrets: SecretReader, *, idempotent: bool) -> None:
         self._runner = runner
         self._run = run
         self._host = host

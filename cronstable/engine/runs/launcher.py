@@ -14,13 +14,13 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
-from cronstable.engine.advisers import Advisers
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRun, ActiveRuns
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.journal.request import RunRequest, build_variables
 from cronstable.engine.runs.rules.outcome import mark_interruption
 from cronstable.engine.runs.rules.overlap import (
@@ -32,7 +32,7 @@ from cronstable.engine.runs.rules.overlap import (
     SkipOverlap,
     decide_overlap,
 )
-from cronstable.engine.state.slots import Slots
+from cronstable.engine.state.slots import SlotManager
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -102,13 +102,13 @@ class Launcher:
     """Starts and adopts runs, and notifies the observers of each step."""
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
-    _advisers: Advisers
+    _advisers: AdviserRegistry
     _active: ActiveRuns
-    _slots: Slots
+    _slots: SlotManager
     _execute: Execute
-    _journal: Journal
+    _recorder: RunRecorder
     _ending: Ending
     _observers: Observers
     _output: RecentOutput
@@ -131,7 +131,7 @@ class Launcher:
         runs = self._active.list_runs(job.name)
         overlap = _check_overlap(attempt, runs)
         if refusal := self._gate.check_conditions(attempt) or _refuse_overlap(overlap):
-            self._journal.record(job, attempt.scheduled_at, refusal, rerun=attempt.rerun)
+            self._recorder.record(job, attempt.scheduled_at, refusal, rerun=attempt.rerun)
             attempt.finish(refusal)
             return refusal
         key = attempt.make_key(attempt.run_id or self._ids.token(8))
@@ -144,7 +144,7 @@ class Launcher:
         self._notify(RunObserver.on_admitted, job, key)
         if isinstance(overlap, Enqueue):
             queued = Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": overlap.behind.key.run_id}))
-            self._journal.record(job, key.scheduled_at, queued, run_id=key.run_id, rerun=attempt.rerun)
+            self._recorder.record(job, key.scheduled_at, queued, run_id=key.run_id, rerun=attempt.rerun)
         self._tasks.start_soon(self._run, active, attempt, decision, claim)
         return decision
 
@@ -160,7 +160,7 @@ class Launcher:
             final = final if claim is None else claim.permit(final)
             if final.verdict is not Verdict.RUN:
                 raise Denied(final)
-            self._journal.record(job, key.scheduled_at, decision, run_id=key.run_id, rerun=attempt.rerun)
+            self._recorder.record(job, key.scheduled_at, decision, run_id=key.run_id, rerun=attempt.rerun)
 
         def finish() -> None:
             self._remove(active)
@@ -185,7 +185,7 @@ class Launcher:
                 raise Denied(Decision(Verdict.SKIP, Reason.STOPPING))
         except Denied as denied:
             refusal = denied.decision if claim is None else claim.refuse(denied.decision)
-            self._journal.record(job, key.scheduled_at, _name_dropped_start(refusal, key), rerun=attempt.rerun)
+            self._recorder.record(job, key.scheduled_at, _name_dropped_start(refusal, key), rerun=attempt.rerun)
         except RunLeft:
             active.is_left = True
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
@@ -203,7 +203,7 @@ class Launcher:
             if job.options.params and not active.is_adopted:
                 values = sorted(job.options.fill_params(key.params).items())
                 record = replace(record, param_values=job.options.mask_params(values))
-            record = mark_interruption(job, record, stopping=self._current.stopping)
+            record = mark_interruption(job, record, stopping=self._loaded.stopping)
             record = judge_cancellation(active, record)
             self._log_result(record)
             self._ending.finish(job, record)
@@ -278,7 +278,7 @@ class Launcher:
         variables: dict[str, str] = {}
         self._notify(RunObserver.on_starting, active.job, active.key, variables)
         fence = None if claim is None else claim.fence
-        variables |= build_variables(active.job, active.key, self._current.node, active.first_run_id, fence)
+        variables |= build_variables(active.job, active.key, self._loaded.node, active.first_run_id, fence)
         if any(name in active.job.options.secret_params for name, _ in active.key.params):
             variables |= self._secrets[active.first_run_id or active.key.run_id]
         return RunRequest(active.key, active.job, active.cancellation, variables, active.first_run_id)

@@ -14,9 +14,9 @@ import anyio
 from anyio.abc import TaskGroup
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.journal.journal import Journal
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.runs.launcher import Adoption, Launcher
 from cronstable.engine.runs.remote_run import RemoteRun, RemoteRuns
 from cronstable.model.clock import Clock, Seconds
@@ -50,10 +50,10 @@ class LostRuns(RunObserver):
     """The runs that this daemon has recorded without a known end. A shutdown does not wait for them."""
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _remote: RemoteRuns
     _launcher: Launcher
-    _journal: Journal
+    _recorder: RunRecorder
     _is_stored: Callable[[RunRecord], bool]
     _clock: Clock
 
@@ -112,7 +112,7 @@ class LostRuns(RunObserver):
                 if wants_result:
                     questions.start_soon(wait_for_result)
         self._polled.pop(row.key, None)
-        if questions.cancel_scope.cancel_called and not (scope.cancel_called or self._current.stopping):
+        if questions.cancel_scope.cancel_called and not (scope.cancel_called or self._loaded.stopping):
             self._adopted[row.key] = anyio.CancelScope()
             live = LiveRun(row.key, 0, run.started.wall, run.handle, was_lost=True)
             self._launcher.adopt(Adoption(run.request, live, partial(self._follow, run, row, scope.deadline)))
@@ -127,6 +127,6 @@ class LostRuns(RunObserver):
                 elif record.outcome is Outcome.CANCELLED:
                     record = replace(record, cancelled_by=run.request.cancellation.by)
                 row = replace(record, handle=row.handle, param_values=row.param_values)
-                self._journal.correct_row(row)
+                self._recorder.correct_row(row)
             self._look_after(run, row, deadline)
         del self._adopted[row.key]

@@ -60,7 +60,7 @@ class _SecretFile:
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Secrets:
+class SecretReader:
     """Reads the secrets of the configuration. ``start`` runs work in the background."""
 
     _list_sources: Callable[[], Iterable[Mapping[str, Json]]]

@@ -67,7 +67,7 @@ class GroupRunner:
             self._waiting.cancel()
 
     async def find(self, occurrence: Occurrence) -> str | None:
-        """Return None. Only a process's parent gets its result, so ``Survivors`` looks for orphans."""
+        """Return None. Only a process's parent gets its result, so ``ProcessAdopter`` looks for orphans."""
         return None
 
     def _until_cancelled(self) -> anyio.CancelScope:

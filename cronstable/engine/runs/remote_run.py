@@ -14,7 +14,7 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.capture import LineSink
 from cronstable.engine.journal.request import START_TIMEOUT, RunRequest
 from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, RETRY_DELAY, GuardedRunner
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.engine.runs.prepare import add_date, read_secret_variables
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
@@ -90,7 +90,7 @@ class RemoteRun:
     _active: ActiveRuns
     _host: Host
     _sink: LineSink
-    _secrets: Secrets
+    _secrets: SecretReader
     _is_interrupted_if_unknown: bool
     _read_site: Callable[[], Awaitable[str]]
 
@@ -240,7 +240,7 @@ class RemoteRuns:
     _active: ActiveRuns
     _host: Host
     _sink: LineSink
-    _secrets: Secrets
+    _secrets: SecretReader
     _read_site: Callable[[], Awaitable[str]]
 
     def __attrs_post_init__(self) -> None:

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from cronstable.engine.journal.capture import LineBatch, LineSink, StreamCapture, format_prefix
 from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import SecretReader
 from cronstable.engine.runs.rules.outcome import find_fail_reason
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.log_fields import about_run
@@ -51,7 +51,7 @@ class RunSupervisor:
     _request: RunRequest
     _clock: Clock
     _sink: LineSink
-    _secrets: Secrets
+    _secrets: SecretReader
     _log: logging.Logger
     _wait_for_silence: Callable[[], Awaitable[None]] = anyio.sleep_forever
     _cancel_nowait: Callable[[Seconds], None] | None = None

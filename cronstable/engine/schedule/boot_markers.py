@@ -8,7 +8,7 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH, Marker, RebootDecision, decide_start, parse_boot_id
 from cronstable.engine.state.client import StateClient
@@ -27,7 +27,7 @@ READ_TIMEOUT: Final[Seconds] = 5.0
 class BootMarkers:
     """Reads and writes @reboot markers."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _active: ActiveRuns
     _fs: FileSystem
@@ -66,7 +66,7 @@ class BootMarkers:
     async def decide(self, job: Job) -> RebootDecision:
         """Decide from the stored markers whether an @reboot job runs on this host."""
         decision = await self._decide_by_name(job)
-        for name in self._current.names.lines.list_former_names(job.name) if decision is RebootDecision.RUN else ():
+        for name in self._loaded.names.lines.list_former_names(job.name) if decision is RebootDecision.RUN else ():
             # A marker's digest covers the command, so only this line's own marker counts.
             if await self._decide_by_name(replace(job, name=name)) is RebootDecision.RAN:
                 return RebootDecision.RAN
@@ -81,7 +81,7 @@ class BootMarkers:
         records = await self._state.read(make_stream_name("reboot", job.name), limit=self._keep)
         return decide_start(
             records,
-            host=self._current.node,
+            host=self._loaded.node,
             boot=boot,
             digest=hash_job(job),
             survives=self.has_survivor(job.name),
@@ -93,7 +93,7 @@ class BootMarkers:
         boot = await self.boot_id()
         if boot is None:
             return False
-        marker = Marker(self._current.node, boot, hash_job(job), self._clock.now().wall, survived)
+        marker = Marker(self._loaded.node, boot, hash_job(job), self._clock.now().wall, survived)
         name = make_stream_name("reboot", job.name)
         return await self._state.append(WriteKind.REBOOT_MARKER, name, marker.encode(), keep=self._keep)
 

@@ -8,11 +8,11 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import identify_job
@@ -35,11 +35,11 @@ class EarlyStarts(RunObserver):
     """Tells the queue of due occurrences which times have been handled, by this daemon or by an earlier one."""
 
     _gate: Gate
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _history_reader: HistoryReader
-    _journal: Journal
+    _recorder: RunRecorder
 
     def __attrs_post_init__(self) -> None:
         self._suspects: dict[str, None] = {}  # the jobs whose stored history may hold more early rows
@@ -77,7 +77,7 @@ class EarlyStarts(RunObserver):
         now = self._get_position()
         await self._apply_snapshots()
         # The history of some jobs may have been read before the jobs were loaded.
-        for name, rows in self._journal.recent.get_history().items():
+        for name, rows in self._recorder.recent.get_history().items():
             self.on_restored(name, rows)
         for job in self._gate.jobs.values():
             stored = self._snapshots.get_stored(job)
@@ -88,7 +88,7 @@ class EarlyStarts(RunObserver):
     async def follow_step_back(self) -> None:
         """Find what earlier daemons have handled beyond the corrected time."""
         now = self._get_position()
-        for name, rows in self._journal.recent.get_history().items():
+        for name, rows in self._recorder.recent.get_history().items():
             if (job := self._gate.jobs.get(name)) is not None:
                 self._mark(job, rows)
                 if self._snapshots.get_stored(job) is not None and all(

@@ -9,12 +9,12 @@ from typing import assert_never
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.gate.pauses import PauseTracker
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.schedule.boot_markers import BootMarkers
 from cronstable.engine.schedule.rules.reboot import RebootDecision, decide_after_marking
 from cronstable.engine.scope import JobScopes, is_every_node
@@ -42,14 +42,14 @@ class RebootJobs:
     is retried until the election accepts it, so that a node that joins later does not repeat the run.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _scopes: JobScopes
     _gate: Gate
-    _pauses: Pauses
+    _pauses: PauseTracker
     _dispatcher: Dispatcher
     _markers: BootMarkers
-    _journal: Journal
+    _recorder: RunRecorder
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
@@ -72,7 +72,7 @@ class RebootJobs:
                 continue
             if self._scopes.is_elected(job):
                 self._pending.append(job.name)
-                self._journal.record(job, None, Decision(Verdict.DEFER, Reason.REBOOT_DEFERRED))
+                self._recorder.record(job, None, Decision(Verdict.DEFER, Reason.REBOOT_DEFERRED))
                 self._log.info("job %s: @reboot waits until the cluster has an owner for it", job.name)
             elif self._markers.configured:
                 self._local.append(job.name)
@@ -86,7 +86,7 @@ class RebootJobs:
 
     async def run(self) -> None:
         """Re-check the pending jobs and unwritten marks until none is left or the daemon stops."""
-        while (self._pending or self._local or self._unmarked) and not self._current.stopping:
+        while (self._pending or self._local or self._unmarked) and not self._loaded.stopping:
             async with anyio.create_task_group() as tasks:
                 for name in tuple(self._local):
                     tasks.start_soon(self._decide_local, name)
@@ -151,7 +151,7 @@ class RebootJobs:
             self.ran |= {job.name}
 
     def _skip(self, job: Job, reason: Reason, message: str, **evidence: str) -> None:
-        self._journal.record(job, None, Decision(Verdict.SKIP, reason, MappingProxyType(evidence)))
+        self._recorder.record(job, None, Decision(Verdict.SKIP, reason, MappingProxyType(evidence)))
         self._log.info("job %s: @reboot %s", job.name, message)
 
     # -- jobs that the cluster has to agree about ---------------------------------------------------------------------
@@ -166,7 +166,7 @@ class RebootJobs:
         ledger = self._cluster.ledger
         ran = ledger.reboot_ran(name) if ledger is not None else False
         if ran:
-            self._journal.record(job, None, Decision(Verdict.SKIP, Reason.REBOOT_ALREADY_RAN))
+            self._recorder.record(job, None, Decision(Verdict.SKIP, Reason.REBOOT_ALREADY_RAN))
             self._log.info("job %s: @reboot already ran in this cluster", name)
             return True
         if not self._gate.may_start(job):
@@ -175,7 +175,7 @@ class RebootJobs:
         if job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and (view is None or not view.quorate):
             self._start(job)
             if name in self.ran:
-                self._unmarked[name] = self._current.config.job_set_id
+                self._unmarked[name] = self._loaded.config.job_set_id
             return True
         if ledger is not None and (ran is None or not await self._mark(ledger, name)):
             return False
@@ -197,7 +197,7 @@ class RebootJobs:
         """Try to mark a job that started without quorum. Give up when the job set changes, since marks belong to it."""
         ledger = self._cluster.ledger
         keeps_no_marks = ledger is None and (self._cluster.view() is not None or not self._cluster.elects)
-        if keeps_no_marks or self._unmarked[name] != self._current.config.job_set_id:
+        if keeps_no_marks or self._unmarked[name] != self._loaded.config.job_set_id:
             del self._unmarked[name]
             return
         try:

@@ -10,14 +10,14 @@ import anyio
 import anyio.lowlevel
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.deferred_ends import DeferredEnds
-from cronstable.engine.journal.journal import Journal
-from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.missed.downtime_detector import DowntimeDetector
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import BACKWARD_LIMIT, REPLAY_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable.engine.schedule.early import EarlyStarts
@@ -41,17 +41,17 @@ CLOCK_STEP_THRESHOLD: Seconds = 1.0
 class Scheduler:
     """Passes due occurrences to the dispatcher, then sleeps until the next one is due, for at most ``MAX_SLEEP``."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _gate: Gate
     _dispatcher: Dispatcher
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _cluster: ClusterManager
     _scopes: JobScopes
     _due: DueQueue
-    _downtime: Downtime
+    _downtime: DowntimeDetector
     _early: EarlyStarts
     _snapshots: JobSetSnapshots
-    _journal: Journal
+    _recorder: RunRecorder
     _deferred_ends: DeferredEnds
     _clock: Clock
     _log: logging.Logger
@@ -75,7 +75,7 @@ class Scheduler:
     async def run(self) -> None:
         """Start due jobs until cancelled."""
         async with anyio.create_task_group() as tasks:
-            while not self._current.stopping:
+            while not self._loaded.stopping:
                 while self._follow_clock(now := self._clock.now()):
                     await self._early.follow_step_back()
                 batch, self._busy = self._due.take(now.wall, self._busy), 0.0
@@ -116,7 +116,7 @@ class Scheduler:
     def start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
         """Make the attempt for a due occurrence."""
         if is_behind := self._downtime.put_behind(job, at):
-            self._journal.record(job, at, decision := Decision(Verdict.DEFER, Reason.QUEUED))
+            self._recorder.record(job, at, decision := Decision(Verdict.DEFER, Reason.QUEUED))
         else:
             decision = self._dispatcher.start(Attempt(job, Cause.DUE, at), is_last_try=is_last_try)
         if is_behind or decision.reason in SILENT_SKIPS or self._claims.needs_claim(job):
@@ -145,7 +145,7 @@ class Scheduler:
             # Another node may have run them. With a claim log, the sweep and the log's gaps decide.
             evidence = {"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last}
             decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, MappingProxyType(evidence))
-            self._journal.record(missed.job, missed.last, decision, provisional=True)
+            self._recorder.record(missed.job, missed.last, decision, provisional=True)
         if not self._claims.needs_claim(missed.job):
             self._downtime.add_late(missed)
 

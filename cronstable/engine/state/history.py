@@ -11,8 +11,8 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.advisers import Advisers
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
 from cronstable.engine.state.client import StateClient
@@ -60,13 +60,13 @@ def _has_success(rows: Sequence[RunRecord]) -> bool:
 class RunHistory:
     """Writes new history rows and reads stored ones, both in the background."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _line_records: LineRecords
     _versions: JobVersions
     _rows: RowReader
     _recent: RecentRuns
-    _advisers: Advisers
+    _advisers: AdviserRegistry
     _observers: Observers
     _clock: Clock
     _log: logging.Logger
@@ -84,13 +84,13 @@ class RunHistory:
         policy = self._state.policy
         if policy is None:
             return None
-        row = encode_run(self._current.names.lines.stamp(record), self._current.node)
+        row = encode_run(self._loaded.names.lines.stamp(record), self._loaded.node)
         if self._recent.follows_future_row(record):
             row = {**row, IN_ORDER: True}
         while self._writes and self._writes[0].over.is_set():
             self._writes.popleft()
         job, keep = record.key.job, policy.max_runs_per_job
-        if keep is not None and job in self._current.config.rules.parents:
+        if keep is not None and job in self._loaded.config.rules.parents:
             keep = max(keep, MAX_SEARCHED_ROWS)
         if keep is not None and self._advisers.undone.may_have_undone(job):
             keep = max(keep, MAX_HISTORY_ROWS)
@@ -110,7 +110,7 @@ class RunHistory:
             return None
         if not (results := select_results(merge_rows(len(rows), rows))):
             return keep
-        copies: list[Json] = [{**encode_run(row, self._current.node), IN_ORDER: True} for row in results]
+        copies: list[Json] = [{**encode_run(row, self._loaded.node), IN_ORDER: True} for row in results]
         data: dict[str, Json] = {"rows": copies, "at": self._clock.now().wall}
         is_copied = await self._state.append(WriteKind.RUN_RECORD, make_stream_name("results", job), data, keep=1)
         return keep if is_copied else None
@@ -132,7 +132,7 @@ class RunHistory:
 
     async def read_latest(self, job: str) -> Sequence[RunRecord] | None:
         """Return a job's latest stored and local rows, oldest first, or None if the store did not answer."""
-        if job not in self._current.jobs:
+        if job not in self._loaded.jobs:
             await self._versions.wait_current()  # It may only have been renamed.
         stored = await self._rows.read(job, HISTORY_LENGTH)
         return None if stored is None else self._recent.combine(job, stored, HISTORY_LENGTH)
@@ -183,14 +183,14 @@ class RunHistory:
 
     async def wait_restored(self) -> None:
         """Wait until the history of the jobs with ``onlyIfLastSucceeded`` has been read."""
-        if any(job.options.only_if_last_succeeded for job in self._current.jobs.values()):
+        if any(job.options.only_if_last_succeeded for job in self._loaded.jobs.values()):
             await self._restored.wait()
 
     # -- after the start ----------------------------------------------------------------------------------------------
 
     def follow_reload(self) -> None:
         """Read a history again if its job comes back."""
-        jobs = self._current.jobs
+        jobs = self._loaded.jobs
         self._known = self._known.intersection(jobs)
         self._read_at = {name: at for name, at in self._read_at.items() if name in jobs}
         self.wake()
@@ -220,7 +220,7 @@ class RunHistory:
                 name = self._outdated.pop()
                 self._known.discard(name)
                 self._read_at.pop(name, None)
-            jobs = self._current.jobs
+            jobs = self._loaded.jobs
             gated = [job.name for job in jobs.values() if job.options.only_if_last_succeeded]
             await self._restore([name for name in gated if self._state.shared or name not in self._known], READERS)
             self._restored.set()
@@ -238,7 +238,7 @@ class RunHistory:
         started = self._clock.now().boot
         if not names:
             return
-        jobs, waiting = self._current.jobs, iter(names)
+        jobs, waiting = self._loaded.jobs, iter(names)
         found = 0
 
         async def read() -> None:

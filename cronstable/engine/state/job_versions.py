@@ -11,7 +11,7 @@ from attrs import define
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.config.zones import find_zone
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.scope import is_every_node
@@ -49,7 +49,7 @@ class JobVersions:
     ``index`` always ends with this node's own jobs. If they do not count for the cluster, they are only in memory.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _state: StateClient
     _line_records: LineRecords
@@ -62,7 +62,7 @@ class JobVersions:
         self.counted_until: Mapping[str, EpochSeconds] = {}
         """When each other job that was once counted was disabled or lost ``run-all``."""
         self._watchers: list[Callable[[], None]] = []
-        self._jobs: Mapping[str, Job] = {}  # During a reload, they lag behind ``Current.jobs``.
+        self._jobs: Mapping[str, Job] = {}  # During a reload, they lag behind ``LoadedConfig.jobs``.
         self._has_jobs = anyio.Event()
         self._stored = StoredVersions([])
         self._generation: int | None = None  # of the store that was read last
@@ -89,7 +89,7 @@ class JobVersions:
         """Follow a new configuration."""
         self._is_confirmed |= self._loaded_at is not None and self._is_leader()
         self._loaded_at = self._clock.now().wall
-        self._jobs = self._current.jobs
+        self._jobs = self._loaded.jobs
         self._count()
         self._load_names()
         self._has_jobs.set()
@@ -100,9 +100,9 @@ class JobVersions:
         jobs, versions = self._jobs, self._indexed
         is_name_gone = any(each.until is None and each.job not in jobs for each in versions)
         if is_name_gone or any(each.former_name in jobs for each in versions):
-            loaded = describe_jobs(jobs, self._current.config.rules, {}, self._current.names.lines.keys)
+            loaded = describe_jobs(jobs, self._loaded.config.rules, {}, self._loaded.names.lines.keys)
             versions = apply_edit(versions, loaded, jobs, int(self._clock.now().wall))
-        self._current.names.load_uses(list_name_uses(versions), jobs)
+        self._loaded.names.load_uses(list_name_uses(versions), jobs)
 
     def follow_leader(self) -> None:
         """Read the versions again, because another node may have led meanwhile."""
@@ -123,7 +123,7 @@ class JobVersions:
 
     def make_job(self, version: JobVersion) -> Job:
         """Return the job that a former version stands for."""
-        return version.make_job(self._current.config.calendars, find_zone)
+        return version.make_job(self._loaded.config.calendars, find_zone)
 
     async def run(self) -> None:
         """Store each edit, until cancelled."""
@@ -156,13 +156,13 @@ class JobVersions:
             jobs, now = self._jobs, self._clock.now().wall
             kept = 0 if (policy := self._state.policy) is None else policy.max_runs_per_job or MAX_HISTORY_ROWS
             limits = dict.fromkeys(self.counted, kept)
-            loaded = describe_jobs(jobs, self._current.config.rules, limits, self._current.names.lines.keys)
+            loaded = describe_jobs(jobs, self._loaded.config.rules, limits, self._loaded.names.lines.keys)
             # The occurrence of this second may belong to the new version already.
             versions = self._apply(loaded, int(now) - 1)
             record = self._choose_record(loaded, versions, now) if is_known else None
             self._indexed, self._indexed_jobs = versions if record is None else record.versions, jobs
             self.index = VersionIndex(self._indexed, now + MAX_SKEW)
-            has_renames = self._current.names.load_uses(list_name_uses(self._indexed), jobs)
+            has_renames = self._loaded.names.load_uses(list_name_uses(self._indexed), jobs)
             is_done = is_known and (record is None or self._write(record))
         before = self.counted, self.counted_until
         self._count()
@@ -174,7 +174,7 @@ class JobVersions:
     def _apply(self, loaded: Mapping[str, JobVersion], at: EpochSeconds) -> list[JobVersion]:
         jobs = self._jobs
         return apply_edit(
-            [*follow_lines(self._stored.versions, self._current.names.lines.find_job, jobs)], loaded, jobs, at
+            [*follow_lines(self._stored.versions, self._loaded.names.lines.find_job, jobs)], loaded, jobs, at
         )
 
     def _choose_record(
@@ -212,23 +212,23 @@ class JobVersions:
     def _count(self) -> None:
         jobs = self._jobs
         removed = (each.job for each in self.index.list_removed(jobs) if each.needs_each)
-        self.counted = dict.fromkeys([*list_counted(jobs, self._current.config.rules), *removed])
+        self.counted = dict.fromkeys([*list_counted(jobs, self._loaded.config.rules), *removed])
         self.counted_until = {job: at for job, at in self.index.find_last_needs().items() if job not in self.counted}
 
     @property
     def _is_common(self) -> bool:
         """True if the nodes of an election share the record. The cluster manager knows that only after its start."""
-        return self._state.shared and (cluster := self._current.config.cluster) is not None and cluster.elect_leader
+        return self._state.shared and (cluster := self._loaded.config.cluster) is not None and cluster.elect_leader
 
     @property
     def _own_stream(self) -> str:
-        return make_stream_name(STREAM, self._current.node)
+        return make_stream_name(STREAM, self._loaded.node)
 
     def _is_leader(self) -> bool:
         """Return True if this node leads. Under ``spread`` no node does, so the first owner takes that part."""
         with suppress(Exception):  # The gate logs the failure of a plugin's view.
             view = self._cluster.view()
-            return view is not None and (view.leader or min(view.owners, default=None)) == self._current.node
+            return view is not None and (view.leader or min(view.owners, default=None)) == self._loaded.node
         return False
 
     def _list_streams(self) -> list[str]:

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import to_builtins
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind
 from cronstable.model.clock import Clock
@@ -19,10 +19,10 @@ _BYTES_PER_KEY: Final = 64
 
 
 class LineRecords:
-    """Loads the lines of crontabs into ``Current.names``, and keeps their history in the state store."""
+    """Loads the lines of crontabs into ``LoadedConfig.names``, and keeps their history in the state store."""
 
-    def __init__(self, *, current: Current, state: StateClient, clock: Clock) -> None:
-        self._current = current
+    def __init__(self, *, loaded: LoadedConfig, state: StateClient, clock: Clock) -> None:
+        self._loaded = loaded
         self._state = state
         self._clock = clock
         self._generation = 0  # of the store that has been read
@@ -31,27 +31,27 @@ class LineRecords:
 
     def load(self) -> None:
         """Put the current jobs into force."""
-        self._current.names.load_lines(self._current.jobs, self._clock.now().wall)
+        self._loaded.names.load_lines(self._loaded.jobs, self._clock.now().wall)
         if self._generation:
             self._save()
 
     async def restore(self, generation: int) -> bool:
         """Read the stored history, once for each ``generation`` of the store. Return False without an answer."""
-        if generation == self._generation or not self._current.names.lines.keys:
+        if generation == self._generation or not self._loaded.names.lines.keys:
             return True
         if (newest := await self._state.newest(STREAM)) is None:
             return False
         if generation != self._generation:
             self._generation = generation
             self._saved = decode_as(dict[str, KeyHistory], (newest.record or {}).get("names")) or {}
-            self._current.names.lines.restore(self._saved)
+            self._loaded.names.lines.restore(self._saved)
             self._save()
         return True
 
     def _save(self) -> None:
         """Store the history if it has changed. If it is too large, the names that were loaded last are kept."""
         names, size = {}, 0
-        for name, keys in sorted(self._current.names.lines.history.items(), key=lambda item: -item[1][-1][0]):
+        for name, keys in sorted(self._loaded.names.lines.history.items(), key=lambda item: -item[1][-1][0]):
             if (size := size + len(ascii(name)) + len(keys) * _BYTES_PER_KEY) <= MAX_BYTES:
                 names[name] = keys
         if names != self._saved:

@@ -15,7 +15,7 @@ import anyio
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.engine.state.rules.slots import is_dead, make_grant, note_record
 from cronstable.model.clock import Clock, Seconds
@@ -50,7 +50,7 @@ class StoreLeases:
     """Acquires, renews and releases leases of the state store for this process. No method raises."""
 
     _find: FindLease
-    _current: Current
+    _loaded: LoadedConfig
     _clock: Clock
     _ids: Ids
     _log: logging.Logger
@@ -62,7 +62,7 @@ class StoreLeases:
 
     async def acquire(self, name: str, ttl: Seconds, over: Seen | None = None) -> Observation | None:
         """Try to acquire the lease. Return None if the store did not answer, although the call may have succeeded."""
-        holder = Holder(self._current.node, self._token)
+        holder = Holder(self._loaded.node, self._token)
         nonce = self._make_nonce(name)
         return await self._call(name, lambda lease: lease.acquire(holder, ttl, nonce=nonce, over=over))
 

@@ -8,8 +8,8 @@ from typing import Final, Protocol
 
 import anyio
 
-from cronstable.config.current import Current
-from cronstable.engine.advisers import Advisers
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
@@ -40,18 +40,18 @@ class CounterSource(Protocol):
     def restore(self, jobs: Mapping[str, JobMetrics]) -> None: ...
 
 
-class Counters:
+class CounterStore:
     """Keeps the jobs' metric counters across an orderly restart.
 
     Prometheus takes a counter that falls for a reset, and its whole value for new runs. So counts are restored only if
     they are exact, and before the first scrape can see them at zero. Otherwise they start again at zero.
     """
 
-    def __init__(self, *, state: StateClient, counts: CounterSource, current: Current, clock: Clock) -> None:
+    def __init__(self, *, state: StateClient, counts: CounterSource, loaded: LoadedConfig, clock: Clock) -> None:
         self._state = state
         self._counts = counts
         self._clock = clock
-        self._current = current
+        self._loaded = loaded
         self._read: set[int] = set()
         self._written: Mapping[str, JobMetrics] = MappingProxyType({})
         self._restored = anyio.Event()
@@ -115,10 +115,10 @@ class Counters:
         self._written = jobs
 
     def _get_stream(self, part: int) -> str:
-        return make_stream_name("counters", self._current.node, str(part))
+        return make_stream_name("counters", self._loaded.node, str(part))
 
 
-class Manifests:
+class ManifestWriter:
     """Stores this node's job names every six hours, so that garbage collection can recognize removed jobs.
 
     The name of a removed or renamed job stays among them while it has work that is not done, or a hold.
@@ -128,10 +128,10 @@ class Manifests:
         self,
         *,
         state: StateClient,
-        current: Current,
+        loaded: LoadedConfig,
         versions: JobVersions,
         history: RunHistory,
-        advisers: Advisers,
+        advisers: AdviserRegistry,
         clock: Clock,
     ) -> None:
         self._state = state
@@ -139,7 +139,7 @@ class Manifests:
         self._history = history
         self._advisers = advisers
         self._clock = clock
-        self._current = current
+        self._loaded = loaded
 
     async def run(self) -> None:
         """Write a manifest when the store opens, and then regularly until cancelled."""
@@ -152,10 +152,10 @@ class Manifests:
 
     def write(self) -> None:
         """Write one manifest, split into as many records as it needs."""
-        config, node, now = self._current.config, self._current.node, self._clock.now().wall
+        config, node, now = self._loaded.config, self._loaded.node, self._clock.now().wall
         unsettled = (*self._list_unrecovered(), *self._advisers.undone.list_kept_names())
-        kept = (name for job in unsettled for name in self._current.names.list_stored(job))
-        names = sorted({*self._current.jobs, *kept})
+        kept = (name for job in unsettled for name in self._loaded.names.list_stored(job))
+        names = sorted({*self._loaded.jobs, *kept})
         pieces = [names[i : i + NAMES_PER_RECORD] for i in range(0, len(names), NAMES_PER_RECORD)] or [[]]
         policy = self._state.policy
         keep = count_manifests_to_keep(policy.gc_grace if policy is not None else None) * len(pieces)
@@ -166,8 +166,8 @@ class Manifests:
     def _list_unrecovered(self) -> list[str]:
         """Return the jobs that have not recovered from a failure or a miss under a former name."""
         found = []
-        for job in self._current.jobs.values():
-            if self._current.names.list_former(job.name):
+        for job in self._loaded.jobs.values():
+            if self._loaded.names.list_former(job.name):
                 state = judge_job(self._history.list_for_state(job.name), holds=job.options.only_if_last_succeeded)
                 if any(row.former_name for row in (state.failure, state.held, state.missed) if row):
                     found.append(job.name)

@@ -12,7 +12,7 @@ from attrs import define
 from msgspec import Struct, field, to_builtins
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import FLUSH_TIMEOUT, Absent, Conflict, StateClient, Stored, Unavailable
@@ -73,7 +73,7 @@ class RunLists(RunObserver):
     _table: ProcessTable
     _clock: Clock
     me: DaemonId
-    _current: Current
+    _loaded: LoadedConfig
     _is_claimed: Callable[[str], bool]
     _archive: Archive
     _deferred_ends: DeferredEnds
@@ -103,7 +103,7 @@ class RunLists(RunObserver):
             process = (run.pid, "") if job.runner is None else None
             if process is not None:
                 self._unidentified.add(run.key.run_id)
-            self.add(OpenRun(run.key, self._current.node, run.started_at, self._is_claimed(run.key.run_id), process))
+            self.add(OpenRun(run.key, self._loaded.node, run.started_at, self._is_claimed(run.key.run_id), process))
 
     def on_confirmed(self, job: Job, run: LiveRun) -> None:
         if (listed := self._runs.get(run.key.run_id)) is not None and job.runner and run.handle is not None:
@@ -114,7 +114,7 @@ class RunLists(RunObserver):
             self.add(replace(listed, cancelled_by=run.cancelled_by))
 
     def on_recorded(self, record: RunRecord) -> None:
-        run, job = self._runs.get(record.key.run_id), self._current.jobs.get(record.key.job)
+        run, job = self._runs.get(record.key.run_id), self._loaded.jobs.get(record.key.job)
         if record.interrupted and run and not run.claimed and job and needs_repeat(job, run.key):
             self._to_rerun.append(replace(run, process=None, output={}))
         self.remove(record.key.run_id)
@@ -154,7 +154,7 @@ class RunLists(RunObserver):
     @property
     def can_replace_claim(self) -> bool:
         """True if an entry here is as safe as an open claim. Only this node's next daemon reads a local store."""
-        return self.is_lasting and self._state.is_open and (self._state.shared or self._current.stopping)
+        return self.is_lasting and self._state.is_open and (self._state.shared or self._loaded.stopping)
 
     @property
     def _is_empty(self) -> bool:
@@ -246,7 +246,7 @@ class RunLists(RunObserver):
         share = MAX_OUTPUT // max(1, sum(bool(run.output) for run in runs))
         listed = (_with_output(run, run.output, share) for run in runs)
         return RunList(
-            self.me, tuple(listed), dict(self._outbox_entries), self._current.node if self._outbox_entries else None
+            self.me, tuple(listed), dict(self._outbox_entries), self._loaded.node if self._outbox_entries else None
         )
 
     # -- other daemons ------------------------------------------------------------------------------------------------
@@ -281,7 +281,7 @@ class RunLists(RunObserver):
     def _has_exited_here(self, daemon: DaemonId | None, node: str | None) -> bool:
         if daemon is None or daemon.token == self.me.token:
             return False
-        matches = (daemon.host == self.me.host, node in (None, self._current.node))
+        matches = (daemon.host == self.me.host, node in (None, self._loaded.node))
         is_local = all(matches) if self._state.shared else any(matches)
         return is_local and not is_alive(self._table, daemon.process)
 

@@ -16,7 +16,7 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
@@ -81,11 +81,11 @@ def _choose_wait_policy(job: Job, key: RunKey) -> WhenOccupied:
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Slots(RunObserver):
+class SlotManager(RunObserver):
     """Holds this node's slots."""
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _leases: StoreLeases
     _lists: RunLists
@@ -118,7 +118,7 @@ class Slots(RunObserver):
 
     def _view(self, slot: Slot) -> SlotView:
         held = slot.grant is not None and not slot.lost
-        return SlotView(held, self._current.node if held else slot.holder, slot.refs)
+        return SlotView(held, self._loaded.node if held else slot.holder, slot.refs)
 
     @property
     def _ttl(self) -> Seconds:
@@ -139,7 +139,7 @@ class Slots(RunObserver):
         """
         with self._entering.setdefault(key.run_id, anyio.CancelScope()):
             try:
-                if not self._current.stopping:
+                if not self._loaded.stopping:
                     return await self._check_former_slots(job, key) or await self._enter(job, key)
             except anyio.get_cancelled_exc_class():
                 self._background.start(partial(self._clean_up, job.name))
@@ -150,7 +150,7 @@ class Slots(RunObserver):
 
     async def _check_former_slots(self, job: Job, key: RunKey) -> Decision | None:
         """Acquire and release the slot of each former name under which another daemon lists a run."""
-        if not (names := self._current.names.list_former(job.name)):
+        if not (names := self._loaded.names.list_former(job.name)):
             return None
         listed = {run.key.job for each in await self._other_lists.get() or () for run in each.runs}
         for name in sorted(listed.intersection(names)):
@@ -206,7 +206,7 @@ class Slots(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         """Note the slot of an interrupted run. If it stays unchanged, the job's next run need not watch it."""
-        job = self._current.jobs.get(record.key.job) if record.interrupted else None
+        job = self._loaded.jobs.get(record.key.job) if record.interrupted else None
         if job is not None and self.is_needed(job):
             self._tasks.start_soon(self._note_slot, job.name)
 
@@ -278,7 +278,7 @@ class Slots(RunObserver):
                     listed = _find_version(lists, name, holder)
                     observation = await self._leases.observe(_get_lease_name(name))
             case RequestCancel(fence):
-                record = encode_cancel(fence, self._current.node, self._clock.now().wall)
+                record = encode_cancel(fence, self._loaded.node, self._clock.now().wall)
                 self._state.write(WriteKind.SLOT, _get_lease_name(name), record, keep=RECORDS_KEPT[WriteKind.SLOT])
                 self._log.info("job %s: the node that runs it is asked to end its run", name)
             case SleepRequest(seconds):
@@ -343,7 +343,7 @@ class Slots(RunObserver):
             return
         self._cancelled_fences[name] = fence
         self._log.info("job %s: ended, %s wants to run it", name, by)
-        for run in self._active.get_live_runs().get(self._current.names.get_present(name), ()):
+        for run in self._active.get_live_runs().get(self._loaded.names.get_present(name), ()):
             if self._job_by_run.get(run.key.run_id) == name:
                 self._active.end(name, run.key.run_id, f"replaced by a run on {by}")
 

@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.recent_output import LiveLog, RecentOutput
 from cronstable.engine.state.output_archive import ArchivedRun
@@ -98,7 +98,7 @@ def is_known(log: RunLog) -> bool:
 class NearCopies:
     """The copies in the log store and in this node's memory."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _stores: LogStores
     _recent: RecentOutput
     _host: Host
@@ -146,10 +146,10 @@ class NearCopies:
         keys = (run.key for runs in snapshot.live.values() for run in runs)
         owner = live.job or next((key.job for key in keys if key.run_id == run_id), job)
         is_listed = any(row.key.run_id == run_id for row in snapshot.history.get(job, ()))
-        return live if is_listed or self._current.names.get_present(owner) == job else None
+        return live if is_listed or self._loaded.names.get_present(owner) == job else None
 
     def _open_record(self, job: str, run_id: str) -> RunLog:
-        history = self._host.snapshot().history.get(self._current.names.get_present(job), ())
+        history = self._host.snapshot().history.get(self._loaded.names.get_present(job), ())
         record = next((row for row in history if row.key.run_id == run_id), None)
         texts = () if record is None else (record.stdout, record.stderr)
         if record is None or DISCARDED in texts or set(texts) == {None}:

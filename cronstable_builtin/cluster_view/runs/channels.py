@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.state.client import StateClient
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.plugin.contract.state_store import Topology
@@ -18,7 +18,7 @@ from cronstable_builtin.cluster_view.runs.replica import Replica
 class Channels:
     """The ways to the other nodes that are in use now. Both are, while a shared store is down."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _exchange: Callable[[], PeerExchange | None]
     _peer_feed: PeerFeed
@@ -36,9 +36,9 @@ class Channels:
         A cluster without an exchange also tries a local store, because its nodes may share a machine.
         """
         is_local = self._state.info is not None and self._state.info.topology is Topology.SINGLE_NODE
-        return self._state.shared or (is_local and self._current.config.cluster is not None and not self.uses_exchange)
+        return self._state.shared or (is_local and self._loaded.config.cluster is not None and not self.uses_exchange)
 
     @property
     def takes_requests(self) -> bool:
         """True if another node could send a request through the store."""
-        return self.uses_store and (self._current.config.cluster is not None or bool(self._replica.members))
+        return self.uses_store and (self._loaded.config.cluster is not None or bool(self._replica.members))

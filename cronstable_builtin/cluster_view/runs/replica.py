@@ -10,7 +10,7 @@ from typing import Final
 from attrs import define
 from msgspec import structs
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.engine.scope import is_every_node
@@ -58,7 +58,7 @@ class Replica:
     """
 
     _clock: Clock
-    _current: Current
+    _loaded: LoadedConfig
     sender: Callable[[], Sender]
     live: Callable[[], Mapping[str, Sequence[LiveRun]]]
     _is_busy: Callable[[], bool]
@@ -67,7 +67,7 @@ class Replica:
     own_waits: WaitLog
 
     def __attrs_post_init__(self) -> None:
-        self.table = RunTable(self._current.names)
+        self.table = RunTable(self._loaded.names)
         self.observers: list[ReplicaObserver] = []
         self.members: dict[str, Member] = {}
         self.recorded_for_others: set[tuple[str, str]] = set()
@@ -82,12 +82,12 @@ class Replica:
         self._started_at = self._clock.now()
         self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
         self._future_rows: dict[str, list[RunRecord]] = {}  # by job: the latest rows, if they were dated in the future
-        self._current.names.watch(self._move)
+        self._loaded.names.watch(self._move)
 
     @property
     def node(self) -> str:
         """This node's name."""
-        return self._current.node
+        return self._loaded.node
 
     def add_rows(self, job: str, rows: Sequence[RunRecord], *, share: bool) -> None:
         """Add history rows without their output. With ``share``, this node's updates pass them on.
@@ -118,7 +118,7 @@ class Replica:
         self, name: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
     ) -> None:
         """Add rows to the jobs that own them here. Their node may have other names for the jobs."""
-        names = self._current.names
+        names = self._loaded.names
         for job, owned in names.group(name, [*map(names.lines.stamp, rows)]).items():
             self._add(job, node, owned, share=share, failures=failures if len(owned) == len(rows) else ())
 
@@ -126,7 +126,7 @@ class Replica:
         self, job: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
     ) -> None:
         """Add rows to the table, and count the new ones of another node."""
-        now, found = self._clock.now(), self._current.jobs.get(job)
+        now, found = self._clock.now(), self._loaded.jobs.get(job)
         is_own = node == self.node
         is_per_node = is_own or (found is not None and is_every_node(found))
         if is_own and not any(row.interrupted for row in rows):
@@ -269,7 +269,7 @@ class Replica:
 
     def list_last_running(self, job: str) -> set[str]:
         """Return the other nodes whose latest update has a run of ``job`` that has neither ended nor moved."""
-        names = self._current.names.list_all(job)
+        names = self._loaded.names.list_all(job)
         ended = {row.key.run_id for row in self.table.list_rows(job)}
         places = {run.key.run_id: node for node, run in self.table.get(job).running}
         return {

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from attrs import define
 
 from cronstable import __version__
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.log_stores import LogStores
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.job import Json
@@ -28,7 +28,7 @@ WAITS_PER_SECOND: Final = 2000
 class SelfDescription:
     """What an update says about this daemon besides its runs: who it is, and what waits on it."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _own: OwnWork
     _log_stores: LogStores
     _clock: Clock
@@ -59,11 +59,11 @@ class SelfDescription:
 
     def describe_sender(self) -> Sender:
         """Return this daemon as the sender of a message."""
-        current = self._current
-        address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
+        loaded = self._loaded
+        address = find_web_address(loaded.config.sections.get("web", {}).get("listen"), loaded.hostname)
         lifetime = Lifetime(self._started_at, self.stopped_at, self.formed_at, self._idle_after)
         drained, problem, place = self._own.is_drained, self._log_stores.problem, self._log_stores.place
-        return Sender(current.node, self._instance, __version__, address, self.term, drained, lifetime, problem, place)
+        return Sender(loaded.node, self._instance, __version__, address, self.term, drained, lifetime, problem, place)
 
     def read_waits(self) -> View:
         """Return this node's waiting attempts, pools and retries."""

@@ -8,7 +8,7 @@ from typing import Final
 from anyio.abc import TaskGroup
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
@@ -40,7 +40,7 @@ class RunSharing(RunObserver):
     """Announces each change of this node's runs, and keeps the replica current."""
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _host: Host
     _state: StateClient
     _cluster: ClusterManager
@@ -90,14 +90,14 @@ class RunSharing(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         self._replica.add_rows(record.key.job, [record], share=True)
-        if record.node not in (None, self._current.node) and self._cluster.has_peers:
+        if record.node not in (None, self._loaded.node) and self._cluster.has_peers:
             self._replica.recorded_for_others.add((record.key.job, record.node or ""))
         self._announce(record.key.job)
 
     def on_decided(self, record: DecisionRecord) -> None:
         if self._state.shared and record.decision.reason in SILENT_SKIPS and record.scheduled_at is not None:
             self._store.expect(record.job, record.scheduled_at)
-        elif record.decision.verdict is Verdict.DEFER or record.job in self._current.config.rules.by_job:
+        elif record.decision.verdict is Verdict.DEFER or record.job in self._loaded.config.rules.by_job:
             self._listening.wake()
             self._waits_checker.request()
 
@@ -146,7 +146,7 @@ class RunSharing(RunObserver):
         """Exchange updates, expire silent members and prune the run table, until cancelled."""
         clock = self._host.clock
         await self._state.wait_first_open(BUSY_INTERVAL)
-        pruned_at, jobs = clock.now().boot, self._current.names.in_use
+        pruned_at, jobs = clock.now().boot, self._loaded.names.in_use
         while True:
             if self._channels.uses_store:
                 self._store.tick(has_retries=bool(self._own.retries))
@@ -158,8 +158,8 @@ class RunSharing(RunObserver):
                 self._replica.expire_members()
             now = clock.now()
             # During a reload, the table has the rows under the names in force, and not yet under the configured ones.
-            if jobs is not self._current.names.in_use or now.boot > pruned_at + PRUNE_INTERVAL:
-                pruned_at, jobs = now.boot, self._current.names.in_use
+            if jobs is not self._loaded.names.in_use or now.boot > pruned_at + PRUNE_INTERVAL:
+                pruned_at, jobs = now.boot, self._loaded.names.in_use
                 others = (name for each in self._host.snapshot().different_jobs for name in each.only_there)
                 self._replica.prune({*jobs, *others})
             # Align with the daemon's other timers, so that an idle daemon wakes up less often.

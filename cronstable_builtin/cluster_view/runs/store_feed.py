@@ -11,7 +11,7 @@ import anyio.lowlevel
 from attrs import define
 from msgspec import Struct, structs, to_builtins
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.row_reader import RowReader
@@ -50,7 +50,7 @@ class StoreFeed:
     _rows: RowReader
     _replica: Replica
     _clock: Clock
-    _current: Current
+    _loaded: LoadedConfig
     _listening: Listening
     _deferred_ends: DeferredEnds
     _share_call: Callable[[Work], SharedCall]
@@ -169,7 +169,7 @@ class StoreFeed:
         if found is None:
             return
         if self._after and len(found) >= KEPT:
-            self._outdated |= dict.fromkeys(self._current.jobs)  # Unread updates may have been trimmed.
+            self._outdated |= dict.fromkeys(self._loaded.jobs)  # Unread updates may have been trimmed.
             self._searched.clear()
         self._saw_activity = False
         senders: set[str] = set()

@@ -10,7 +10,7 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_view import JobDifference, PeerStatus
@@ -35,14 +35,14 @@ class Differences:
     It hashes single jobs only while some node has another job-set ID.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _threads: Threads
     _clock: Clock
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._job_set = self._current.config.job_set_id
+        self._job_set = self._loaded.config.job_set_id
         self.loaded_at = self._clock.now().boot
         """The boot time at which this node loaded its job set."""
         self._summary: tuple[dict[int, str], Sketch] | None = None
@@ -63,8 +63,8 @@ class Differences:
 
     def load(self) -> None:
         """Forget the comparisons if a reload has changed the job set."""
-        if self._job_set != self._current.config.job_set_id:
-            self._job_set, self.loaded_at = self._current.config.job_set_id, self._clock.now().boot
+        if self._job_set != self._loaded.config.job_set_id:
+            self._job_set, self.loaded_at = self._loaded.config.job_set_id, self._clock.now().boot
             self._summary, self._missing = None, {}
 
     def get_details(self) -> tuple[Sketch | None, dict[str, Names]]:
@@ -90,13 +90,13 @@ class Differences:
             node, key = each.status.node, each.status.job_set[:SHORT_ID]
             if each.is_alive or node in self._found:
                 theirs = each.status.missing.get(self._job_set[:SHORT_ID], Names())
-                difference = job_sets.describe(node, self._missing.get(key, Names()), theirs, self._current.jobs)
+                difference = job_sets.describe(node, self._missing.get(key, Names()), theirs, self._loaded.jobs)
                 found[node] = (max(self.loaded_at, each.loaded_at), difference)
         self._found = {node: (min(new[0], self._found.get(node, new)[0]), new[1]) for node, new in found.items()}
         self._log_change()
 
     async def _summarise(self) -> None:
-        job_set, work = self._job_set, partial(_summarise, tuple(self._current.jobs.values()))
+        job_set, work = self._job_set, partial(_summarise, tuple(self._loaded.jobs.values()))
         with suppress(TimeoutError):
             summary = await self._threads.run(work, timeout=HASH_TIMEOUT)
             self._summary = summary if job_set == self._job_set else None
@@ -117,7 +117,7 @@ class Differences:
         before, self._logged = self._logged, self.lasting
         for difference in self._logged:
             if difference not in before:
-                self._log.warning("cluster: %s", difference.describe(self._current.node))
+                self._log.warning("cluster: %s", difference.describe(self._loaded.node))
         if before and not self._logged:
             self._log.info("cluster: no node is known to have different jobs any more")
 

@@ -14,9 +14,9 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec import Struct, to_builtins
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, Seconds
@@ -61,9 +61,9 @@ class LeaderCalls:
     """
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _gate: Gate
     _status_exchange: StatusExchange
     _clock: Clock
@@ -84,7 +84,7 @@ class LeaderCalls:
 
     def is_here(self, name: str) -> bool:
         """Return True if this node answers the requests about a job. Only a leader answers for an unknown one."""
-        job = self._current.jobs.get(name)
+        job = self._loaded.jobs.get(name)
         if job is not None and (is_every_node(job) or not self._cluster.elects):
             return True
         if self._has_log:
@@ -93,7 +93,7 @@ class LeaderCalls:
 
     def is_remote(self, name: str) -> bool:
         """Return True if a leader applies admission rules to the job, and this node does not lead."""
-        return name in self._current.config.rules.by_job and self._has_log and not self.is_here(name)
+        return name in self._loaded.config.rules.by_job and self._has_log and not self.is_here(name)
 
     @property
     def is_connected(self) -> bool:
@@ -134,7 +134,7 @@ class LeaderCalls:
         deadline = self._clock.now().boot + ANSWER_TIMEOUT
         with self._status_exchange.ask(key):
             while self._clock.now().boot < deadline:
-                if self._current.stopping and not outlasts_stop:
+                if self._loaded.stopping and not outlasts_stop:
                     raise OSError("the daemon is stopping")
                 if self.is_here(job):
                     return None

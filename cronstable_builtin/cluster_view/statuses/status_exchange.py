@@ -14,10 +14,10 @@ from attrs import define
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.claims.client import ClaimLogClient
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
@@ -61,12 +61,12 @@ class StatusExchange:
     It publishes after a change, during a request, or while nodes disagree. Otherwise it only reads.
     """
 
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _state: StateClient
     _exchange: Callable[[], PeerExchange | None]
-    _pauses: Pauses
+    _pauses: PauseTracker
     _differences: Differences
     _clock: Clock
     _ids: Ids
@@ -144,7 +144,7 @@ class StatusExchange:
     async def wait_until(self, is_done: Callable[[], bool], timeout: Seconds, interval: Seconds) -> bool:
         """Poll ``is_done`` until it holds, the time is over or the daemon stops. Return its last result."""
         with anyio.move_on_after(timeout):
-            while not (is_done() or self._current.stopping):
+            while not (is_done() or self._loaded.stopping):
                 await self._clock.sleep(interval)
         return is_done()
 
@@ -154,7 +154,7 @@ class StatusExchange:
         if self.find_transport() is not None and not self._claims.had_lease_last_round:
             self._quick_until = max(self._quick_until, began + 2 * QUICK_INTERVAL)
             self.wake()
-            if self._read_at < began and not self._current.stopping:
+            if self._read_at < began and not self._loaded.stopping:
                 with anyio.move_on_after(3 * QUICK_INTERVAL):
                     await self._next_read.wait()
 
@@ -230,7 +230,7 @@ class StatusExchange:
                 await self._claims.entry.release_status()
 
     async def _read_and_write(self, transport: Transport | None) -> None:
-        if isinstance(transport, EntryTransport) and not (self._cluster.is_quorate or self._current.stopping):
+        if isinstance(transport, EntryTransport) and not (self._cluster.is_quorate or self._loaded.stopping):
             transport = None  # Add no load to a store that already fails the election's calls.
         if transport is not None and self._is_read_due():
             await transport.read()
@@ -302,7 +302,7 @@ class StatusExchange:
         if pause_set is not self._pause_set:
             self._pause_set, self._digest = pause_set, compute_pause_digest(pause_set)
             self._announce_pauses_until = boot + ANNOUNCE_FOR
-        peers, job_set = frozenset(self.peers.list_peers()), self._current.config.job_set_id
+        peers, job_set = frozenset(self.peers.list_peers()), self._loaded.config.job_set_id
         if job_set != self._job_set or not peers <= self._known_peers:
             self._announce_until = boot + ANNOUNCE_FOR
         self._job_set, self._known_peers = job_set, peers
@@ -315,7 +315,7 @@ class StatusExchange:
         sends_pauses = announces or self._asks or any(other.pauses != self._digest for other in others)
         sketch, missing = self._differences.get_details()
         return NodeStatus(
-            self._current.node,
+            self._loaded.node,
             self._token,
             job_set,
             self._digest,

@@ -11,7 +11,7 @@ from attrs import define
 from msgspec import to_builtins
 
 from cronstable.config import Config
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind
@@ -29,7 +29,7 @@ from cronstable_builtin.web.settings import Token, WebSettings
 class ActionLog(RunObserver):
     """Queues its writes, so that an outage of the store blocks no command. Memory has what the store lacks."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _state: StateClient
     _clock: Clock
     _ids: Ids
@@ -37,7 +37,7 @@ class ActionLog(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self._unstored: dict[str, deque[tuple[Action, Write | None]]] = {}  # by stream
-        self._jobs, self._tokens = self._current.jobs, _find_tokens(self._current.config)
+        self._jobs, self._tokens = self._loaded.jobs, _find_tokens(self._loaded.config)
 
     async def record(
         self, command: Command, by: Actor, execute: Callable[[], Awaitable[CommandOutcome]]
@@ -58,7 +58,7 @@ class ActionLog(RunObserver):
 
     def record_reload(self) -> None:
         """Record the jobs and the tokens that differ from those of the last call."""
-        jobs, tokens = self._current.jobs, _find_tokens(self._current.config)
+        jobs, tokens = self._loaded.jobs, _find_tokens(self._loaded.config)
         changes = {} if jobs is self._jobs else records.list_job_changes(self._jobs, jobs)
         by = Actor("", "reload")
         for detail, names in changes.items():
@@ -76,7 +76,7 @@ class ActionLog(RunObserver):
             self._state.write(WriteKind.ACTION, records.ROLLBACKS, period, keep=records.KEPT)
 
     def _make_blank(self, by: Actor) -> Action:
-        return Action(self._ids.token(8), self._clock.now().wall, self._current.node, "", by)
+        return Action(self._ids.token(8), self._clock.now().wall, self._loaded.node, "", by)
 
     def _store(self, action: Action) -> None:
         stream = records.choose_stream(action)
@@ -102,7 +102,7 @@ class ActionLog(RunObserver):
         if self._state.configured and not is_whole:
             problem = self._describe_outage()
         elif not self._state.is_lasting:
-            problem = f"{self._current.node} has no state store on disk, so it has only the actions since its start"
+            problem = f"{self._loaded.node} has no state store on disk, so it has only the actions since its start"
         return records.take_newest(found, limit), problem
 
     async def explain_forgotten(self, since: float, before: float) -> list[str]:
@@ -113,7 +113,7 @@ class ActionLog(RunObserver):
         return [each.describe() for each in periods if since <= each.until and each.after < before]
 
     def _describe_outage(self) -> str:
-        return f"the state store of {self._current.node} does not answer"
+        return f"the state store of {self._loaded.node} does not answer"
 
 
 def _find_tokens(config: Config) -> Mapping[str, Token]:

@@ -11,7 +11,7 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.model.clock import Seconds
 from cronstable.model.cluster_runs import Member
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
@@ -49,7 +49,7 @@ class ActionPage(Struct, frozen=True):
 class ActionReader:
     """Implements ``cronstable.api.Actions``, which documents ``read``."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _own: ActionLog
     _runs: ClusterRuns
     _work: OwnWork
@@ -61,7 +61,7 @@ class ActionReader:
         ask = AskActions(since, (min(before, NO_END), ""), limit, tuple(map(tuple, selections)))
         found, own_problem = await self._read_own(ask)
         problems, coverage, view = [own_problem], self._runs.get_coverage(), self._work.get_view()
-        others = [each for each in self._runs.list_members() if each.name != self._current.node]
+        others = [each for each in self._runs.list_members() if each.name != self._loaded.node]
         old = [each for each in others if _is_too_old(each) and each.status != "stopped"]
         problems += (f"{each.name} has version {each.version}, which records no actions" for each in old)
         if coverage.source == "none":
@@ -84,7 +84,7 @@ class ActionReader:
         return ActionPage(*take_page(found), problem)
 
     async def _read_own(self, ask: AskActions) -> tuple[list[Action], str | None]:
-        is_selected = records.make_filter(ask.selections, self._current.jobs, self._current.names.get_present)
+        is_selected = records.make_filter(ask.selections, self._loaded.jobs, self._loaded.names.get_present)
 
         def is_wanted(action: Action) -> bool:
             return action.at >= ask.since and (action.at, action.id) < ask.last and is_selected(action)

@@ -11,11 +11,11 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, span, subtract
 from cronstable.model.cluster_view import PeerStatus, PeerView
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
-from cronstable_builtin.leaseless.rules.messages import Fates, JobFates, OpenWork, OrphanedRun
+from cronstable_builtin.leaseless.rules.messages import JobAnswer, OpenWork, OrphanedRun, WorkAnswer
 
 RANGES_KEPT: Final = 24
 """The most ranges of one job in a list. That bounds the memory, and the size of a message."""
-_SILENT: Final = JobFates(is_held=True)
+_SILENT: Final = JobAnswer(is_held=True)
 
 
 def add_times(
@@ -80,7 +80,7 @@ class Losses(Struct, frozen=True):
     early: Sequence[TimeRange] = []
 
 
-def name_members(own_node: str, peers: Sequence[PeerView], answers: Sequence[Fates]) -> list[str | None]:
+def name_members(own_node: str, peers: Sequence[PeerView], answers: Sequence[WorkAnswer]) -> list[str | None]:
     """Return the name of each member, or None. Only the others can name a peer that stopped before this node began."""
     others = [peer for peer in peers if peer.status is not PeerStatus.SELF]
     members: list[str | None] = [own_node, *(peer.node_name for peer in others if peer.node_name)]
@@ -92,7 +92,7 @@ def name_members(own_node: str, peers: Sequence[PeerView], answers: Sequence[Fat
     return members
 
 
-def find_losses(work: OpenWork, answers: Sequence[Fates], members: Iterable[str | None]) -> Losses | None:
+def find_losses(work: OpenWork, answers: Sequence[WorkAnswer], members: Iterable[str | None]) -> Losses | None:
     """Return the part of ``work`` that no node knows of, or None if a node must be asked again.
 
     ``answers`` include this node's own. ``members`` has the name of each node of the cluster, or None for a node that

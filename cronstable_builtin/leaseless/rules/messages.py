@@ -51,8 +51,8 @@ class OpenWork(Struct, frozen=True):
     circumstances: Circumstances = Circumstances()
 
 
-class AskFates(Struct, frozen=True, tag="fates"):
-    """A request for ``Fates``. The receiver also keeps the work open, in case it comes to own the job.
+class AskAboutWork(Struct, frozen=True, tag="fates"):
+    """A request for ``WorkAnswer``. The receiver also keeps the work open, in case it comes to own the job.
 
     A stopping node also passes on the ``absences`` that have ended, so that they outlast a rolling restart.
     """
@@ -61,7 +61,7 @@ class AskFates(Struct, frozen=True, tag="fates"):
     absences: dict[str, TimeRange] = {}
 
 
-class JobFates(Struct, frozen=True, omit_defaults=True):
+class JobAnswer(Struct, frozen=True, omit_defaults=True):
     """What a node knows of some ``OpenWork``.
 
     The ``known`` times have a run or a row. The orphans in ``over`` need no report. ``is_held`` is True if the node may
@@ -75,8 +75,8 @@ class JobFates(Struct, frozen=True, omit_defaults=True):
     agreed: tuple[TimeRange, ...] = ()
 
 
-class Fates(Struct, frozen=True):
-    """The answer of ``node`` to ``AskFates``.
+class WorkAnswer(Struct, frozen=True):
+    """The answer of ``node`` to ``AskAboutWork``.
 
     Its scheduler has seen the times in ``watched``, and has started only the known ones among them. ``absences`` has,
     by node, the times around its last orderly stop that it has not started.
@@ -87,6 +87,6 @@ class Fates(Struct, frozen=True):
     node: str
     watched: TimeRange
     absences: dict[str, TimeRange]
-    jobs: dict[str, JobFates]
+    jobs: dict[str, JobAnswer]
     adopts: bool = False
     peer_names: dict[str, str] = {}

@@ -1,12 +1,12 @@
-"""Checks the table in the docstring of ``LocalClaims`` against whole daemons in each phase."""
+"""Checks the table in the docstring of ``ClaimLogClient`` against whole daemons in each phase."""
 
 import re
 
 import anyio
 import pytest
 
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.driver import ClaimsDriver
-from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.writer import ClaimWriter
 from tests.daemons import Fleet, make_job, virtual
 
@@ -15,7 +15,7 @@ JOB = make_job()
 
 def read_table():
     """Return the members that are true in each phase."""
-    _, header, body, _ = re.split(r"(?m)^ *=[= ]+$", LocalClaims.__doc__)
+    _, header, body, _ = re.split(r"(?m)^ *=[= ]+$", ClaimLogClient.__doc__)
     _, *phases = re.split(r" {2,}", header.strip())
     rows = [line.split() for line in body.strip().splitlines()]
     return {phase: {row[0]: row[column] == "x" for row in rows} for column, phase in enumerate(phases, 1)}
@@ -33,7 +33,7 @@ def ask(claims, member):
 
 
 class Samples(dict):
-    """The answers of the newest daemon's ``LocalClaims``, by phase. The first sample of a phase counts."""
+    """The answers of the newest daemon's ``ClaimLogClient``, by phase. The first sample of a phase counts."""
 
     def take(self, phase):
         self.setdefault(phase, {member: ask(self.claims, member) for member in TABLE[phase]})

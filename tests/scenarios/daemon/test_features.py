@@ -87,7 +87,9 @@ async def test_a_wrong_feature_fails_at_the_start(features, error, text):
 async def test_a_second_adviser_of_one_kind_fails_at_the_start():
     async with Fleet(JOB).running() as fleet:
         fleet.features = (*fleet.features, SecondAdviser)
-        with pytest.raises(ValueError, match="one RetryAdviser, but its features list Repairs and SecondAdviser"):
+        with pytest.raises(
+            ValueError, match="one RetryAdviser, but its features list RepairCoordinator and SecondAdviser"
+        ):
             await fleet.start()
 
 

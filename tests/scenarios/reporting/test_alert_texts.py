@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from cronstable.api import Reason, template_variables
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.model.decision import ROLLED_BACK
 from tests.daemons import REPORT, virtual
 from tests.scenarios.audit.cluster import job, running
@@ -184,7 +184,7 @@ async def test_the_text_counts_occurrences_and_the_variable_counts_runs():
 async def test_alerts_jobs_and_manual_runs_name_the_repair_of_the_audit(setup, is_forgotten, keys):
     keys = {"alert": {"onMissed": True, **REPORT}, **keys}
     jobs = job("mail", after="pay", **keys), job("pay", after="bill", **keys), job("bill", "0,1 8 * * *", **keys)
-    record_gap = Journal.record_gap
+    record_gap = RunRecorder.record_gap
 
     def record(journal, skipped, first, last, count, *cause):
         cause = (Reason.FATE_UNKNOWN, ROLLED_BACK) if is_forgotten else cause
@@ -194,7 +194,7 @@ async def test_alerts_jobs_and_manual_runs_name_the_repair_of_the_audit(setup, i
         for node in fleet.nodes:
             await node.stop()
         await fleet.wait_until(4000)
-        with patch.object(Journal, "record_gap", record):
+        with patch.object(RunRecorder, "record_gap", record):
             node = await fleet.start("a", wait=40)
         audit = json.loads((await type_in(node, "audit --to-repair --json")).text)
         (command,) = {each["repair"]["command"] for each in audit["undone"]}

@@ -85,9 +85,9 @@ async def test_an_incident_from_a_fast_clock_does_not_outrank_a_later_recovery()
 
 def test_a_repeated_gap_adds_only_its_new_occurrences_to_the_counts():
     clock, job = VirtualClock(wall=DUE), SimpleNamespace(name="job")
-    current = SimpleNamespace(node="a", jobs={}, names=JobNames())
-    recent = RecentRuns(clock, current)
-    metrics = MetricsCollector(current=current, recent=recent, clock=clock)
+    loaded = SimpleNamespace(node="a", jobs={}, names=JobNames())
+    recent = RecentRuns(clock, loaded)
+    metrics = MetricsCollector(loaded=loaded, recent=recent, clock=clock)
     for count, total in ((4, 4), (4, 4), (6, 6), (5, 6)):
         row = RunRecord(RunKey("", "job", DUE - 600), Outcome.SKIPPED, None, None, DUE, None, skipped_count=count)
         recent.add(row)

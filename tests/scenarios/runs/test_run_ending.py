@@ -6,8 +6,8 @@ import pytest
 
 from cronstable.daemon import assembly
 from cronstable.engine.reporting.outbox import Outbox
-from cronstable.engine.reporting.outcomes import Outcomes
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.reporting.result_reporter import ResultReporter
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.state.history import RunHistory
 from cronstable.testing.clock import run_virtual
 from tests.daemons import DUE, REPORT, Fleet, virtual
@@ -82,8 +82,8 @@ def test_the_promises_hold_under_faults_with_shuffled_observers(monkeypatch, set
     ("owner", "method", "action"),
     [
         (RunHistory, "store", "store the row"),
-        (Retries, "plan", "plan the retry"),
-        (Outcomes, "report_result", "report the result"),
+        (RetryManager, "plan", "plan the retry"),
+        (ResultReporter, "report_result", "report the result"),
         (Outbox, "close_claim", "close the claim"),
     ],
 )

@@ -14,7 +14,7 @@ from msgspec import structs
 
 from cronstable.cluster import ClusterManager
 from cronstable.config import ClusterConfig, Config
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.events import Event, LeaderChanged, QuorumChanged
 from cronstable.model.job import Json
@@ -77,7 +77,7 @@ class Harness:
         self.contexts: list[ElectionContext] = []
         self.queue: list[FakeElection] = []
         self.seen: list[Event] = []
-        self.current = Current(Config((), None, {}, {}, None, "v1:0"), "host")
+        self.current = LoadedConfig(Config((), None, {}, {}, None, "v1:0"), "host")
         self.manager = ClusterManager(
             **(source or {"current": self.current}),
             make=self._make,

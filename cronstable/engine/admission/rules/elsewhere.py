@@ -37,7 +37,7 @@ class RunsElsewhere:
         return False
 
     def look(self, job: Job, before: Sighting | None) -> None:
-        """Begin a look, unless one is in progress. Its result goes to ``Admissions.show``.
+        """Begin a look, unless one is in progress. Its result goes to ``AdmissionController.show``.
 
         ``before`` is the last result, if an attempt waits because of it. The look then begins after a pause.
         """

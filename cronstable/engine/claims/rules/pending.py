@@ -57,7 +57,7 @@ ClaimKey: TypeAlias = tuple[str, EpochSeconds, int]
 
 
 class Admitter(Protocol):
-    """The part of ``Admissions`` that the sweep needs."""
+    """The part of ``AdmissionController`` that the sweep needs."""
 
     def may_hold(self, job: Job) -> bool: ...
     def is_paused(self, job: Job) -> bool: ...

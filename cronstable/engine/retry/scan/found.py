@@ -10,8 +10,8 @@ from attrs import define
 
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.retry.ends import END_MESSAGES, NODE_GONE, NOT_LEFT, NOT_STARTED, OWNER_MOVED, RetryEnds
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.record_log import RetryLog
-from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.decisions import JobFacts, TakeOver, find_failed_run, is_failure
 from cronstable.engine.retry.rules.ownership import ChangeResult, take_over
 from cronstable.engine.retry.rules.records import Handoff, OpenRecord, Pending, PlannedAttempt, SettleReason
@@ -34,7 +34,7 @@ class FoundRetries:
     ``runs`` are always the job's latest history rows.
     """
 
-    _retries: Retries
+    _retries: RetryManager
     _saved: SavedRetries
     _closing: RetryClosing
     _inherited: InheritedRetries

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.retry.rules.decisions import plan_retry
 from cronstable.engine.retry.rules.entry_format import PREFIX, decode_entry, encode_entry, make_entry_key
 from cronstable.engine.retry.rules.records import Handoff
@@ -33,12 +33,12 @@ class InheritedRetries(RunObserver):
     """
 
     _agenda: ScanAgenda
-    _retries: Retries
+    _retries: RetryManager
     _saved: SavedRetries
     _retry_ends: RetryEnds
     _earlier_starts: EarlierStarts
     _outbox_store: OutboxStore
-    _current: Current
+    _loaded: LoadedConfig
     _scopes: JobScopes
 
     def __attrs_post_init__(self) -> None:
@@ -70,7 +70,7 @@ class InheritedRetries(RunObserver):
         A run with an unknown outcome gets none, because it may have succeeded.
         That daemon may have planned the retry too. The scan then drops this offer, or finds it to be the same retry.
         """
-        offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._current.node)
+        offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._loaded.node)
         if offer is not None and self._scopes.can_move_retry(job):
             key = make_entry_key(offer)
             self._outbox_store.put_in_log(key, encode_entry(job.name, offer))

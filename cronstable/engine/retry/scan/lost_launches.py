@@ -10,7 +10,7 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.entries import RetryEntries
@@ -54,7 +54,7 @@ class LostLaunches:
     _found: FoundRetries
     _earlier_starts: EarlierStarts
     _retry_entries: RetryEntries
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _history: RunHistory
     _active: ActiveRuns
 

@@ -10,7 +10,7 @@ import logging
 import anyio
 from attrs import define
 
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.decisions import TAKEOVER_GRACE, Settle, decide_in_scan
 from cronstable.engine.retry.rules.records import Handoff, OpenRecord, SettleReason, get_writer, list_open
@@ -39,7 +39,7 @@ class OtherNames:
     _agenda: ScanAgenda
     _saved: SavedRetries
     _retry_log: RetryLog
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _history: RunHistory
     _scopes: JobScopes
     _log: logging.Logger

@@ -1,7 +1,7 @@
 """A pool keeps its limit, serves the oldest first, and lets no wait outlast its deadline."""
 
 from cronstable.api import Refused
-from cronstable.engine.admission.admissions import STORE_CHECK_INTERVAL
+from cronstable.engine.admission.controller import STORE_CHECK_INTERVAL
 from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
 from tests.seeded import excuses
 from tests.seeded.evidence import AMNESIA, show_time

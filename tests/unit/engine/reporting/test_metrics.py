@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from cronstable.api import Metrics
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.metrics import (
     LAG_SAMPLE_INTERVAL,
@@ -37,9 +37,9 @@ def configure(*names: str, **sections: object) -> SimpleNamespace:
     return SimpleNamespace(jobs=[make_job(name) for name in names], sections=sections)
 
 
-def make_collector(clock: object = None, current: Current | None = None) -> MetricsCollector:
-    current, clock = current or Current(configure("a"), "h"), clock or VirtualClock(wall=NOON)
-    return MetricsCollector(current=current, recent=RecentRuns(VirtualClock(wall=NOON), current), clock=clock)
+def make_collector(clock: object = None, loaded: LoadedConfig | None = None) -> MetricsCollector:
+    loaded, clock = loaded or LoadedConfig(configure("a"), "h"), clock or VirtualClock(wall=NOON)
+    return MetricsCollector(loaded=loaded, recent=RecentRuns(VirtualClock(wall=NOON), loaded), clock=clock)
 
 
 def view(metrics: MetricsCollector) -> Metrics:
@@ -127,24 +127,24 @@ def test_retries_catch_ups_hooks_claims_and_messages_are_counted() -> None:
 
 
 def test_a_reload_drops_removed_jobs_and_reuses_unchanged_metrics() -> None:
-    current = Current(configure("a"), "h")
-    metrics = make_collector(current=current)
+    loaded = LoadedConfig(configure("a"), "h")
+    metrics = make_collector(loaded=loaded)
     end(metrics, finished())
     first = view(metrics)
     assert view(metrics).jobs is first.jobs
     metrics.load()
     assert view(metrics).jobs["a"] == first.jobs["a"]
-    current.set_config(configure("b"))
+    loaded.set_config(configure("b"))
     metrics.load()
     assert view(metrics).jobs == {}
     assert first.jobs["a"].success == 1
 
 
 def test_new_buckets_reset_only_the_duration_histogram() -> None:
-    current = Current(configure("a"), "h")
-    metrics = make_collector(current=current)
+    loaded = LoadedConfig(configure("a"), "h")
+    metrics = make_collector(loaded=loaded)
     end(metrics, finished())
-    current.set_config(configure("a", web={"metrics": {"durationBuckets": [1, 10]}}))
+    loaded.set_config(configure("a", web={"metrics": {"durationBuckets": [1, 10]}}))
     metrics.load()
     end(metrics, finished(took=10.0))
     seen = view(metrics)

@@ -14,9 +14,9 @@ from unittest.mock import Mock
 import anyio
 import pytest
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.cron.expression import Schedule
-from cronstable.engine.advisers import Advisers
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.reports import (
@@ -25,7 +25,7 @@ from cronstable.engine.reporting.reports import (
     SEND_TIMEOUT,
     SHUTDOWN_GRACE,
     NotifierCounts,
-    Reports,
+    ReportSender,
 )
 from cronstable.engine.reporting.rules import resending as backlog
 from cronstable.model.events import LeaderChanged, QuorumChanged
@@ -64,8 +64,8 @@ class World:
 
     host: FakeHost
     bus: EventBus
-    current: Current
-    reports: Reports
+    current: LoadedConfig
+    reports: ReportSender
     reported: list[tuple[str, str]] = field(default_factory=list)
     tries: list[tuple[str, float]] = field(default_factory=list)
     hang: set[str] = field(default_factory=set)
@@ -121,7 +121,7 @@ def parse(section: Section) -> object:
 def world(body: Callable[[World], Awaitable[None]]) -> World:
     async def run() -> World:
         host = FakeHost(VirtualClock.of_loop(), fs=SystemFiles())
-        bus, current = EventBus(host.log), Current(configure(None), "host-1")
+        bus, loaded = EventBus(host.log), LoadedConfig(configure(None), "host-1")
         backend = NotifierBackend(name="post", factory="m:f", parse=parse)
         other = NotifierBackend(name="fax", factory="m:f", parse=parse)
 
@@ -133,22 +133,22 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
             return FakeNotifier(created, str(settings))
 
         tasks = anyio.create_task_group()
-        reports = Reports(
-            advisers=Advisers(),
+        reports = ReportSender(
+            advisers=AdviserRegistry(),
             tasks=tasks,
-            current=current,
+            loaded=loaded,
             notifiers={"post": Provided(backend, INFO), "fax": Provided(other, INFO)},
             make=make,
             mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
         )
-        created = World(host, bus, current, reports)
+        created = World(host, bus, loaded, reports)
         async with tasks:
             host.events = bus.subscribe
             tasks.start_soon(
                 ClusterEvents(
-                    current=current, cluster=None, state=Mock(status=lambda: None), reports=reports, host=host
+                    loaded=loaded, cluster=None, state=Mock(status=lambda: None), reports=reports, host=host
                 ).run
             )
             await anyio.lowlevel.checkpoint()
@@ -306,10 +306,10 @@ def test_a_notifier_can_set_its_own_timeout() -> None:
         host = FakeHost(VirtualClock.of_loop())
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
         tasks = anyio.create_task_group()
-        reports = Reports(
-            advisers=Advisers(),
+        reports = ReportSender(
+            advisers=AdviserRegistry(),
             tasks=tasks,
-            current=Current(configure(None), "host-1"),
+            loaded=LoadedConfig(configure(None), "host-1"),
             notifiers={"post": backend},
             make=lambda provided, settings, host: SlowNotifier(),
             mask=make_secrets(host.clock, host.threads).mask_answer,
@@ -333,14 +333,14 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
         async def send(self, message: Message) -> None:
             raise AssertionError("without a bound it is not asked")
 
-    async def run() -> Reports:
+    async def run() -> ReportSender:
         host = FakeHost(VirtualClock.of_loop())
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
         tasks = anyio.create_task_group()
-        reports = Reports(
-            advisers=Advisers(),
+        reports = ReportSender(
+            advisers=AdviserRegistry(),
             tasks=tasks,
-            current=Current(configure(None), "host-1"),
+            loaded=LoadedConfig(configure(None), "host-1"),
             notifiers={"post": backend},
             make=lambda provided, settings, host: Broken(),
             mask=make_secrets(host.clock, host.threads).mask_answer,
@@ -637,7 +637,7 @@ def test_a_message_outlives_a_limit_of_the_machine(step: str, kind: str, error: 
         world.reload({"report": to("ops")})
         with pytest.MonkeyPatch.context() as patch:
             if step == "parse_notifier_settings":
-                patch.setattr(f"{Reports.__module__}.{step}", fail)
+                patch.setattr(f"{ReportSender.__module__}.{step}", fail)
             else:
                 patch.setattr(FakeNotifier, "__init__" if step == "create" else "send", fail)
             MESSAGES[kind](world)

@@ -59,7 +59,7 @@ class Files:
         self.job = make_job(raw={"engine": {"login": source}} if place == "job" else {})
         self.clock, self.work, self.error = VirtualClock(), [], None
         sources = [source] if place == "section" else []
-        self.secrets = masking.Secrets(
+        self.secrets = masking.SecretReader(
             list_sources=lambda: sources, environ={}, threads=self, start=self.work.append, clock=self.clock
         )
 

@@ -34,7 +34,7 @@ class Connection:
         self.open = True
         self._store = store
         self.leases = StoreLeases(
-            find=self._find, clock=clock, ids=Ids(name), log=logging.getLogger("test"), current=Mock(node=name)
+            find=self._find, clock=clock, ids=Ids(name), log=logging.getLogger("test"), loaded=Mock(node=name)
         )
 
     def _find(self, name: str) -> Any:

@@ -7,7 +7,7 @@ from cronstable.model.cluster_view import PeerStatus, PeerView
 from cronstable_builtin.cluster_view.rules.messages import Lifetime, Sender
 from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
 from cronstable_builtin.leaseless.rules.fates import RANGES_KEPT, add_times, find_losses, name_members
-from cronstable_builtin.leaseless.rules.messages import Fates, JobFates, OpenWork
+from cronstable_builtin.leaseless.rules.messages import JobAnswer, OpenWork, WorkAnswer
 from tests.daemons import make_job
 
 TIME = TimeRange.of(100)
@@ -17,7 +17,7 @@ NOTHING = ([], [])
 
 
 def say(node, since=0, through=200, absences=(), **fates):
-    return Fates(node, TimeRange(since, through), dict(absences), {"job": JobFates(**fates)})
+    return WorkAnswer(node, TimeRange(since, through), dict(absences), {"job": JobAnswer(**fates)})
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def say(node, since=0, through=200, absences=(), **fates):
         pytest.param([say("b", known=(TimeRange(0, 150),))], NOTHING, id="one knows of a run"),
         pytest.param([say("b"), say("c", through=99)], NOTHING, id="one has not reached it"),
         pytest.param([say("b"), say("c", is_held=True)], None, id="one may still start it"),
-        pytest.param([say("b"), Fates("c", TimeRange(0, 200), {}, {})], None, id="one has left the job out"),
+        pytest.param([say("b"), WorkAnswer("c", TimeRange(0, 200), {}, {})], None, id="one has left the job out"),
     ],
 )
 def test_only_what_every_node_rules_out_is_unstarted(others, expected):
@@ -50,7 +50,7 @@ def test_a_member_that_has_never_answered_rules_out_nothing():
 )
 def test_the_peers_name_an_address_only_if_they_agree_on_a_further_member(told, name):
     peers = [PeerView("one", PeerStatus.AGREED, "b"), PeerView("two", PeerStatus.UNREACHABLE)]
-    answers = [Fates("b", TIME, {}, {}, peer_names={"two": each}) for each in told]
+    answers = [WorkAnswer("b", TIME, {}, {}, peer_names={"two": each}) for each in told]
     assert name_members("a", peers, answers) == ["a", "b", name]
 
 

@@ -22,7 +22,7 @@ def make_repeat_key(run_id: str) -> str:
     return f"{run_id}/rerun"
 
 
-class Winners:
+class ActionDeduplicator:
     """Keeps one document that maps each key to the ``token`` of the daemon that won it."""
 
     def __init__(self, state: StateClient, token: str) -> None:

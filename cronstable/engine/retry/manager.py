@@ -7,11 +7,11 @@ from collections.abc import Mapping
 
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.advisers import Advisers
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.rules.decisions import CLOCK_TOLERANCE, ends_sequence, has_newer_occurrence
 from cronstable.engine.retry.rules.records import Pending
@@ -42,7 +42,7 @@ from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKe
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Retries(RunObserver):
+class RetryManager(RunObserver):
     """The entrance to this daemon's retries, for the rest of the engine.
 
     No method awaits between a check and the action that depends on it. A sequence therefore has one owner at a time:
@@ -54,10 +54,10 @@ class Retries(RunObserver):
     _saved: SavedRetries
     _launching: RetryLaunching
     _job_checks: JobChecks
-    _current: Current
-    _advisers: Advisers
+    _loaded: LoadedConfig
+    _advisers: AdviserRegistry
     _active: ActiveRuns
-    _journal: Journal
+    _recorder: RunRecorder
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -188,7 +188,7 @@ class Retries(RunObserver):
         """Wait again for an attempt that did not start, or leave it to the daemon that can start it."""
         if self._sequences.get_failure(job.name) is None:
             self._sequence_ending.end(job.name, EndReason.NO_KNOWN_FAILURE)
-        elif self._current.stopping:
+        elif self._loaded.stopping:
             self._sequence_ending.end(job.name, EndReason.STOPPING)
         elif self._job_checks.check_gate(job) is GateAnswer.MOVED:
             self._sequence_ending.end(job.name, EndReason.OWNER_MOVED)
@@ -221,12 +221,12 @@ class Retries(RunObserver):
             return False
         if (sequence := self._sequences.get(key.job)) is not None and sequence.policy.is_repeated(key.attempt):
             return False
-        rows = self._journal.recent.get_history().get(key.job, ())
+        rows = self._recorder.recent.get_history().get(key.job, ())
         return has_newer_occurrence((row.key for row in rows), key.scheduled_at, self._clock.now().wall)
 
     def _keep_or_pass_on(self, job: Job) -> bool:
         """Pass on a new attempt that this daemon will not start. Return True if any daemon will start it."""
-        if self._current.stopping:
+        if self._loaded.stopping:
             reason = EndReason.FAILED_DURING_STOP
         elif self._job_checks.has_moved(job):
             reason = EndReason.OWNER_MOVED
@@ -298,7 +298,7 @@ class Retries(RunObserver):
         self._sequences.resume(job, failed, Resumed(first, read_retry_policy(job.options.raw), planned.attempt, delay))
         if any(param in job.options.secret_params for param, _ in first.params):
             self._sequence_ending.end(name, EndReason.SECRETS_GONE)
-        elif self._current.stopping:
+        elif self._loaded.stopping:
             self._sequence_ending.end(name, EndReason.STOPPING)
         else:
             self._sequence_ending.end_if_leader_reports(job)

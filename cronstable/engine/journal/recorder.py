@@ -10,7 +10,7 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.model.clock import Clock, EpochSeconds
@@ -24,10 +24,10 @@ DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Journal:
+class RunRecorder:
     """Holds the latest ``decisions``, and the ``recent`` rows of each job. ``store_row`` puts a row into the outbox."""
 
-    _current: Current
+    _loaded: LoadedConfig
     recent: RecentRuns
     _store_row: Callable[[RunRecord], None]
     _explain_pause: Callable[[str, EpochSeconds], str | None]
@@ -61,7 +61,7 @@ class Journal:
             rerun = max(rerun, before.rerun)
         if decision.reason is Reason.NOT_ADMITTED and scheduled_at is not None and not rerun:
             decision = self._name_pause(job, scheduled_at, decision)
-        record = DecisionRecord(self._current.node, job.name, scheduled_at, now, decision, run_id, provisional, rerun)
+        record = DecisionRecord(self._loaded.node, job.name, scheduled_at, now, decision, run_id, provisional, rerun)
         if not self.decisions.add(record):
             return
         self._observers.notify(RunObserver.on_decided, record)
@@ -92,7 +92,7 @@ class Journal:
         """Record the skip of ``count`` consecutive occurrences as one decision and one row. Return the row."""
         now = self._clock.now().wall
         evidence = MappingProxyType({"first": first, "last": last, "count": count, "late_by": now - last})
-        record = DecisionRecord(self._current.node, job.name, last, now, Decision(Verdict.SKIP, reason, evidence))
+        record = DecisionRecord(self._loaded.node, job.name, last, now, Decision(Verdict.SKIP, reason, evidence))
         if self.decisions.add(record):
             self._observers.notify(RunObserver.on_decided, record)
         key, why = RunKey("", job.name, first), reason.value
@@ -105,7 +105,7 @@ class Journal:
         if record.skip_reason == Reason.PAUSED and (at := record.key.scheduled_at) is not None:
             record = replace(record, skip_detail=self._explain_pause(record.key.job, at))
         if record.skip_reason == Reason.DISABLED:
-            job = self._current.find_job(record.key.job)
+            job = self._loaded.find_job(record.key.job)
             if job is not None and job.name != record.key.job:
                 record = replace(record, skip_detail="the job was renamed before it started")
         self.recent.add(record)
@@ -113,7 +113,7 @@ class Journal:
 
     def correct_row(self, record: RunRecord) -> None:
         """Replace the row of an interrupted or lost run by its real result. The run is not counted again."""
-        if self._current.find_job(record.key.job) is not None:
+        if self._loaded.find_job(record.key.job) is not None:
             self._log.info(
                 "job %s: run %s has a result after all: %s",
                 record.key.job,

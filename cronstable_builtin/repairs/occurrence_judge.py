@@ -8,7 +8,7 @@ from typing import Final
 
 from attrs import define
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.model.account import MEMBER_LEFT, JobHistory, Series, Standing
 from cronstable.model.admission import ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -23,10 +23,10 @@ PEER_TIMEOUT: Final[Seconds] = 2.0
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Standings:
+class OccurrenceJudge:
     """All methods raise ``TimeoutError`` if the daemon is too busy."""
 
-    _current: Current
+    _loaded: LoadedConfig
     _histories: ClusterHistories
     _undone: UndoneList
     _clock: Clock
@@ -38,7 +38,7 @@ class Standings:
         found: dict[str, list[JobHistory]] = {}
         for history in await self._histories.read(names, since, until=until, peer_timeout=PEER_TIMEOUT):
             # A job with ``onNodes`` may have had another node at that time.
-            if history.node in (None, self._current.node) or history.job.options.on_nodes:
+            if history.node in (None, self._loaded.node) or history.job.options.on_nodes:
                 found.setdefault(history.job.name, []).append(history)
         return {name: self._choose(histories, since) for name, histories in found.items()}
 
@@ -80,6 +80,6 @@ class Standings:
     def _choose(self, histories: Sequence[JobHistory], since: EpochSeconds) -> JobHistory:
         def rank(history: JobHistory) -> tuple[float, bool]:
             found = history.judge_each(since, int(self._clock.now().wall), 1)
-            return found[0].first if found else math.inf, history.node != self._current.node
+            return found[0].first if found else math.inf, history.node != self._loaded.node
 
         return histories[0] if len(histories) == 1 else min(histories, key=rank)

@@ -28,7 +28,7 @@ NOT_NOW: Final = Decision(Verdict.DEFER, Reason.FENCED)
 
 
 class DaemonState(Protocol):
-    """The part of ``Current`` that claims depend on."""
+    """The part of ``LoadedConfig`` that claims depend on."""
 
     @property
     def jobs(self) -> Mapping[str, Job]: ...
@@ -44,7 +44,7 @@ class Cluster(Protocol):
     def view(self) -> ClusterView | None: ...
 
 
-class LocalClaims:
+class ClaimLogClient:
     """This node's access to the claim log. It queues attempts, which ``ClaimWriter`` claims and launches.
 
     The table shows the phases in which each member is true, or is not None. A job is one that can be claimed.
@@ -75,8 +75,8 @@ class LocalClaims:
     ``session``, ``log``, ``pending`` and ``runs`` are for this package only.
     """
 
-    def __init__(self, *, current: DaemonState, cluster: Cluster, woken: Wakeup, clock: Clock) -> None:
-        self._current = current
+    def __init__(self, *, loaded: DaemonState, cluster: Cluster, woken: Wakeup, clock: Clock) -> None:
+        self._loaded = loaded
         self._cluster = cluster
         self._clock = clock
         self.pending = PendingClaims()
@@ -231,13 +231,13 @@ class LocalClaims:
         # A node that was frozen can win the lease again before the driver has seen the old term end.
         term = None if self.log is None else self.log.term
         is_current = term is not None and session.term is not None and term.fence == session.term.fence
-        return session is self.session and is_current and leads and not (session.closing or self._current.stopping)
+        return session is self.session and is_current and leads and not (session.closing or self._loaded.stopping)
 
     @property
     def has_lost_store(self) -> bool:
         """True if the store has stopped answering, unless the daemon is stopping."""
         view = self._cluster.view()
-        return view is not None and not view.quorate and not self._current.stopping
+        return view is not None and not view.quorate and not self._loaded.stopping
 
     @property
     def other_leader(self) -> tuple[str, int | None] | None:
@@ -272,7 +272,7 @@ class LocalClaims:
 
     def get_window(self, name: str) -> Seconds:
         """Return how long an occurrence of the job can be caught up. There is no limit until the log is open."""
-        job = self._current.jobs.get(name)
+        job = self._loaded.jobs.get(name)
         return (self.window or math.inf) if job is not None and self.needs_claim(job) else 0.0
 
     def is_in_open_gap(self, job: str, at: EpochSeconds) -> bool:

@@ -11,19 +11,19 @@ import anyio
 from anyio.abc import TaskGroup
 from attrs import define
 
-from cronstable.config.current import Current
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.reporting.groups import AlertGrouper
 from cronstable.engine.reporting.outbox import Outbox
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.deduplicator import ActionDeduplicator, make_reported_key
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules import result_entries as entries
 from cronstable.engine.state.rules.result_entries import ALERT, REPORT, Recipient
-from cronstable.engine.state.winners import Winners, make_reported_key
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import describe_unended
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
@@ -52,26 +52,26 @@ GIVEN_UP: Final = "given-up/"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Outcomes(RunObserver):
+class ResultReporter(RunObserver):
     """Passes each event to ``on_report`` of the observers. It also sends the reports of lost daemons."""
 
     _tasks: TaskGroup
-    _current: Current
-    _claims: LocalClaims
+    _loaded: LoadedConfig
+    _claims: ClaimLogClient
     _run_claims: RunClaims
     _state: StateClient
     _history: RunHistory
-    _winners: Winners
+    _deduplicator: ActionDeduplicator
     _outbox: Outbox
-    _reports: Reports
-    _alerts: Alerts
+    _reports: ReportSender
+    _alerts: AlertSender
     _grouper: AlertGrouper
     _observers: Observers
     _clock: Clock
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._once_keys = SharedRead(self._winners.read_keys)
+        self._once_keys = SharedRead(self._deduplicator.read_keys)
         self._turns: dict[str, anyio.Event] = {}  # by job: set when its latest delayed events are published
         self._uncounted: dict[str, deque[RunRecord]] = {}  # by job: failures that its alert may not have kept
         self._taken: dict[str, None] = BoundedDict(NAMES_KEPT)  # ids of other daemons' runs that are reported here
@@ -84,9 +84,7 @@ class Outcomes(RunObserver):
         """Report a run of this daemon that has just ended."""
         if record.interrupted and needs_repeat(job, record.key):
             will_retry = self._run_claims.is_claimed(record.key.run_id) or self._state.is_lasting
-            will_retry |= is_repeated_from_memory(
-                job, has_state=self._state.configured, stopping=self._current.stopping
-            )
+            will_retry |= is_repeated_from_memory(job, has_state=self._state.configured, stopping=self._loaded.stopping)
         if record.outcome is not Outcome.UNKNOWN or record.key.run_id not in self._taken:
             self._publish(job, record, select_hooks(record.outcome, will_retry=will_retry), has_just_ended=True)
 
@@ -112,7 +110,7 @@ class Outcomes(RunObserver):
 
     def report_error(self, job: Job, record: RunRecord) -> None:
         """Report a problem that is not the result of a run. This avoids the outbox, which may be what has failed."""
-        self._observers.notify(RunObserver.on_report, Report("onFailure", job, record, self._current.hostname))
+        self._observers.notify(RunObserver.on_report, Report("onFailure", job, record, self._loaded.hostname))
 
     def on_stuck(self, job: Job, run: LiveRun) -> None:
         """Report the run as a failure, unless ``alert.onMissed`` covers it. It may never have a result to report."""
@@ -121,7 +119,7 @@ class Outcomes(RunObserver):
             record = RunRecord(run.key, Outcome.UNKNOWN, None, started, now, now - started, reason)
             self.report_error(job, record)
             # The alert must not wait for the retries, because none can start.
-            self._alerts.on_report(Report("onPermanentFailure", job, record, self._current.hostname))
+            self._alerts.on_report(Report("onPermanentFailure", job, record, self._loaded.hostname))
 
     def on_interrupted(self, job: Job, record: RunRecord, will_rerun: bool) -> None:
         if self.take(record.key.run_id):
@@ -135,9 +133,9 @@ class Outcomes(RunObserver):
     def _publish(
         self, job: Job, record: RunRecord, events: Sequence[JobEvent], *, has_just_ended: bool = False
     ) -> None:
-        if job.name not in self._current.jobs:  # After a rename, commands know only the present name.
-            job = self._current.find_job(job.name) or job
-        reports = [Report(event, job, record, self._current.hostname) for event in events]
+        if job.name not in self._loaded.jobs:  # After a rename, commands know only the present name.
+            job = self._loaded.find_job(job.name) or job
+        reports = [Report(event, job, record, self._loaded.hostname) for event in events]
         recipients = {(report.event, name) for report in reports for name in self._list_recipients(report)}
         is_in_doubt = False
         if recipients:
@@ -204,7 +202,7 @@ class Outcomes(RunObserver):
         """Wait until no leader can report the run as interrupted any more. Return True if one has already."""
         pause, deadline = FIRST_POLL, since + MAX_DOUBT
         while (now := self._clock.now().boot) < deadline:
-            if self._current.stopping:
+            if self._loaded.stopping:
                 deadline = min(deadline, now + READ_TIMEOUT)
             is_stored = self._outbox.is_stored(record)
             if fence is not None and fence == self._get_fence():
@@ -245,7 +243,7 @@ class Outcomes(RunObserver):
         keys = [make_reported_key(run_id) for run_id in whole if self._run_claims.is_open(run_id)]
         keys += self._outbox.list_unlogged_deliveries(name for _, name in reported)
         if keys:
-            await self._winners.win_all(keys)
+            await self._deduplicator.win_all(keys)
         self._reported.difference_update(reported)
 
     def _follow_alert(self, job: Job, record: RunRecord) -> None:
@@ -299,7 +297,7 @@ class Outcomes(RunObserver):
                 rows = await self._history.read_latest(name)
         if before is not None:
             await before.wait()
-        job = self._current.find_job(name)
+        job = self._loaded.find_job(name)
         if job is None and not is_reported:
             self._log.warning(
                 "job %s: the failure of run %s is not reported: no such job",
@@ -326,7 +324,7 @@ class Outcomes(RunObserver):
         )
         sent: set[Recipient] = set()
         for event in FAILURE_EVENTS:
-            report = Report(event, job, record, self._current.hostname)
+            report = Report(event, job, record, self._loaded.hostname)
             names = [name for name in self._list_recipients(report) if (event, name) in recipients]
             sent.update((event, name) for name in names)
             self._reports.send_to(report, [name for name in names if name != ALERT])
@@ -336,7 +334,7 @@ class Outcomes(RunObserver):
             last = next((row for row in reversed(rows) if row.outcome is not Outcome.SKIPPED), record)
             if last.outcome is Outcome.SUCCESS and last.finished_at > record.finished_at:
                 # The job has recovered meanwhile, and its next run may be far away.
-                self._alerts.on_report(Report("onSuccess", job, last, self._current.hostname))
+                self._alerts.on_report(Report("onSuccess", job, last, self._loaded.hostname))
             self._follow_alert(job, record)
         return sent
 
@@ -348,6 +346,6 @@ class Outcomes(RunObserver):
             for turn in tuple(self._turns.values()):
                 await turn.wait()
             for name in tuple(self._uncounted):
-                if (job := self._current.jobs.get(name)) is not None:
+                if (job := self._loaded.jobs.get(name)) is not None:
                     await self._check_alert(job)
             await self._mark_unlogged(sorted(self._reported))

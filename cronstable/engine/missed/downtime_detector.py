@@ -15,12 +15,12 @@ from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
 from cronstable.election.seen_writes import SeenWrites
-from cronstable.engine.advisers import Advisers
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.missed.catch_up import CatchUp
-from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.missed import MissedRuns
@@ -75,7 +75,7 @@ class LostTimes(Struct, frozen=True, kw_only=True):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Downtime:
+class DowntimeDetector:
     """The loop that decides the gaps of the jobs that need no claim.
 
     A job has two kinds of gap. Its *downtime* lies before this daemon's start. A *late gap* holds occurrences that the
@@ -86,15 +86,15 @@ class Downtime:
     _state: StateClient
     _cluster: ClusterManager
     _scopes: JobScopes
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _gate: Gate
-    _advisers: Advisers
-    _pauses: Pauses
+    _advisers: AdviserRegistry
+    _pauses: PauseTracker
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _waits: SavedWaits
     _forgotten: ForgottenPeriod
-    _checkpoints: Checkpoints
+    _checkpoints: CheckpointStore
     _history_reader: HistoryReader
     _missed: MissedRuns
     _seen_writes: SeenWrites

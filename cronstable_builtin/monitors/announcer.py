@@ -8,9 +8,9 @@ from typing import Protocol
 from attrs import define
 from msgspec import to_builtins
 
-from cronstable.config.current import Current
+from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL
 from cronstable.engine.state.client import StateClient, Stored, Unavailable
 from cronstable.model.clock import Clock, time_until_next_tick
@@ -38,7 +38,7 @@ class Watch(Protocol):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Notices:
+class ProblemAnnouncer:
     """Sends the messages of one ``Watch``.
 
     Of the nodes that select its events, the first by name sends them. It need not lead: the leader's old files may
@@ -47,26 +47,26 @@ class Notices:
     """
 
     _make_watch: Callable[[], Watch]
-    _current: Current
+    _loaded: LoadedConfig
     _cluster: ClusterManager
     _state: StateClient
     _statuses: StatusExchange
-    _reports: Reports
+    _reports: ReportSender
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
         self._notice = Notice()
         self._stored: Notice | None = None
-        self._loaded = EventWakeup()
+        self._config_loaded = EventWakeup()
 
     def load(self) -> None:
         """Begin to check, if the new configuration asks for these events."""
-        self._loaded.set()
+        self._config_loaded.set()
 
     async def run(self) -> None:
         """Check until cancelled."""
         while True:
-            self._loaded.clear()
+            self._config_loaded.clear()
             watch = self._make_watch()
             try:
                 while any(map(self._reports.is_selected, watch.events)):
@@ -76,14 +76,14 @@ class Notices:
                     await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
             finally:
                 self._statuses.share_notice(watch.topic, None, "")
-            await self._loaded.wait()
+            await self._config_loaded.wait()
 
     def _check(self, watch: Watch) -> None:
         others = [each.status for each in self._statuses.list_received() if each.is_alive]
         verdict = watch.check(self._clock.now().boot, others, is_in_contact=self._is_in_contact())
         notices = [(each.node, notice) for each in others if (notice := each.get_notice(watch.topic)) is not None]
         self._notice = max([self._notice, *(notice for _, notice in notices)])
-        if all(self._current.node <= node for node, _ in notices):
+        if all(self._loaded.node <= node for node, _ in notices):
             problem_event, end_event = watch.events
             if self._notice.is_open and verdict.is_over:
                 self._send(end_event, self._notice.node, "")
@@ -100,12 +100,12 @@ class Notices:
     def _send(self, event: HealthEvent, node: str, detail: str) -> None:
         wall = self._clock.now().wall
         self._notice = Notice(max(int(wall), self._notice.order + 1), not self._notice.is_open, node)
-        self._reports.announce(HealthChange(event, node, wall, detail, self._current.hostname))
+        self._reports.announce(HealthChange(event, node, wall, detail, self._loaded.hostname))
 
     async def _merge_stored(self, topic: str) -> None:
         """Keep the later of this node's notice and the stored one, in both places. The next check confirms a write."""
         # Daemons that share only a store exchange no statuses, so each has its own notice.
-        name = f"{topic}/{self._current.node}" if self._state.shared and not self._cluster.configured else topic
+        name = f"{topic}/{self._loaded.node}" if self._state.shared and not self._cluster.configured else topic
         if isinstance(found := await self._state.get(name), Unavailable):
             return
         data, version = (found.data, found.version) if isinstance(found, Stored) else (None, None)

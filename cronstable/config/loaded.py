@@ -10,7 +10,7 @@ from cronstable.model.job import Job, Json
 from cronstable.model.job_names import JobNames
 
 
-class Current:
+class LoadedConfig:
     """The current configuration and node name. A reload changes them, so components read them for each use."""
 
     def __init__(self, config: Config, hostname: str) -> None:

@@ -11,14 +11,14 @@ from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.config.current import Current
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.lookups import OccurrenceReader
 from cronstable.engine.advisers import RetryAdviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.retry.lookup import RetryLookup
-from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.rules.records import decode_run, encode_run
 from cronstable.model.attempt import Attempt
@@ -35,7 +35,8 @@ from cronstable.plugin.judging import make_judge
 from cronstable_builtin.cluster_view.statuses.leader_calls import ANSWER_TIMEOUT, LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_builtin.repairs.date_finder import DateFinder
-from cronstable_builtin.repairs.endings import Endings, explain_skip
+from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
+from cronstable_builtin.repairs.result_finder import ResultFinder, explain_skip
 from cronstable_builtin.repairs.rules.repairs import (
     STORE_AWAY,
     AskHold,
@@ -50,7 +51,6 @@ from cronstable_builtin.repairs.rules.repairs import (
     list_warnings,
     sum_up_work,
 )
-from cronstable_builtin.repairs.standings import Standings
 
 REPORT_TRIES: Final = 60
 """How often a success is sent to a leader that does not answer. The tries take about ten minutes."""
@@ -72,21 +72,21 @@ class Checked(Struct, frozen=True):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Repairs(RunObserver, RetryAdviser):
+class RepairCoordinator(RunObserver, RetryAdviser):
     """Publishes an ``AskHold`` for each manual run that stands for an occurrence, until the leader knows its result."""
 
     _tasks: TaskGroup
-    _current: Current
+    _loaded: LoadedConfig
     _scopes: JobScopes
     _recent: RecentRuns
-    _admissions: Admissions
-    _retries: Retries
+    _admissions: AdmissionController
+    _retries: RetryManager
     _planned: RetryLookup
     _occurrences: OccurrenceReader
-    _endings: Endings
+    _endings: ResultFinder
     _runs: ClusterRuns
     _host: Host
-    _standings: Standings
+    _standings: OccurrenceJudge
     _dates: DateFinder
     _status_exchange: StatusExchange
     _calls: LeaderCalls
@@ -132,7 +132,7 @@ class Repairs(RunObserver, RetryAdviser):
             self._with_retry.add(run_id)
         if found.has_retry or is_asked:
             self._asked.add(run_id)
-        is_parent = job.name in self._current.config.rules.parents and not attempt.params
+        is_parent = job.name in self._loaded.config.rules.parents and not attempt.params
         warning = "; ".join(list_warnings(request, found, is_parent=is_parent)) or None
         if request.takes_time and not found.has_retry:
             self.release(run_id)
@@ -186,14 +186,14 @@ class Repairs(RunObserver, RetryAdviser):
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
         run_id = record.key.run_id
-        is_needed = run_id in self._asked or self._current.stopping
+        is_needed = run_id in self._asked or self._loaded.stopping
         if run_id in self._holds and is_done(record) and is_needed and not self._calls.is_here(job.name):
             self._reporting.add(run_id)
             self._tasks.start_soon(self._report, record)
 
     async def tell_leader(self, success: RunRecord) -> bool:
         """Send a success to the node that starts the job's children. Return False if it has not answered."""
-        report = ReportSuccess(success.key.job, dict(encode_run(success, self._current.node)))
+        report = ReportSuccess(success.key.job, dict(encode_run(success, self._loaded.node)))
         try:
             return await self._calls.ask(report, bool, outlasts_stop=True)
         except OSError:
@@ -223,7 +223,7 @@ class Repairs(RunObserver, RetryAdviser):
 
     async def _look(self, request: AskHold) -> WorkFacts:
         """Return what this node knows of the work."""
-        if (job := self._current.jobs.get(request.job)) is None:
+        if (job := self._loaded.jobs.get(request.job)) is None:
             return WorkFacts(request.at)
         waiting = [first for first in await self._planned.list_waiting(job) if request.covers(first)]
         sequences = [*waiting, *filter(request.covers, self._planned.list_planned(job))]
@@ -268,7 +268,7 @@ class Repairs(RunObserver, RetryAdviser):
         )
 
     def _get_runs(self, job: Job) -> JobRuns:
-        return self._runs.get_job(job, None if self._scopes.get(job).all_runs else self._current.node)
+        return self._runs.get_job(job, None if self._scopes.get(job).all_runs else self._loaded.node)
 
     # -- on the leader ------------------------------------------------------------------------------------------------
 
@@ -283,7 +283,7 @@ class Repairs(RunObserver, RetryAdviser):
 
     def _list_holds(self, name: str) -> Iterator[AskHold]:
         yield from self._holds.values()
-        if (job := self._current.jobs.get(name)) is not None and self._scopes.is_elected(job):
+        if (job := self._loaded.jobs.get(name)) is not None and self._scopes.is_elected(job):
             yield from (hold for hold, _ in self._calls.list_published(AskHold))
             # The status of a stopping gossip node, or of a node that is cut off from the election, does not arrive.
             keys = (run.key for _, run in self._runs.get_job(job).running if run.key.trigger is Trigger.MANUAL)
@@ -300,13 +300,13 @@ class Repairs(RunObserver, RetryAdviser):
             self._end_if_done(name)
 
     def _end_if_done(self, name: str) -> None:
-        if (job := self._current.jobs.get(name)) is not None and self._scopes.is_elected(job):
+        if (job := self._loaded.jobs.get(name)) is not None and self._scopes.is_elected(job):
             for row in self._runs.get_job(job).history:
                 if self._retries.end_if_done(row, is_new=False):
                     self._admissions.on_recorded(row)
 
     async def _accept(self, report: ReportSuccess) -> bool:
-        if report.job in self._current.jobs and (row := decode_run(report.job, report.row)) is not None:
+        if report.job in self._loaded.jobs and (row := decode_run(report.job, report.row)) is not None:
             self._recent.merge(report.job, [row])
             self._admissions.on_recorded(row)
             self._retries.end_if_done(row, is_new=True)

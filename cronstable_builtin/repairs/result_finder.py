@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
-from cronstable.engine.admission.admissions import Admissions
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.lookups import OccurrenceReader, RetryReader, StatusLookups
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
-from cronstable.engine.advisers import Advisers
-from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import because
@@ -36,16 +36,16 @@ class OccurrenceEnd(Struct, frozen=True):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Endings:
+class ResultFinder:
     """Combines this node's memory, the claim log and the state store."""
 
-    _current: Current
-    _admissions: Admissions
+    _loaded: LoadedConfig
+    _admissions: AdmissionController
     _lookups: StatusLookups
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _active: ActiveRuns
-    _advisers: Advisers
-    _journal: Journal
+    _advisers: AdviserRegistry
+    _recorder: RunRecorder
     _occurrences: OccurrenceReader
     _retries: RetryReader
 
@@ -65,10 +65,10 @@ class Endings:
 
     def find_last_attempt(self, name: str, at: EpochSeconds) -> int:
         """Return the highest attempt number of an occurrence in this node's memory and the claim log, or 0."""
-        rows = self._journal.recent.get_history().get(name, ())
+        rows = self._recorder.recent.get_history().get(name, ())
         keys = (*(row.key for row in select_rows(rows, at)), *(run.key for run in self._active.list_runs(name)))
         numbers = [key.attempt for key in keys if key.scheduled_at == at]
-        if (decision := self._journal.decisions.get(name, at)) is not None:
+        if (decision := self._recorder.decisions.get(name, at)) is not None:
             numbers.append(decision.rerun)
         if (result := self._admissions.statuses.results.get(name, at)) is not None:
             numbers.append(result.attempt)
@@ -100,7 +100,7 @@ class Endings:
             self._admissions.statuses.results.get(job.name, at),
             None if log is None else log.find_skip(job.name, at),
         )
-        if self._current.names.lines.has_had_another(job.name, at):
+        if self._loaded.names.lines.has_had_another(job.name, at):
             known = None, None  # Both go by name, while the rows follow a line of a crontab.
         result = max(filter(None, (*known, read_result(rows, at))), key=lambda each: each.rank, default=None)
         last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)

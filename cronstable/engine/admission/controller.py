@@ -19,8 +19,8 @@ from cronstable.engine.admission.rules.queue import QUEUE_FULL, REVIEW_INTERVAL,
 from cronstable.engine.admission.rules.statuses import Statuses, read_result
 from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.admission.stored import StoredWait
+from cronstable.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable.engine.claims.launch import RunStarter
-from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.journal.observer import RunObserver
@@ -43,14 +43,14 @@ Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Admissions(RunObserver):
+class AdmissionController(RunObserver):
     """Queues each attempt that has to wait: for an admission rule, for its job's run on any node, or for a pause.
 
     ``woken`` is set when the queue has work, and ``lookup_wakeup`` when a status has to be looked up.
     """
 
     _daemon: AdmissionContext
-    _claims: LocalClaims
+    _claims: ClaimLogClient
     _open_gaps: OpenGaps
     _stored: WaitStore
     _woken: Wakeup
@@ -437,7 +437,7 @@ class Admissions(RunObserver):
 class AdmittingLauncher:
     """Launches claims at once, because they were admitted before they were claimed. Other attempts pass the rules."""
 
-    def __init__(self, admissions: Admissions, launcher: RunStarter) -> None:
+    def __init__(self, admissions: AdmissionController, launcher: RunStarter) -> None:
         self._admissions = admissions
         self._launcher = launcher
 
