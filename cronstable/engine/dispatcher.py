@@ -53,7 +53,7 @@ class Dispatcher:
             return decision
 
         # Started and ended in `Launcher._run`. Stored and reported by `RunEnding.finish`.
-        return self._launcher.launch(attempt, decision, None)
+        return self._launcher.launch(attempt, decision, claim=None)
 
     def _refuse(self, attempt: Attempt, refusal: Decision) -> Decision:
         # With a claim log the refusal is provisional, because a leader may still catch up the occurrence.

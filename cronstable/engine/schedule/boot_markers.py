@@ -66,7 +66,9 @@ class BootMarkers:
     async def decide(self, job: Job) -> RebootDecision:
         """Decide from the stored markers whether an @reboot job runs on this host."""
         decision = await self._decide_by_name(job)
-        for name in self._loaded.names.lines.list_former_names(job.name) if decision is RebootDecision.RUN else ():
+        if decision is not RebootDecision.RUN:
+            return decision
+        for name in self._loaded.names.lines.list_former_names(job.name):
             # A marker's digest covers the command, so only this line's own marker counts.
             if await self._decide_by_name(replace(job, name=name)) is RebootDecision.RAN:
                 return RebootDecision.RAN

@@ -65,8 +65,12 @@ class EarlyStarts(RunObserver):
     def _mark(self, job: Job, rows: Iterable[RunRecord]) -> bool:
         """Mark the future times that have a row. Return True if one of them was not marked yet."""
         now = self._get_position()
-        ahead = (row for row in rows if (row.key.scheduled_at or 0) > now and self._history_reader.is_own(job, row))
-        is_new = sum(self._due.mark(job.name, TimeRange.of(at)) for at in list_early(ahead, now)) > 0
+        ahead = (row for row in rows if _is_scheduled_after(row, now))
+        own = (row for row in ahead if self._history_reader.is_own(job, row))
+        is_new = False
+        for at in list_early(own, now):
+            if self._due.mark(job.name, TimeRange.of(at)):
+                is_new = True
         if is_new:
             self._snapshots.wake()
         return is_new
@@ -91,9 +95,9 @@ class EarlyStarts(RunObserver):
         for name, rows in self._recorder.recent.get_history().items():
             if (job := self._gate.jobs.get(name)) is not None:
                 self._mark(job, rows)
-                if self._snapshots.get_stored(job) is not None and all(
-                    (row.key.scheduled_at or 0) > now for row in rows
-                ):
+                has_snapshot = self._snapshots.get_stored(job) is not None
+                if has_snapshot and all(_is_scheduled_after(row, now) for row in rows):
+                    # All rows in memory are early, so the older rows in the store may be early too.
                     self._suspects[name] = None
         with anyio.move_on_after(SEARCH_TIMEOUT):
             await self._search()
@@ -127,11 +131,13 @@ class EarlyStarts(RunObserver):
         """Mark the future times of other daemons' runs. Such a run has no row until its daemon counts as dead."""
         for name, runs in (await self._history_reader.read_runs()).listed.items():
             for run in runs:
-                job, at = self._gate.jobs.get(name), run.key.scheduled_at or 0
+                job = self._gate.jobs.get(name)
+                at = run.key.scheduled_at or 0
                 if job is not None and at > self._get_position() and self._history_reader.is_own(job, run):
                     self._due.mark(name, TimeRange.of(at))
 
     async def _search_job(self, name: str) -> None:
+        """Mark the job's future times that have a stored row. Read more rows only if the first read may lack some."""
         job = self._gate.jobs.get(name)
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
             if job is None or not (rows := await self._history_reader.read_rows(job, limit)):
@@ -140,9 +146,14 @@ class EarlyStarts(RunObserver):
             now = self._get_position()
             if not self._history_reader.may_be_cut(rows, limit) or not list_early(rows, now):
                 break
-            oldest, stored = rows[0].key.scheduled_at or 0, self._snapshots.get_stored(job)
+            oldest = rows[0].key.scheduled_at or 0
+            stored = self._snapshots.get_stored(job)
             if limit == MAX_SEARCHED_ROWS and stored is not None and oldest > now:
                 # The older rows are trimmed. The last daemon has handled every time since it began to run.
                 since = stored.since.get(identify_job(job), oldest)
                 self._due.mark(name, TimeRange(max(now, stored.running_since, since), oldest))
         self._suspects.pop(name, None)
+
+
+def _is_scheduled_after(row: RunRecord, now: EpochSeconds) -> bool:
+    return (row.key.scheduled_at or 0) > now

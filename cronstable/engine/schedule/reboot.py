@@ -109,14 +109,16 @@ class RebootJobs:
     # -- jobs of this host alone --------------------------------------------------------------------------------------
 
     async def _decide_local(self, name: str) -> None:
-        job, markers = self._gate.jobs.get(name), self._markers
+        job = self._gate.jobs.get(name)
+        markers = self._markers
         if job is None or self._pauses.check(job) is not None:
             return
         deferred = self._scopes.is_elected(job)
         if not job.schedule.reboot or not job.options.enabled or deferred:
             # A reload changed the job or enabled an election.
             self._local.remove(name)
-            self._pending += [name] if deferred else []
+            if deferred:
+                self._pending.append(name)
             return
         if job.options.at_each_start:
             start = RebootDecision.SURVIVES if markers.has_survivor(name) else RebootDecision.RUN

@@ -76,9 +76,12 @@ class Scheduler:
         """Start due jobs until cancelled."""
         async with anyio.create_task_group() as tasks:
             while not self._loaded.stopping:
-                while self._follow_clock(now := self._clock.now()):
+                now = self._clock.now()
+                while self._follow_clock(now):
                     await self._early.follow_step_back()
-                batch, self._busy = self._due.take(now.wall, self._busy), 0.0
+                    now = self._clock.now()
+                batch = self._due.take(now.wall, self._busy)
+                self._busy = 0.0
                 for missed in batch.missed:
                     self._skip_missed(missed, now)
                 deferred: list[DueOccurrence] = []
@@ -97,7 +100,8 @@ class Scheduler:
 
     async def _start_all(self, due: Sequence[DueOccurrence]) -> list[DueOccurrence]:
         """Start simultaneous occurrences. Return those that a stale view of the election has deferred."""
-        deferred, since = [], self._clock.now().boot
+        deferred = []
+        since = self._clock.now().boot
         try:
             for i, occurrence in enumerate(due, start=1):
                 decision = self.start(occurrence.job, occurrence.scheduled_at, is_last_try=False)
@@ -107,7 +111,8 @@ class Scheduler:
                 if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
                     self._deferred_ends.hold(self)
                     await anyio.lowlevel.checkpoint()
-                    before, since = since, self._clock.now().boot
+                    before = since
+                    since = self._clock.now().boot
                     self._busy += min(since - before, MAX_BUSY_STEP)
         finally:
             self._deferred_ends.release(self)
@@ -115,8 +120,11 @@ class Scheduler:
 
     def start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
         """Make the attempt for a due occurrence."""
-        if is_behind := self._downtime.put_behind(job, at):
-            self._recorder.record(job, at, decision := Decision(Verdict.DEFER, Reason.QUEUED))
+        is_behind = self._downtime.put_behind(job, at)
+        if is_behind:
+            # The occurrence follows the job's catch-up of older ones.
+            decision = Decision(Verdict.DEFER, Reason.QUEUED)
+            self._recorder.record(job, at, decision)
         else:
             decision = self._dispatcher.start(Attempt(job, Cause.DUE, at), is_last_try=is_last_try)
         if is_behind or decision.reason in SILENT_SKIPS or self._claims.needs_claim(job):
@@ -151,7 +159,8 @@ class Scheduler:
 
     def _follow_clock(self, now: Instant) -> bool:
         """Log a step of the wall clock. Return True if the times were recomputed, after a step back."""
-        before, self._before = self._before or now, now
+        before = self._before or now
+        self._before = now
         step = (now.wall - before.wall) - (now.boot - before.boot)
         if abs(step) > CLOCK_STEP_THRESHOLD:
             self._log.warning("the wall clock was stepped by %+.1f s; jobs follow the new time", step)

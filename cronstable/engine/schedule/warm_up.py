@@ -34,7 +34,8 @@ class WarmUp:
         """Run until cancelled. Without runner jobs, this only waits for a reload."""
         while True:
             async with anyio.create_task_group() as tasks:
-                if jobs := [job for job in self._gate.jobs.values() if job.runner is not None]:
+                jobs = [job for job in self._gate.jobs.values() if job.runner is not None]
+                if jobs:
                     tasks.start_soon(self._watch, jobs)
                 await self._gate.wait_for_load()
                 tasks.cancel_scope.cancel()
@@ -42,9 +43,11 @@ class WarmUp:
     async def _watch(self, jobs: Sequence[Job]) -> None:
         warm_until: dict[str, float] = {}
         while True:
-            now, due = self._clock.now(), self._scheduler.next_fires()
+            now = self._clock.now()
+            due = self._scheduler.next_fires()
             for job in jobs:
-                is_near = (at := due.get(job.name)) is not None and at <= now.wall + LEAD_TIME
+                at = due.get(job.name)
+                is_near = at is not None and at <= now.wall + LEAD_TIME
                 if not is_near or now.boot < warm_until.get(job.name, now.boot):
                     continue
                 # Thousands of leadership checks in a row would delay other tasks.
