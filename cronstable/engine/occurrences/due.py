@@ -66,7 +66,12 @@ class _QueuedJob(Struct):
     def mark(self, new: TimeRange) -> None:
         """Add a handled range. Ranges that no occurrence separates are joined."""
         is_last = not self.handled or self.handled[-1].until <= new.after
-        joined, rest = (list(self.handled), [new]) if is_last else ([], sorted([*self.handled, new]))
+        if is_last:
+            joined = list(self.handled)
+            rest = [new]
+        else:
+            joined = []
+            rest = sorted([*self.handled, new])
         for each in rest:
             if joined and (self.job.schedule.next_after(joined[-1].until) or 0) > each.after:
                 joined[-1] = TimeRange(joined[-1].after, max(joined[-1].until, each.until))
@@ -96,34 +101,42 @@ class DueQueue:
 
     def load(self, jobs: Iterable[Job], wall: float) -> None:
         """Replace the job set at wall time ``wall``."""
-        old, self._entries, now = self._entries, {}, int(wall)
-        is_first, self._is_loaded = not self._is_loaded, True
+        old = self._entries
+        self._entries = {}
+        now = int(wall)
+        is_first = not self._is_loaded
+        self._is_loaded = True
         if is_first:
             self.since = self.running_since = now
         for order, job in enumerate(jobs):
             if not job.schedule.timed or not job.options.enabled:
                 continue
             before = old.get(job.name)
-            entry = self._entries[job.name] = _QueuedJob(
-                job, order, None, now, is_first, before.handled if before else ()
-            )
+            handled = before.handled if before else ()
+            entry = _QueuedJob(job, order, next_at=None, loaded_at=now, is_original=is_first, handled=handled)
+            self._entries[job.name] = entry
             if before is None or not before.job.schedule.is_written_like(job.schedule):
                 # An occurrence that is due and not yet taken stays, if the new schedule has it too.
-                at = before and before.next_at
-                entry.next_at = at if at and at <= now and entry.find_next(at - 1) == at else entry.find_next(now)
+                at = before.next_at if before else None
+                if at and at <= now and entry.find_next(at - 1) == at:
+                    entry.next_at = at
+                else:
+                    entry.next_at = entry.find_next(now)
                 continue
             entry.next_at = before.next_at
             if before.job.schedule.calendars != job.schedule.calendars:
                 # New dates apply from now on, and to an occurrence that is due and not yet taken.
                 entry.next_at = entry.find_next(now if before.next_at is None else min(now, before.next_at - 1))
             if is_every_node(job) == is_every_node(before.job):
-                entry.loaded_at, entry.is_original = before.loaded_at, before.is_original
+                entry.loaded_at = before.loaded_at
+                entry.is_original = before.is_original
                 entry.set_back_to = before.set_back_to
         self._rebuild()
 
     def reseed(self, wall: float) -> None:
         """Recompute every next occurrence from ``wall``, after the clock was set back."""
-        self.since, self.through = min(self.since, int(wall)), int(wall)
+        self.since = min(self.since, int(wall))
+        self.through = int(wall)
         for entry in self._entries.values():
             if entry.loaded_at > wall:
                 entry.set_back_to = min(int(wall), entry.set_back_to or int(wall))
@@ -150,7 +163,10 @@ class DueQueue:
 
     def get_loaded_at(self, name: str) -> EpochSeconds:
         """Return since when this process has had the job with its present schedule."""
-        return (entry.set_back_to or entry.loaded_at) if (entry := self._entries.get(name)) else self.since
+        entry = self._entries.get(name)
+        if entry is None:
+            return self.since
+        return entry.set_back_to or entry.loaded_at
 
     def is_original(self, name: str) -> bool:
         """Return True if the job has had its present schedule since the first load."""
@@ -169,17 +185,24 @@ class DueQueue:
             return False
         entry.mark(times)
         if entry.next_at is not None and times.after < entry.next_at <= times.until:
-            entry.next_at, self._view = entry.find_next(times.until), None
+            entry.next_at = entry.find_next(times.until)
+            self._view = None
             if entry.next_at is not None:
                 heapq.heappush(self._heap, (entry.next_at, entry.order, name))
         return True
 
     def unmark(self, name: str, at: EpochSeconds) -> None:
         """Stop counting an occurrence from ``take`` as handled, because its run or skip is decided elsewhere."""
-        if (entry := self._entries.get(name)) is not None:
-            parts = subtract(entry.handled, [TimeRange.of(at)])
-            cut = (each for each in parts if each.until != at - 1 or entry.job.schedule.next_after(each.after) != at)
-            entry.handled = tuple(cut)
+        entry = self._entries.get(name)
+        if entry is None:
+            return
+        kept = []
+        for part in subtract(entry.handled, [TimeRange.of(at)]):
+            # The cut may leave a part just before `at` that holds no occurrence.
+            is_empty = part.until == at - 1 and entry.job.schedule.next_after(part.after) == at
+            if not is_empty:
+                kept.append(part)
+        entry.handled = tuple(kept)
 
     @property
     def next_at(self) -> EpochSeconds | None:
@@ -203,7 +226,8 @@ class DueQueue:
         missed: list[Missed] = []
         while self._heap and self._heap[0][0] <= wall:
             first, order, name = heapq.heappop(self._heap)
-            entry, self._view = self._entries[name], None
+            entry = self._entries[name]
+            self._view = None
             if first != entry.next_at:
                 continue
             times, lost = self._advance(entry, first, wall, busy)
@@ -220,6 +244,7 @@ class DueQueue:
     def _advance(
         entry: _QueuedJob, first: EpochSeconds, wall: float, busy: Seconds
     ) -> tuple[list[EpochSeconds], Missed | None]:
+        """Move the job's next occurrence past ``wall``. Return the times to run, and the times that are too late."""
         schedule = entry.job.schedule
         if wall - first <= REPLAY_LIMIT:
             times: list[EpochSeconds] = []
@@ -232,7 +257,9 @@ class DueQueue:
         last = schedule.prev_before(int(wall) + 1) or first
         entry.next_at = entry.find_next(int(wall))
         if wall - last <= REPLAY_LIMIT + busy and entry.find_next(last - 1) == last:
-            return [last], None if last == first else Missed(entry.job, first, schedule.prev_before(last) or first)
+            if last == first:
+                return [last], None
+            return [last], Missed(entry.job, first, schedule.prev_before(last) or first)
         return [], Missed(entry.job, first, last)
 
 

@@ -37,7 +37,9 @@ class Stretch(Struct, frozen=True):
 
 def subtract(gaps: Iterable[TimeRange], others: Iterable[TimeRange]) -> list[TimeRange]:
     """Return the parts of ``gaps`` that none of ``others`` covers, in order and without overlaps."""
-    cuts, left, reached = sorted(others), [], None
+    cuts = sorted(others)
+    left = []
+    reached = None
     for gap in sorted(gaps):
         after = gap.after if reached is None else max(gap.after, reached)
         for cut in cuts:
@@ -79,7 +81,8 @@ def list_stretches(schedule: Schedule, gaps: Iterable[TimeRange]) -> list[Stretc
         count = 1 if first == last else count_occurrences(schedule, gap.after, gap.until)
         if found and schedule.next_after(found[-1].last) == first:
             before = found.pop()
-            first, count = before.first, before.count + count
+            first = before.first
+            count = before.count + count
         found.append(Stretch(first, last, count))
     return found
 
@@ -97,7 +100,8 @@ class KnownOccurrences(Struct, frozen=True):
 
     def find_frontier(self, gap: TimeRange) -> EpochSeconds:
         """Return the latest time in ``gap`` at which a daemon is known to have scheduled the job, or its beginning."""
-        return max([gap.after, *(min(each.until, gap.until) for each in self.on_time if each.after < gap.until)])
+        ends = [min(each.until, gap.until) for each in self.on_time if each.after < gap.until]
+        return max([gap.after, *ends])
 
     def find_open(self, gap: TimeRange, *, is_proven: bool) -> list[TimeRange]:
         """Return the parts of ``gap`` without a run or a row. Times whose rows may have been trimmed are left out.
@@ -130,7 +134,8 @@ def read_past(
     now: float,
 ) -> KnownOccurrences:
     """Combine a job's history rows, its runs without a row, and the times that this daemon has handled."""
-    known, on_time = list(handled), list(handled)
+    known = list(handled)
+    on_time = list(handled)
     for key in (*running, *(row.key for row in rows if row.outcome is not Outcome.SKIPPED)):
         if key.scheduled_at is not None:
             known.append(TimeRange.of(key.scheduled_at))
@@ -142,8 +147,10 @@ def read_past(
         if row.outcome is not Outcome.SKIPPED or at is None:
             continue
         # A fast clock writes gap rows about times to come. Each ends at the first start inside it, or is ignored.
-        if until and row.skip_reason != Reason.FATE_UNKNOWN and (index := bisect_right(starts, at)) < len(starts):
-            until = min(until, starts[index] - 1)
+        if until and row.skip_reason != Reason.FATE_UNKNOWN:
+            next_start = bisect_right(starts, at)
+            if next_start < len(starts):
+                until = min(until, starts[next_start] - 1)
         if until is None or until <= now + 1:
             known.append(TimeRange(at - 1, until or at))
     return KnownOccurrences(tuple(known), tuple(on_time), complete_after)
