@@ -79,12 +79,12 @@ class Gate:
         """Let the jobs of the current configuration start. Active runs are not affected."""
         jobs, node = self._loaded.jobs, self._loaded.node
         self.configured = jobs
-        self.elsewhere = {
-            name: job for name, job in jobs.items() if not job.options.runs_on(node) and job.options.enabled
-        }
+        excluded = {name: job for name, job in jobs.items() if not job.options.runs_on(node)}
+        self.elsewhere = {name: job for name, job in excluded.items() if job.options.enabled}
         off = {name: replace(job, options=replace(job.options, enabled=False)) for name, job in self.elsewhere.items()}
         self.jobs = MappingProxyType({**jobs, **off}) if off else jobs
-        loaded, self._jobs_loaded = self._jobs_loaded, anyio.Event()
+        loaded = self._jobs_loaded
+        self._jobs_loaded = anyio.Event()
         loaded.set()
 
     async def wait_for_load(self) -> None:
@@ -145,12 +145,15 @@ class Gate:
         decision = self.check_ownership(attempt.job) if checks.ownership else self.admit(attempt)
         if ignores_stop and decision is _STOPPING:
             decision = _MANUAL
-        decision = self._review(attempt, decision if checks.can_defer else make_final(decision))
-        if self._is_held_by_pause(attempt, decision) or (decision is _STOPPING and attempt.can_wait):
+        if not checks.can_defer:
+            decision = make_final(decision)
+        decision = self._review(attempt, decision)
+        waits_for_next_daemon = decision is _STOPPING and attempt.can_wait
+        if waits_for_next_daemon or self._is_held_by_pause(attempt, decision):
             return replace(decision, verdict=Verdict.DEFER)
-        if decision.verdict is not Verdict.RUN:
+        if decision.verdict is not Verdict.RUN or has_replaced:
             return decision
-        return decision if has_replaced else self.check_conditions(attempt) or decision
+        return self.check_conditions(attempt) or decision
 
     def _is_held_by_pause(self, attempt: Attempt, decision: Decision) -> bool:
         """Return True if ``decision`` is a pause that does not skip the attempt, because it was due before."""
@@ -171,7 +174,9 @@ class Gate:
     def list_rows(self, job: Job) -> Sequence[RunRecord]:
         """Return the rows that decide the job's state on this node, oldest first."""
         own = self._history.list_for_state(job.name)
-        others = self._advisers.results.list_rows(job) if self._cluster.elects and not is_every_node(job) else ()
+        if not self._cluster.elects or is_every_node(job):
+            return own
+        others = self._advisers.results.list_rows(job)
         return merge_rows(len(own) + len(others), own, others) if others else own
 
     def check_ownership(self, job: Job, due_at: EpochSeconds | None = None) -> Decision:
@@ -192,7 +197,8 @@ class Gate:
         try:
             if not self._cluster.elects:
                 return NO_ELECTION
-            view, now = self._cluster.view(), self._clock.now()
+            view = self._cluster.view()
+            now = self._clock.now()
             due = None if due_at is None else now.boot - (now.wall - due_at)
             policy = job.options.cluster_policy
             return decide(policy, job.name, election_configured=True, view=view, boot=now.boot, due=due)

@@ -9,7 +9,8 @@ from cronstable.model.clock import EpochSeconds
 
 def explain_paused_ancestor(loaded: LoadedConfig, pauses: PauseTracker, job: str, at: EpochSeconds) -> str | None:
     """Return who had paused the nearest ancestor that the job's occurrence ``at`` needs, and why."""
-    queue, times = [job], {job: at}
+    queue = [job]
+    times = {job: at}
     for name in queue:
         scopes = loaded.config.rules.scopes.get(name, ())
         for parent in (each for scope in scopes for each in scope.required):

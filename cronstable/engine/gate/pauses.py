@@ -128,7 +128,9 @@ class PauseTracker:
             pause = next((each for each in self.list_intervals(name) if each.covers(at)), None)
         if pause is None or not (pause.by or pause.note):
             return None
-        return f"paused{pause.by and f' by {pause.by}'}{pause.note and f' ({pause.note})'}"
+        by = f" by {pause.by}" if pause.by else ""
+        note = f" ({pause.note})" if pause.note else ""
+        return f"paused{by}{note}"
 
     def get_protected(self, job: str) -> PauseInterval | None:
         """Return the job's protected pause. It may have expired, or a longer pause may have taken its place."""
@@ -137,22 +139,26 @@ class PauseTracker:
     def covers(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if a current or past pause covers the time ``at``."""
         pause = self.active.get(job.name)
-        now = pause is not None and (pause.since is None or pause.since <= at) and at < pause.until
-        return now or self.paused_since(job.name, at) is not None
+        if pause is not None:
+            has_begun = pause.since is None or pause.since <= at
+            if has_begun and at < pause.until:
+                return True
+        return self.paused_since(job.name, at) is not None
 
     # -- changes ------------------------------------------------------------------------------------------------------
 
     def stamp(self, change: PauseChange, key: str) -> PauseChange:
         """Return ``change`` with the id ``key``, and an order above that of every change known here, and line keys."""
         lines = tuple(self._loaded.names.lines.keys.get(name, "") for name in change.names)
-        lines = lines if any(lines) and len(lines) <= MAX_JOB_RECORDS else ()
+        if not any(lines) or len(lines) > MAX_JOB_RECORDS:
+            lines = ()
         return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP), lines=lines)
 
     def add(self, change: PauseChange, *, share: bool) -> bool:
         """Apply and store a stamped change. Return True if ``share`` is set and it fits into the pause set."""
-        pause_set = (
-            pause_rules.merge(self.pause_set, PauseSet((change,)), self._clock.now().wall) if share else self.pause_set
-        )
+        pause_set = self.pause_set
+        if share:
+            pause_set = pause_rules.merge(pause_set, PauseSet((change,)), self._clock.now().wall)
         is_shared = share and pause_set.has(change) and pause_rules.has_capacity(pause_set, change)
         jobs = self.select(change)
         if is_shared:
@@ -166,15 +172,22 @@ class PauseTracker:
         elif not is_shared:
             change = replace(change, id="")
         self._highest = max(self._highest, change.order)
-        written = jobs if len(jobs) <= MAX_JOB_RECORDS else [job for job in jobs if job in self._stored]
-        for job in written:
-            own = replace(change, lines=(key,) if (key := self._loaded.names.lines.keys.get(job)) else ())
-            self._stored[job] = (*self._stored.get(job, ()), own)[-CHANGES_KEPT:]
-            self._written[job] = record = {**encode_change(own), "job": job}
-            stream = make_stream_name("paused", job)
-            self._state.write(WriteKind.PAUSE, stream, record, keep=RECORDS_KEPT[WriteKind.PAUSE])
-        self._update(written)
+        if len(jobs) > MAX_JOB_RECORDS:
+            jobs = [job for job in jobs if job in self._stored]
+        for job in jobs:
+            self._store_for_job(job, change)
+        self._update(jobs)
         return is_shared
+
+    def _store_for_job(self, job: str, change: PauseChange) -> None:
+        """Write ``change`` to the job's own stream, with only this job's line key."""
+        line_key = self._loaded.names.lines.keys.get(job)
+        own = replace(change, lines=(line_key,) if line_key else ())
+        self._stored[job] = (*self._stored.get(job, ()), own)[-CHANGES_KEPT:]
+        record = {**encode_change(own), "job": job}
+        self._written[job] = record
+        stream = make_stream_name("paused", job)
+        self._state.write(WriteKind.PAUSE, stream, record, keep=RECORDS_KEPT[WriteKind.PAUSE])
 
     def merge(self, pause_set: PauseSet) -> None:
         """Apply the changes that another node or the claim log knows."""
@@ -207,7 +220,8 @@ class PauseTracker:
 
     def _update(self, jobs: Iterable[str]) -> None:
         """Recompute the pauses of ``jobs``, and of the jobs whose shared changes are different."""
-        before, self._shared = self._shared, self._groups | {change.id: change for change in self.pause_set.changes}
+        before = self._shared
+        self._shared = self._groups | {change.id: change for change in self.pause_set.changes}
         self._highest = max([self._highest, self.pause_set.floor, *(change.order for change in self._shared.values())])
         changed = [(self._shared.get(key) or before[key]) for key in before.keys() ^ self._shared.keys()]
         patterns = {pattern for change in changed for pattern in change.patterns}
@@ -225,7 +239,9 @@ class PauseTracker:
         self._matches = {pattern: self.match(pattern) for pattern in by_pattern}
         self._matched_jobs = self._loaded.jobs
         outdated = {*jobs, *chain(*map(self._list_owners, changed)), *chain(*map(self.match, patterns))}
-        outdated.update(self.active.keys() - self._loaded.jobs.keys() if patterns else ())
+        if patterns:
+            # `match` finds only loaded jobs, but a pattern may also end the pause of a removed job.
+            outdated.update(self.active.keys() - self._loaded.jobs.keys())
         stored, renamed = self._group_stored()
         if self._lines_version != self._loaded.names.lines.version:
             self._lines_version = self._loaded.names.lines.version
@@ -240,6 +256,7 @@ class PauseTracker:
         return key or self._loaded.names.lines.find_key(name, change.at)
 
     def _list_keys(self, change: PauseChange) -> list[tuple[str, str | None]]:
+        """Return each job name in ``change`` with its line key."""
         pairs = zip_longest(change.names, change.lines[: len(change.names)], fillvalue="")
         return [(name, self._find_key(name, key, change)) for name, key in pairs]
 
@@ -248,11 +265,15 @@ class PauseTracker:
         lines = self._loaded.names.lines
         if not lines.keys:
             return change.names
-        return [owner for name, key in self._list_keys(change) if (owner := lines.find_job(name, key)) is not None]
+        owners = (lines.find_job(name, key) for name, key in self._list_keys(change))
+        return [owner for owner in owners if owner is not None]
 
     def _list_stored(self) -> Iterable[tuple[str, str | None, PauseChange]]:
+        """Yield the job name, the line key and the change for each record in the jobs' own streams."""
         for name, changes in self._stored.items():
-            yield from ((name, self._find_key(name, "".join(each.lines), each), each) for each in changes)
+            for change in changes:
+                stored_key = "".join(change.lines)  # Such a record has at most one line key.
+                yield name, self._find_key(name, stored_key, change), change
 
     def _group_stored(self) -> tuple[Mapping[str, Sequence[PauseChange]], set[str]]:
         """Return the stored changes by the job that owns them, and the jobs that own some under another name."""
@@ -263,12 +284,14 @@ class PauseTracker:
         for name, key, change in self._list_stored():
             if (owner := self._loaded.names.lines.find_job(name, key)) is not None:
                 groups.setdefault(owner, []).append(change)
-                renamed.update({owner} - {name})
+                if owner != name:
+                    renamed.add(owner)
         return groups, renamed
 
     def _tell_of_lost_pauses(self) -> None:
         """Warn once of each pause whose command has been edited or removed."""
-        lines, now = self._loaded.names.lines, self._clock.now().wall
+        lines = self._loaded.names.lines
+        now = self._clock.now().wall
         if not lines.keys:
             return
         shared = ((name, key, change) for change in self._shared.values() for name, key in self._list_keys(change))
@@ -290,28 +313,34 @@ class PauseTracker:
         by_pattern: Mapping[str, list[PauseChange]],
         stored: Mapping[str, Sequence[PauseChange]],
     ) -> None:
+        """Recompute the pauses of ``jobs`` from all their changes, and tell the watchers if ``active`` has changed."""
         patterns: dict[str, tuple[str, ...]] = {}
         for pattern, matches in self._matches.items():
             for job in jobs.intersection(matches):
                 patterns[job] = (*patterns.get(job, ()), pattern)
         # A pattern may have ended the pause of a job that is no longer loaded.
-        for job in (each for each in jobs if each not in self._loaded.jobs and (each in by_name or each in stored)):
-            patterns[job] = tuple(pattern for pattern in by_pattern if fnmatchcase(job, pattern))
+        for job in jobs:
+            if job not in self._loaded.jobs and (job in by_name or job in stored):
+                patterns[job] = tuple(pattern for pattern in by_pattern if fnmatchcase(job, pattern))
         # The jobs that only patterns apply to share their result.
         results: dict[tuple[str | None, tuple[str, ...]], _JobPauses] = {}
         active = dict(self.active)
         for job in sorted(jobs):
-            key = (job if job in by_name or job in stored else None, patterns.get(job, ()))
+            is_named = job in by_name or job in stored
+            matching = patterns.get(job, ())
+            key = (job if is_named else None, matching)
             if key not in results:
-                shared = chain(by_name.get(job, ()), *(by_pattern[pattern] for pattern in key[1]))
+                shared = chain(by_name.get(job, ()), *(by_pattern[pattern] for pattern in matching))
                 results[key] = self._add_up({change.id: change for change in shared}, stored.get(job, ()))
             if (pause := self._remember(job, results[key])) is None:
                 active.pop(job, None)
             else:
                 active[job] = pause
-        before, self.active = self.active, MappingProxyType(active)
-        for on_change in self._watchers if before != active else ():
-            on_change()
+        before = self.active
+        self.active = MappingProxyType(active)
+        if before != active:
+            for on_change in self._watchers:
+                on_change()
 
     def _remember(self, job: str, found: _JobPauses) -> Pause | None:
         """Keep a job's pauses, and return the one in force."""
@@ -323,11 +352,14 @@ class PauseTracker:
             return None
         protected_until = 0.0
         if found.protected is not None and found.protected.until > last.since:
-            self._protected[job], protected_until = found.protected, found.protected.until
+            self._protected[job] = found.protected
+            protected_until = found.protected.until
         return Pause(job, last.until, last.note, last.since, last.by, last.channel, protected_until=protected_until)
 
     def _add_up(self, shared: Mapping[str, PauseChange], stored: Sequence[PauseChange]) -> _JobPauses:
-        now, policy = self._clock.now().wall, self._state.policy
+        """Return the pauses that result from one job's ``shared`` changes, by id, and the changes in its stream."""
+        now = self._clock.now().wall
+        policy = self._state.policy
         retention = DEFAULT_RETENTION if policy is None or policy.gc_grace is None else policy.gc_grace
         changes = sort_changes([*shared.values(), *(change for change in stored if change.id not in shared)])
         valid = apply_protection(changes)
@@ -389,7 +421,8 @@ class PauseTracker:
                     return None
                 unread += 1
             elif name == GROUP_STREAM:
-                self._add_groups(change for data in records if (change := decode_as(PauseChange, data)) and change.id)
+                changes = (decode_as(PauseChange, data) for data in records)
+                self._add_groups(change for change in changes if change and change.id)
                 self._update(())
             else:
                 self._apply_stored(names[name], records)
@@ -403,9 +436,13 @@ class PauseTracker:
         self._stored_set = None
         if self._state.shared:
             return True
-        if (records := await self._state.read(SET_STREAM) if is_stored else ()) is None:
-            return False
-        stored = (decode_as(PauseSet, records[-1].get("set")) if records else None) or PauseSet()
+        stored = PauseSet()
+        if is_stored:
+            records = await self._state.read(SET_STREAM)
+            if records is None:
+                return False
+            if records:
+                stored = decode_as(PauseSet, records[-1].get("set")) or stored
         self._stored_set = stored
         self.merge(stored)
         self._store_set()
@@ -429,4 +466,7 @@ class PauseTracker:
         if change is None or change in records:
             return False
         at = change["at"]
-        return isinstance(at, float) and at >= replay(records)[0]
+        if not isinstance(at, float):
+            return False
+        last_stored_at, _ = replay(records)
+        return at >= last_stored_at

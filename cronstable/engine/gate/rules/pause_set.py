@@ -43,9 +43,12 @@ def has_capacity(pause_set: PauseSet, change: PauseChange) -> bool:
 
 def merge(one: PauseSet, other: PauseSet, now: float) -> PauseSet:
     """Return the union of two sets. A change that either has removed to save space stays removed."""
-    mine, theirs = ({change.id: change for change in pause_set.changes} for pause_set in (one, other))
+    mine = {change.id: change for change in one.changes}
+    theirs = {change.id: change for change in other.changes}
     kept = {key: change for key, change in theirs.items() if change.order > one.floor}
-    kept |= {key: change for key, change in mine.items() if change.order > other.floor or key in theirs}
+    for key, change in mine.items():
+        if change.order > other.floor or key in theirs:
+            kept[key] = change
     return _shrink_to_fit(drop_old(kept.values(), now), max(one.floor, other.floor), now)
 
 
@@ -53,10 +56,9 @@ def drop_old(changes: Iterable[PauseChange], now: float) -> list[PauseChange]:
     """Return the changes in their order, without those that have not mattered for a long time."""
     kept: list[PauseChange] = []
     for change in sort_changes(changes):
-        is_recent = now < change.at + KEPT_FOR or (
-            change.pause is not None and now < change.pause.until + KEPT_AFTER_END
-        )
-        if is_recent or _ends_any(change, kept):
+        is_recent = now < change.at + KEPT_FOR
+        was_recently_in_force = change.pause is not None and now < change.pause.until + KEPT_AFTER_END
+        if is_recent or was_recently_in_force or _ends_any(change, kept):
             kept.append(change)
     return kept
 
@@ -70,27 +72,31 @@ def _shrink_to_fit(changes: list[PauseChange], floor: float, now: float) -> Paus
             excess -= measure(change)
         elif excess > 0 and not (change.is_in_force(now) or _ends_any(change, kept) or change is changes[-1]):
             # A node that missed this change may still offer the pause that it ended. The floor keeps that out.
-            excess, floor = excess - measure(change), max(floor, change.order)
+            excess = excess - measure(change)
+            floor = max(floor, change.order)
         else:
             kept.append(change)
     return PauseSet(tuple(kept), floor)
 
 
 def _ends_any(change: PauseChange, earlier: Sequence[PauseChange]) -> bool:
+    """Return True if ``change`` may have ended one of the ``earlier`` pauses."""
     return any(each.is_in_force(change.at) and may_overlap(each, change) for each in earlier)
 
 
 def _is_replaced(change: PauseChange, earlier: Sequence[PauseChange], later: Sequence[PauseChange]) -> bool:
     """Return True if the jobs have the same pauses and the same protection without ``change``."""
-    lifted = (each for each in earlier if each.is_protected and change.shortens(each.pause))
+    protected = (each for each in earlier if each.is_protected)
+    lifted = (each for each in protected if change.shortens(each.pause))
     if change.is_protected or any(may_overlap(each, change) for each in lifted):
-        # Any other change keeps the protection that it finds.
-        later = [each for each in later if each.is_protected or _is_unlimited_resume(each)]
+        later = [each for each in later if _resets_protection(each)]
     return any(_replaces(each, change) for each in later)
 
 
-def _is_unlimited_resume(change: PauseChange) -> bool:
-    return change.pause is None and not change.limited
+def _resets_protection(change: PauseChange) -> bool:
+    """Return True if ``change`` sets or removes the protection. Any other change keeps the protection that it finds."""
+    is_unlimited_resume = change.pause is None and not change.limited
+    return change.is_protected or is_unlimited_resume
 
 
 def _replaces(later: PauseChange, change: PauseChange) -> bool:
@@ -102,12 +108,13 @@ def _replaces(later: PauseChange, change: PauseChange) -> bool:
 
 def may_overlap(one: PauseChange, other: PauseChange) -> bool:
     """Return True unless it is certain that no job has both changes."""
-    return (
-        bool(one.patterns and other.patterns)
-        or not _list_commands(one).isdisjoint(_list_commands(other))
-        or any(applies_to(one, name) for name in other.names)
-        or any(applies_to(other, name) for name in one.names)
-    )
+    if one.patterns and other.patterns:
+        return True
+    if not _list_commands(one).isdisjoint(_list_commands(other)):
+        return True
+    if any(applies_to(one, name) for name in other.names):
+        return True
+    return any(applies_to(other, name) for name in one.names)
 
 
 def _list_commands(change: PauseChange) -> set[str]:

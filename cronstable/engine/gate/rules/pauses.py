@@ -114,9 +114,11 @@ def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[PauseChange, 
         if (at := decode_as(float, data.get("at"))) is not None:
             is_pause = data.get("kind") == "pause"
             pause = decode_as(PauseInterval, data, lenient=("note", "by", "channel")) if is_pause else None
-            key, order = decode_as(str, data.get("id")) or "", decode_as(float, data.get("order")) or at
+            key = decode_as(str, data.get("id")) or ""
+            order = decode_as(float, data.get("order")) or at
             highest = max(highest, order)
-            lines = (line,) if (line := decode_as(str, data.get("lineKey"))) else ()
+            line_key = decode_as(str, data.get("lineKey"))
+            lines = (line_key,) if line_key else ()
             limited = data.get("limited") is True
             changes.append(PauseChange(key, order if key else highest, at, pause, lines=lines, limited=limited))
     return tuple(changes)
