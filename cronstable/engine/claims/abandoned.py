@@ -40,6 +40,20 @@ class Resolver(Protocol):
     async def find_orphans(self) -> frozenset[str]: ...
 
 
+async def _read_open_claims(log: Claims) -> dict[str, OpenClaim]:
+    """Read the whole log, and return the claims that are known to be open, by run id."""
+    span = await log.span()
+    if span is None:
+        return {}
+    found: dict[str, OpenClaim] = {}
+    for number in range(span.first, span.last + 1):
+        answer = await log.read(number)
+        data = answer[0] if answer else None
+        # A record that cannot be read may have closed any of the claims before it.
+        found = {} if data is None else open_claims.apply_record(found, number, records.decode(data))
+    return found
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class AbandonedClaims:
     """Resolves abandoned claims one at a time. At the start of each term, it also calls ``LoggedSkips.check``."""
@@ -63,11 +77,9 @@ class AbandonedClaims:
         """Adopt the processes of this node's last daemon that have an open claim. The log is read only if any exist."""
         with anyio.move_on_after(STARTUP_TIMEOUT), suppress(records.DamagedRecordError):
             orphans = await self._resolver.find_orphans()
-            span = await claims.span() if orphans else None
-            found: dict[str, OpenClaim] = {}
-            for number in range(span.first, span.last + 1) if span is not None else ():
-                (data,) = await claims.read(number) or (None,)
-                found = {} if data is None else open_claims.apply_record(found, number, records.decode(data))
+            if not orphans:
+                return
+            found = await _read_open_claims(claims)
             for run_id in sorted(found.keys() & orphans):
                 await self._resolver.resolve_claim(describe_claim(run_id, found[run_id], started=True))
 

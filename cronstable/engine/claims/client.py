@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from enum import Enum, auto
 from typing import Final, Protocol
 
 from cronstable.engine.claims.entry import SharedEntry
@@ -44,33 +45,40 @@ class Cluster(Protocol):
     def view(self) -> ClusterView | None: ...
 
 
+class Phase(Enum):
+    """Where this node stands in the claim log.
+
+    The election wins and loses the lease at any time, and the driver notices that only in its next round.
+    The store can stop answering in any phase, so that is a separate question: ``ClaimLogClient.has_lost_store``.
+    """
+
+    NO_LOG = auto()
+    """No election with a claim log is running."""
+    STARTING = auto()
+    """The election runs, and the driver has not had its first round."""
+    FOLLOWER = auto()
+    """This node does not have the lease."""
+    WON = auto()
+    """This node has won the lease since the driver's last round."""
+    OPENING = auto()
+    """The new leader reads the log and the handover notes."""
+    LEADING = auto()
+    """The leader has read the log and the handover notes."""
+    STOPPING = auto()
+    """The leader was asked to stop or to hand over, and still has the lease."""
+    LEFT = auto()
+    """This node has released or lost the lease since the driver's last round. A stopping leader ends in this phase."""
+    WON_AGAIN = auto()
+    """This node has lost the lease and won it again since the driver's last round, for example around a freeze."""
+
+
+_WORKING: Final = (Phase.LEADING, Phase.OPENING)
+_WITH_LEASE: Final = (*_WORKING, Phase.STOPPING, Phase.WON_AGAIN, Phase.WON)
+_WITH_LEASE_LAST_ROUND: Final = (*_WORKING, Phase.STOPPING, Phase.WON_AGAIN, Phase.LEFT)
+
+
 class ClaimLogClient:
     """This node's access to the claim log. It queues attempts, which ``ClaimWriter`` claims and launches.
-
-    The table shows the phases in which each member is true, or is not None. A job is one that can be claimed.
-
-    ======================  ======  ========  ========  ===  =======  =======  =======  ========  ====
-    Member                  no log  starting  follower  won  opening  leading  cut off  stopping  left
-    ======================  ======  ========  ========  ===  =======  =======  =======  ========  ====
-    needs_claim(job)        -       x         x         x    x        x        x        x         -
-    uses_log                -       x         x         x    x        x        x        x         x
-    uses_log_for(job)       -       x         x         x    x        x        x        x         x
-    follows_log             -       -         x         x    x        x        x        x         x
-    has_lease               -       -         -         x    x        x        x        x         -
-    had_lease_last_round    -       -         -         -    x        x        x        x         x
-    expects_open_log        -       -         -         x    x        x        -        x         -
-    may_work(session)       -       -         -         -    x        x        -        -         -
-    admission_log           -       -         -         -    -        x        x        x         -
-    open_log                -       -         -         -    -        x        -        -         -
-    has_lost_store          -       -         -         -    -        -        x        -         -
-    ======================  ======  ========  ========  ===  =======  =======  =======  ========  ====
-
-    starting: the election runs, and the driver has not had its first round.
-    won: this node has won the lease since the driver's last round.
-    opening: the new leader reads the log and the handover notes.
-    cut off: the store does not answer the leader.
-    stopping: the leader was asked to stop, and has not begun to hand over.
-    left: it has released the lease, and waits for its runs.
 
     ``session``, ``log``, ``pending`` and ``runs`` are for this package only.
     """
@@ -119,12 +127,18 @@ class ClaimLogClient:
         """Return True if the claim log records the occurrences of ``job``, even after this daemon has left it."""
         return self.uses_log and is_claimable(job)
 
+    def starts_unclaimed(self, job: Job) -> bool:
+        """Return True for a PreferLeader job while the store does not answer."""
+        return should_start_unclaimed(job, quorate=not self.has_lost_store)
+
     def offer(self, attempt: Attempt) -> bool:
         """Queue an admitted attempt to be claimed and launched. Return False if it starts without a claim.
 
         A PreferLeader job starts without a claim while the store is unreachable. So does the repeat of such a run.
         """
-        job, at, session = attempt.job, attempt.scheduled_at, self.session
+        job = attempt.job
+        at = attempt.scheduled_at
+        session = self.session
         if at is None or attempt.cause is Cause.RERUN or not self.needs_claim(job):
             return False
         view = self._cluster.view()
@@ -149,8 +163,9 @@ class ClaimLogClient:
         if self.session is None or at is None:
             return LoggedAttempt()
         state = self.session.state
-        decision, claims = state.ledger.get_decision(job, at), state.ledger.open.items()
-        runs = {run for run, each in claims if (each.job, each.at) == (job, at) and each.attempt >= attempt}
+        decision = state.ledger.get_decision(job, at)
+        claims = {run: claim for run, claim in state.ledger.open.items() if (claim.job, claim.at) == (job, at)}
+        runs = {run for run, claim in claims.items() if claim.attempt >= attempt}
         unused = {claim.run_id for claim in state.pending} | state.dropped.keys() | collect_returned(state)
         has_started = decision is not None and decision.state is OccurrenceState.STARTED and decision.attempt >= attempt
         return LoggedAttempt(has_started, has_open_claim=bool(runs), may_be_running=bool(runs - unused))
@@ -176,14 +191,34 @@ class ClaimLogClient:
 
     def defer_unsent(self, is_wanted: Callable[[str], object]) -> None:
         """Give back the requested attempts of some jobs that have no claim yet, so that they are admitted again."""
-        for attempt in () if self.session is None else self.pending.withdraw_unsent(self.session, is_wanted):
+        if self.session is None:
+            return
+        for attempt in self.pending.withdraw_unsent(self.session, is_wanted):
             attempt.finish(NOT_NOW)
 
     # -- the session --------------------------------------------------------------------------------------------------
 
     @property
+    def phase(self) -> Phase:
+        """The present phase. Each start asks for it, so it reads neither the clock nor the cluster's view."""
+        session = self.session
+        if session is None:
+            return Phase.NO_LOG if self._cluster.claims is None else Phase.STARTING
+        term_now = None if self.log is None else self.log.term
+        term_last_round = session.term
+        if term_now is None:
+            return Phase.FOLLOWER if term_last_round is None else Phase.LEFT
+        if term_last_round is None:
+            return Phase.WON
+        if term_now.fence != term_last_round.fence:
+            return Phase.WON_AGAIN
+        if session.closing or self._loaded.stopping:
+            return Phase.STOPPING
+        return Phase.LEADING if session.has_read_log_and_notes else Phase.OPENING
+
+    @property
     def follows_log(self) -> bool:
-        """True once the driver follows a claim log, whether or not this node leads."""
+        """True once the driver follows a claim log, which is in every phase after ``STARTING``."""
         return self.session is not None
 
     @property
@@ -194,31 +229,33 @@ class ClaimLogClient:
     @property
     def has_lease(self) -> bool:
         """True from the moment this node wins the lease until the store shows that it has lost it."""
-        return self.log is not None and self.log.term is not None
+        return self.phase in _WITH_LEASE
 
     @property
     def had_lease_last_round(self) -> bool:
         """True if this node had the lease in the driver's last round."""
-        return self.session is not None and self.session.term is not None
+        return self.phase in _WITH_LEASE_LAST_ROUND
 
     @property
     def expects_open_log(self) -> bool:
         """True if this node has the lease, reaches the store and is not handing over."""
-        return self.has_lease and not self.has_lost_store and self.session is not None and not self.session.closing
+        is_handing_over = self.session is not None and self.session.closing
+        return self.has_lease and not self.has_lost_store and not is_handing_over
 
     @property
     def open_log(self) -> OpenLog | None:
         """The log, while this node leads and has read the log and the handover notes of its current term."""
-        session = self.session
-        if session is None or not (session.is_open and session.handover.has_read_notes):
+        if self.session is None or self.phase is not Phase.LEADING:
             return None
-        return OpenLog(session) if self.may_work(session) else None
+        return OpenLog(self.session) if self._is_lease_valid() else None
 
     @property
     def admission_log(self) -> AdmissionLog | None:
         """The waiting attempts in the log. Unlike ``open_log``, they stay until the driver sees the term end."""
         session = self.session
-        return AdmissionLog(session) if session and session.is_open and session.handover.has_read_notes else None
+        if session is None or not session.has_read_log_and_notes:
+            return None
+        return AdmissionLog(session)
 
     def follows_log_of(self, view: TermView) -> bool:
         """Return True if this node still follows the log of ``view``. A reload can move it to another."""
@@ -226,12 +263,14 @@ class ClaimLogClient:
 
     def may_work(self, session: Session) -> bool:
         """Return True if ``session`` may claim and start runs now."""
+        return self._is_lease_valid() and session is self.session and self.phase in _WORKING
+
+    def _is_lease_valid(self) -> bool:
+        """Return True if the election lets this node lead, and the lease's deadline has not passed."""
         view = self._cluster.view()
-        leads = view is not None and view.is_leader and (view.deadline is None or self.boot < view.deadline)
-        # A node that was frozen can win the lease again before the driver has seen the old term end.
-        term = None if self.log is None else self.log.term
-        is_current = term is not None and session.term is not None and term.fence == session.term.fence
-        return session is self.session and is_current and leads and not (session.closing or self._loaded.stopping)
+        if view is None or not view.is_leader:
+            return False
+        return view.deadline is None or self.boot < view.deadline
 
     @property
     def has_lost_store(self) -> bool:
@@ -245,7 +284,8 @@ class ClaimLogClient:
         view = self._cluster.view()
         if view is None or not view.quorate or view.leader is None or view.is_leader:
             return None
-        return view.leader, None if view.lease is None else view.lease.fence
+        fence = None if view.lease is None else view.lease.fence
+        return view.leader, fence
 
     def is_lease_lapsed(self) -> bool:
         """Return True if the store answers, and shows a lease that is vacant or has expired."""
@@ -263,7 +303,9 @@ class ClaimLogClient:
     def clock_ahead(self) -> Seconds | None:
         """The seconds by which this leader's clock is ahead of the store's, if jobs therefore follow the store's."""
         session = self.session
-        return clocks.measure_lead(session.state, self._clock.now()) if session and session.is_open else None
+        if session is None or not session.is_open:
+            return None
+        return clocks.measure_lead(session.state, self._clock.now())
 
     @property
     def window(self) -> Seconds:
@@ -273,15 +315,19 @@ class ClaimLogClient:
     def get_window(self, name: str) -> Seconds:
         """Return how long an occurrence of the job can be caught up. There is no limit until the log is open."""
         job = self._loaded.jobs.get(name)
-        return (self.window or math.inf) if job is not None and self.needs_claim(job) else 0.0
+        if job is None or not self.needs_claim(job):
+            return 0.0
+        return self.window or math.inf
 
     def is_in_open_gap(self, job: str, at: EpochSeconds) -> bool:
         """Return True if this node leads, and has yet to decide whether an occurrence was missed."""
-        return (log := self.open_log) is not None and log.session.gaps.is_undecided(job, at, log.session.state.ledger)
+        log = self.open_log
+        return log is not None and log.session.gaps.is_undecided(job, at, log.session.state.ledger)
 
     def is_settled(self, job: str, at: EpochSeconds) -> bool:
         """Return True if this node leads, and knows that the first attempt of an occurrence needs no more decision."""
-        return (log := self.open_log) is not None and log.session.is_settled(job, at)
+        log = self.open_log
+        return log is not None and log.session.is_settled(job, at)
 
     # -- time ----------------------------------------------------------------------------------------------------------
 
@@ -289,7 +335,7 @@ class ClaimLogClient:
     def wall(self) -> float:
         """The wall time by which claimed jobs are decided. It differs from this node's if ``clock_ahead`` is set."""
         now = self._clock.now()
-        return (now if self.session is None else self.session.correct(now)).wall
+        return now.wall if self.session is None else self.session.correct(now).wall
 
     @property
     def boot(self) -> float:

@@ -118,26 +118,32 @@ class ClaimsDriver:
                 self._log.exception("cluster: internal error in the claims driver; the log is read again")
                 self._end_session()
                 self._claims.defer_requested()
-                writer, again = None, False
+                writer = None
+                again = False
                 await self._clock.sleep(SWEEP_INTERVAL)
                 self._claims.wake()
             if not again:
                 await self._claims.woken.wait(self._compute_delay(writer))
 
     async def _run_round(self, writer: ClaimWriter) -> bool:
-        self._in_round, again = True, False
+        self._in_round = True
+        again = False
         try:
             again = await writer.run_round()
             return again
         finally:
             self._in_round = False
             left = writer.session.left
-            if not (again and (left.starts or left.later)):
+            has_more_starts = again and bool(left.starts or left.later)
+            if not has_more_starts:
                 self._launch.end_burst()
 
     def _announce_gaps(self) -> None:
-        before, self._gaps = self._gaps, (self._open_gaps.ready, self._open_gaps.backlog)
-        if self._gaps != before or (self._writer is not None and self._writer.session.withdrawn.leftovers):
+        """Notify the observers if the gaps or the backlog have changed, or a reload has left occurrences undecided."""
+        before = self._gaps
+        self._gaps = (self._open_gaps.ready, self._open_gaps.backlog)
+        has_leftovers = self._writer is not None and bool(self._writer.session.withdrawn.leftovers)
+        if self._gaps != before or has_leftovers:
             self._observers.notify(RunObserver.on_gap)
 
     def _compute_delay(self, writer: ClaimWriter | None) -> Seconds:
@@ -147,7 +153,8 @@ class ClaimsDriver:
 
     def _sync_log(self) -> ClaimWriter | None:
         """Return the writer for the log of the running election. Create it if the election is new."""
-        claims, now = self._cluster.claims, self._clock.now()
+        claims = self._cluster.claims
+        now = self._clock.now()
         if claims is None:
             self._end_session()
             self._claims.defer_requested()
@@ -161,22 +168,30 @@ class ClaimsDriver:
             self._load_jobs(writer.session)
         return writer
 
-    def _open_log(self, claims: Claims) -> ClaimWriter:
-        settings, token = self._cluster.catch_up, self._ids.token(6)
-        window, limit = settings.get("window", "auto"), settings.get("limit", 100)
+    def _make_session(self, claims: Claims, token: str) -> Session:
+        """Return a new session with the settings of ``cluster.catchUp``."""
+        settings = self._cluster.catch_up
+        window = settings.get("window", "auto")
+        limit = settings.get("limit", 100)
         cluster = self._loaded.config.cluster
-        session = Session(
+        capabilities = () if cluster is None else cluster.backend.capabilities
+        return Session(
             self._loaded.node,
             token,
             Handover(token, claims.ttl, self._tokens, self._loaded.names),
             window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
             mode=CatchUpMode(str(settings.get("mode", "all"))),
             limit=limit if isinstance(limit, int) else 100,
-            wait_bytes=get_wait_bytes(() if cluster is None else cluster.backend.capabilities),
+            wait_bytes=get_wait_bytes(capabilities),
             runs=self._claims.runs,
         )
+
+    def _open_log(self, claims: Claims) -> ClaimWriter:
+        token = self._ids.token(6)
+        session = self._make_session(claims, token)
         self._tokens.append(token)
-        self._claims.log, self._claims.session = claims, session
+        self._claims.log = claims
+        self._claims.session = session
         entry = self._claims.open_entry(claims)
         return ClaimWriter(
             log=claims,
@@ -196,10 +211,12 @@ class ClaimsDriver:
         )
 
     def _sync_pauses(self, session: Session) -> Mapping[str, Json]:
+        """Apply the pauses in the log. Return the metadata changes for the pauses and resumes that the log lacks."""
         term, ledger = session.state.term, session.state.ledger
         if term is None or term.phase not in (TermPhase.OPENING, TermPhase.OPEN):
             return {}
-        if self._synced[0] is ledger.metadata and self._synced[1] is self._pauses.pause_set:
+        synced_metadata, synced_pauses = self._synced
+        if synced_metadata is ledger.metadata and synced_pauses is self._pauses.pause_set:
             return {}
         self._pauses.merge(pause_metadata.read_pause_set(ledger))
         changes = pause_metadata.plan_changes(ledger, self._pauses.pause_set)
@@ -217,7 +234,8 @@ class ClaimsDriver:
     def _end_session(self) -> None:
         if self._writer is not None:
             state = self._writer.session.state
-            self._started_unlogged, self._writer = (*state.spawned, *state.spawning), None
+            self._started_unlogged = (*state.spawned, *state.spawning)
+            self._writer = None
             self._claims.log = self._claims.session = self._claims.entry = None
 
     # -- stopping -----------------------------------------------------------------------------------------------------

@@ -69,7 +69,7 @@ class SharedEntry:
         """Return the entries of all processes, or None if the store did not answer."""
         entries = await self._log.entries()
         if entries is not None:
-            statuses = [found for entry in entries if (found := _find_status(entry)) is not None]
+            statuses = [status for status in map(_find_status, entries) if status is not None]
             for read in self._readers:
                 read(statuses)
         return entries

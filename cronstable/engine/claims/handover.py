@@ -54,7 +54,8 @@ class HandoverNotes:
 
     async def read_if_due(self) -> bool:
         """Read the notes as leader if a read is due. Return False until they have been read in this term."""
-        now, next_at = self._session.correct(self._clock.now()), self._session.horizon.next_at
+        now = self._session.correct(self._clock.now())
+        next_at = self._session.horizon.next_at
         boot = now.boot
         if not self._handover.is_read_due(boot, has_due_jobs=next_at is not None and next_at <= now.wall):
             return True
@@ -62,12 +63,13 @@ class HandoverNotes:
         if notes is not None:
             to_end = self._handover.record_notes(notes, boot, self._clock.now().boot)
             if to_end is not None:
-                await self._store.put_entry(self._handover.encode_note(self._ids.token(8), {}, to_end))
+                await self._store.put_entry(self._handover.encode_note(self._ids.token(8), runs={}, cancel=to_end))
         return self._handover.has_read_notes
 
     async def publish(self) -> None:
         """Write which runs are still active here. Call this before the lease is released, and regularly after."""
-        active, boot = self._active.get_jobs(), self._clock.now().boot
+        active = self._active.get_jobs()
+        boot = self._clock.now().boot
         await self._store.put_entry(self._session.encode_note(self._ids.token(8), active, boot))
 
     async def drain(self) -> None:

@@ -42,7 +42,8 @@ class OpenGaps:
             return ()
         session = log.session
         growing = session.gaps.growing if session.state.full else None
-        return tuple(gap for gap in session.gaps.open if gap != growing and gap.until + 1 <= self._claims.wall)
+        complete = (gap for gap in session.gaps.open if gap != growing)
+        return tuple(gap for gap in complete if gap.until + 1 <= self._claims.wall)
 
     def list_ranges(self, gap: Gap, job: str) -> list[TimeRange]:
         """Return the parts of an open gap in which ``job`` was in force, and has no decision and no backlog.
@@ -59,7 +60,8 @@ class OpenGaps:
         """Return, once, the undecided times of the jobs that a reload has removed, disabled or rescheduled."""
         if (session := self._claims.session) is None:
             return []
-        found, session.withdrawn.leftovers = session.withdrawn.leftovers, []
+        found = session.withdrawn.leftovers
+        session.withdrawn.leftovers = []
         unclaimed = self._claims.pending.list_unclaimed
         return [replace(each, ranges=subtract(each.ranges, unclaimed(each.job.name))) for each in found]
 
@@ -74,9 +76,13 @@ class OpenGaps:
         """The logged occurrences that this leader has to catch up with ``Cause.MISSED``, by job, oldest first."""
         if (log := self._claims.open_log) is None:
             return {}
-        wall, logged = self._claims.wall, read_backlog(log.session.state.ledger)
-        due = ((job, tuple(at for at in times if at <= wall)) for job, times in logged.items())
-        return {job: times for job, times in due if times}
+        wall = self._claims.wall
+        backlog = {}
+        for job, times in read_backlog(log.session.state.ledger).items():
+            due = tuple(at for at in times if at <= wall)
+            if due:
+                backlog[job] = due
+        return backlog
 
     def add_to_backlog(self, job: str, times: Iterable[EpochSeconds]) -> bool:
         """Add occurrences of an open gap to the backlog. Return False if it is full, or the term has ended.

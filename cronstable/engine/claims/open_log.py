@@ -74,7 +74,8 @@ class TermView:
     @property
     def opened_at(self) -> float:
         """The wall time at which the term opened."""
-        return 0.0 if (term := self.session.state.term) is None else term.opened_at
+        term = self.session.state.term
+        return 0.0 if term is None else term.opened_at
 
     @property
     def is_full(self) -> bool:
@@ -119,12 +120,14 @@ class OpenLog(TermView):
 
     def may_repeat(self, run_id: str) -> bool:
         """Return False if a rollback rules out the repeat of an interrupted run."""
-        return (claim := self._ledger.open.get(run_id)) is None or not is_from_before_rollback(self._ledger, claim)
+        claim = self._ledger.open.get(run_id)
+        return claim is None or not is_from_before_rollback(self._ledger, claim)
 
     @property
     def may_lack_records(self) -> bool:
         """True if the term found the log new or damaged."""
-        return (term := self.session.state.term) is not None and bool(term.raise_floor)
+        term = self.session.state.term
+        return term is not None and bool(term.raise_floor)
 
     @property
     def catch_up_mode(self) -> CatchUpMode:
@@ -148,7 +151,8 @@ class OpenLog(TermView):
     @property
     def unknown_after(self) -> EpochSeconds | None:
         """Where the times begin about which the log has lost its records, while they have no row."""
-        return None if (unknown := read_unknown(self._ledger)) is None else unknown[0]
+        unknown = read_unknown(self._ledger)
+        return None if unknown is None else unknown[0]
 
     @property
     def stamp(self) -> int:
@@ -199,7 +203,8 @@ class OpenLog(TermView):
 
     def is_new_job(self, job: str) -> bool:
         """Return True if the log shows that the previous leader did not have the job."""
-        return (known := self.session.state.known) is not None and job in known.added
+        known = self.session.state.known
+        return known is not None and job in known.added
 
     def find_load_time(self, job: str, now: Instant) -> EpochSeconds:
         """Return when this node loaded one of the ``jobs``, by the present clock."""
@@ -223,9 +228,9 @@ class OpenLog(TermView):
         logged = self._ledger.get_decision(job, at)
         if logged is None or logged.state is not OccurrenceState.SKIPPED:
             return None
-        return OccurrenceResult(
-            Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED, logged.attempt
-        )
+        # A retry that was called off leaves the failure before it as the result.
+        outcome = Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED
+        return OccurrenceResult(outcome, logged.attempt)
 
     def list_repeats(self) -> dict[str, Start]:
         """Return the repeats that wait for their turn, by the id of the interrupted run."""
@@ -311,8 +316,9 @@ class AdmissionLog(TermView):
         active |= others
         active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in self._ledger.open.items()}
         pools = {run: names for note in notes for run, names in note.pools.items()}
-        held = (run for run, each in active.items() if self.session.runs.is_settled(run) and is_paused(each.job))
-        pools |= dict.fromkeys(held, NO_PERMIT)
+        for run, attempt in active.items():
+            if self.session.runs.is_settled(run) and is_paused(attempt.job):
+                pools[run] = NO_PERMIT
         return {run: each for run, each in active.items() if not self._has_result(run)}, pools
 
     def is_trimmed(self, job: str, at: EpochSeconds) -> bool:

@@ -1,4 +1,4 @@
-"""Passes what happens in the claim log to the journal, the metrics and the daemon's log."""
+"""Passes what happens in the claim log to the run recorder, the metrics and the daemon's log."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.rows import make_skipped_row
+from cronstable.model.runs import RunKey
 
 LOG_INTERVAL: Final[Seconds] = 60.0
 """The shortest time between two warnings of the same kind."""
@@ -53,8 +54,8 @@ class ClaimReports:
         self._record(skip.job, skip.at, decision, provisional=has_row, rerun=skip.attempt)
         if skip.reason == Reason.DISABLED and skip.job not in self._gate.jobs:
             # A removed job has no decisions, but its history is kept.
-            key, now = RunKey("", skip.job, skip.at, skip.attempt), self._clock.now().wall
-            self._recorder.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
+            key = RunKey("", skip.job, skip.at, skip.attempt)
+            self._recorder.add_row(make_skipped_row(key, at=self._clock.now().wall, reason=Reason.DISABLED.value))
 
     def warn(self, kind: str, text: str) -> None:
         boot = self._clock.now().boot

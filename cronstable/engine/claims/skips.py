@@ -17,7 +17,8 @@ from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Reason
 from cronstable.model.open_run import OpenRun
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.rows import make_skipped_row
+from cronstable.model.runs import RunKey
 
 CHECKED_SECONDS: Final = 30
 """How far back from the log's last decision skips are checked. An older skip has a stored row or an outbox entry."""
@@ -63,8 +64,10 @@ class LoggedSkips:
                     del self._unchecked[job]
 
     async def _check_job(self, job: str) -> bool:
+        """Add a row for each logged skip of the job that has none. Return False if the store did not answer."""
         skips = self._unchecked[job]
-        stored = await self._history.read_since(OpenRun(RunKey("", job, min(skips)), None, None))
+        oldest = OpenRun(RunKey("", job, min(skips)), node=None, started_at=None)
+        stored = await self._history.read_since(oldest)
         if stored is None:
             return False
         rows = (*stored, *self._recorder.recent.get_history().get(job, ()))
@@ -74,9 +77,9 @@ class LoggedSkips:
         is_full = self._state.policy is not None and len(stored) >= (self._state.policy.max_runs_per_job or 1 << 30)
         kept_since = min(row.finished_at for row in stored) if is_full else 0.0
         for at, decision in sorted(skips.items()):
-            if decision.at < kept_since or (at, None) in spans or any(first <= at <= last for first, last in gaps):
+            has_row = (at, None) in spans or any(first <= at <= last for first, last in gaps)
+            if has_row or decision.at < kept_since:
                 continue
             self._log.info("job %s: skipped (%s) by an earlier leader, which left no row", job, decision.reason)
-            key, decided_at = RunKey("", job, at), float(decision.at)
-            self._recorder.add_row(RunRecord(key, Outcome.SKIPPED, None, None, decided_at, None, None, decision.reason))
+            self._recorder.add_row(make_skipped_row(RunKey("", job, at), at=float(decision.at), reason=decision.reason))
         return True

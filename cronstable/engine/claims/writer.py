@@ -127,6 +127,7 @@ class ClaimWriter:
             self._claims.defer_requested()
 
     async def _lead(self) -> bool:
+        """Do a leader's round: open the term, or claim and launch. Return True if more may be ready at once."""
         session = self.session
         session.reopen_if_due(self._clock.now())
         if await self._give_way_if_blocked() or not await self._check_clock():
@@ -161,7 +162,8 @@ class ClaimWriter:
 
     async def _check_clock(self) -> bool:
         """Read the store's clock again if this node's seems far off. Return False if a request was sent."""
-        session, asked = self.session, self._clock.now()
+        session = self.session
+        asked = self._clock.now()
         lead = clocks.measure_lead(session.state, asked)
         if lead is None and not clocks.is_far_ahead(session.state.ledger, asked.wall):
             return True
@@ -206,7 +208,9 @@ class ClaimWriter:
 
     async def _come_back_if_corrected(self) -> None:
         """Compete for the lease again once the clock was set, or has caught up with the log."""
-        session, since, now = self.session, self._behind_at, self._clock.now()
+        session = self.session
+        since = self._behind_at
+        now = self._clock.now()
         if since is None or now.boot >= since.boot + STAND_DOWN_SECONDS:
             return
         if clocks.has_jumped(since, now) or clocks.find_blocking_lag(session.state, session.correct(now)) is None:
@@ -298,7 +302,8 @@ class ClaimWriter:
         await self._wait(answered=answered)
 
     async def _wait(self, *, answered: bool) -> None:
-        await self._clock.sleep(self.session.compute_retry_delay(int(self._ids.token(1), 16) / 255, answered=answered))
+        jitter = int(self._ids.token(1), 16) / 255  # one random byte, scaled to between 0 and 1
+        await self._clock.sleep(self.session.compute_retry_delay(jitter, answered=answered))
 
     def _record_skips(self, skips: Sequence[Skip]) -> None:
         for skip in self._pending.record_skips(skips):
@@ -312,7 +317,8 @@ class ClaimWriter:
         session.closing = True
         session.had_pooled_run = bool(session.runs.pools)
         # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
-        if is_published := session.is_open and bool(session.runs.running):
+        is_published = session.is_open and bool(session.runs.running)
+        if is_published:
             await self.notes.publish()
         delay = STORE_RETRY_DELAY
         while session.term is not None and session.is_open:

@@ -89,7 +89,8 @@ def add_idle_range(before: Iterable[IdleRange], new: IdleRange) -> Json:
     """Return the stored form of the idle ranges, with ``new`` as the last."""
     if len(new.jobs) > JOBS_PER_IDLE_RANGE:
         new = IdleRange(new.after, min(new.jobs.values()) - 1)
-    value: Json = to_builtins([*(old for old in before if old.until <= new.after), new][-IDLE_RANGES_KEPT:])
+    earlier = [old for old in before if old.until <= new.after]
+    value: Json = to_builtins([*earlier, new][-IDLE_RANGES_KEPT:])
     return value
 
 
@@ -103,7 +104,8 @@ def plan_rewind(state: ClaimState, now: Instant) -> Rewind | None:
 
     The floor may go back only into an idle range. The times that were really decided become early ranges.
     """
-    ledger, store = state.ledger, estimate_store_time(state, now) or now.wall
+    ledger = state.ledger
+    store = estimate_store_time(state, now) or now.wall
     if not is_far_ahead(ledger, max(now.wall, store)) or store > now.wall + MAX_CLOCK_LEAD:
         return None
     times = _keep_floor(ledger, now) if measure_lag(ledger, now) is None else _move_floor_back(state, now)
@@ -121,7 +123,8 @@ def _keep_floor(ledger: Ledger, now: Instant) -> _DecidedTimes:
 
 def _move_floor_back(state: ClaimState, now: Instant) -> _DecidedTimes | None:
     """Return the times with the floor in the idle range that holds the present, or None if that is not safe."""
-    ledger, idle = state.ledger, read_idle_ranges(state.ledger)
+    ledger = state.ledger
+    idle = read_idle_ranges(state.ledger)
     ahead = [each for each in idle if each.until > now.wall]
     if not ahead or ahead[0].after > now.wall:
         return None
@@ -139,10 +142,13 @@ def _move_floor_back(state: ClaimState, now: Instant) -> _DecidedTimes | None:
 
 def _plan_metadata(ledger: Ledger, times: _DecidedTimes) -> dict[str, Json]:
     """Return the metadata changes of a rewind. The range of lost records is cut off at the new floor."""
-    early, floor = _limit_ranges(times.early), times.floor
+    early = _limit_ranges(times.early)
+    floor = times.floor
     metadata: dict[str, Json] = {EARLY: to_builtins(early) or None, IDLE: to_builtins(times.idle) or None}
-    if (unknown := read_unknown(ledger)) is not None and unknown[1] > floor:
-        metadata[UNKNOWN] = [unknown[0], floor] if unknown[0] < floor else None
+    if (unknown := read_unknown(ledger)) is not None:
+        after, until = unknown
+        if until > floor:
+            metadata[UNKNOWN] = [after, floor] if after < floor else None
     return metadata
 
 
@@ -151,7 +157,8 @@ def _limit_ranges(early: list[EarlyRange]) -> list[EarlyRange]:
     if len(early) <= EARLY_RANGES_KEPT:
         return early
     ordered = sorted(early, key=lambda each: each.after)
-    kept, rest = ordered[: EARLY_RANGES_KEPT - 1], ordered[EARLY_RANGES_KEPT - 1 :]
+    kept = ordered[: EARLY_RANGES_KEPT - 1]
+    rest = ordered[EARLY_RANGES_KEPT - 1 :]
     return [*kept, EarlyRange(rest[0].after, max(each.until for each in rest))]
 
 
@@ -173,13 +180,18 @@ def _list_decided(idle: list[IdleRange], until: EpochSeconds) -> list[EarlyRange
 
 
 def _group(times: list[EpochSeconds], spacing: Seconds) -> list[EarlyRange]:
+    """Return ranges that cover the sorted ``times``. Times that are at most ``spacing`` apart share a range."""
     ranges: list[EarlyRange] = []
     for at in times:
-        after = ranges.pop().after if ranges and at - ranges[-1].until <= spacing else at - 1
-        ranges.append(EarlyRange(after, at))
+        if ranges and at - ranges[-1].until <= spacing:
+            ranges[-1] = EarlyRange(ranges[-1].after, at)
+        else:
+            ranges.append(EarlyRange(at - 1, at))
     return ranges
 
 
 def drop_passed_ranges(ledger: Ledger) -> Mapping[str, Json]:
     """Return the change that removes the early ranges, once the floor covers them all."""
-    return {EARLY: None} if ledger.early and all(each.until <= ledger.floor for each in ledger.early) else {}
+    if ledger.early and all(each.until <= ledger.floor for each in ledger.early):
+        return {EARLY: None}
+    return {}

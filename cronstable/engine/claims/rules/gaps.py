@@ -78,7 +78,8 @@ class Gaps:
 
     def begin_sweep(self, state: ClaimState, wall: float) -> None:
         """Open a gap for the occurrences that have left the window since the last sweep."""
-        ledger, boundary = state.ledger, int(wall - state.window)
+        ledger = state.ledger
+        boundary = int(wall - state.window)
         if self.swept is None:
             self._open_inherited(state)
         elif wall < self.swept - clocks.MAX_CLOCK_LEAD:
@@ -95,11 +96,9 @@ class Gaps:
 
     def end_sweep(self, wall: float, waiting: EpochSeconds | None, next_at: EpochSeconds | None) -> None:
         """Record the oldest occurrence that a sweep has picked up, and the first that was not due yet."""
-        self.swept, self._waiting, self._nothing_due_until = (
-            int(wall),
-            waiting,
-            None if next_at is None else next_at - 1,
-        )
+        self.swept = int(wall)
+        self._waiting = waiting
+        self._nothing_due_until = None if next_at is None else next_at - 1
 
     def expect_any_time(self) -> None:
         """Stop relying on the next due time, because the jobs have changed."""
@@ -109,12 +108,18 @@ class Gaps:
         """Let the occurrences that the last sweep picked up fall into a gap, if they leave the window."""
         self._metadata.pop(SCHEDULES, None)  # A full log needs small records.
         if self.swept is not None and self._waiting is not None:
-            self.swept, self._waiting, self._nothing_due_until = min(self.swept, self._waiting - 1), None, 0
+            self.swept = min(self.swept, self._waiting - 1)
+            self._waiting = None
+            self._nothing_due_until = 0
 
     def _open_inherited(self, state: ClaimState) -> None:
+        """Open the gaps that a new term finds: for lost records, and for jobs that the log may not have listed."""
         if (unknown := read_unknown(state.ledger)) is not None:
             self.open.append(Gap(GapKind.UNKNOWN, *unknown))
-        if (known := state.known) is not None and (known.unsure or known.added) and known.latest > state.ledger.decided:
+        known = state.known
+        if known is None or not (known.unsure or known.added):
+            return
+        if known.latest > state.ledger.decided:
             self.open.append(Gap(GapKind.UNLISTED, state.ledger.decided, known.latest))
 
     def _forget_future(self, boundary: EpochSeconds) -> None:
@@ -132,7 +137,9 @@ class Gaps:
         # `through` may reach the end of an unknown gap, because the metadata keeps that gap. It goes no further, so
         # that the log keeps listing the catch-ups in it.
         limits = [gap.until if gap.kind is GapKind.UNKNOWN else gap.after for gap in self.open]
-        return min([through, *limits] if self._waiting is None else [through, *limits, self._waiting - 1])
+        if self._waiting is not None:
+            limits.append(self._waiting - 1)
+        return min([through, *limits])
 
     # -- settling them
 
@@ -141,9 +148,12 @@ class Gaps:
         known, ledger = state.known, state.ledger
         if known is None:
             return []
-        after, until, since = gap.after, gap.until, known.since.get_since(job)
+        after = gap.after
+        until = gap.until
+        since = known.since.get_since(job)
         if gap.kind is GapKind.UNLISTED:
-            after = after if job in known.unsure else max(after, known.added.get(job, until))
+            if job not in known.unsure:
+                after = max(after, known.added.get(job, until))
             until = min(until, since)
         elif gap.after and not (gap.kind is GapKind.UNKNOWN and job in known.unsure):
             after = max(after, since)
@@ -170,8 +180,9 @@ class Gaps:
         if self._listed is None or self._listed[:2] != (gap, ledger.last):
             listed: dict[str, list[EpochSeconds]] = {}
             for at, jobs in ledger.decisions.items():
-                for job in jobs if gap.after < at <= gap.until else ():
-                    listed.setdefault(job, []).append(at)
+                if gap.after < at <= gap.until:
+                    for job in jobs:
+                        listed.setdefault(job, []).append(at)
             self._listed = (gap, ledger.last, listed)
         return self._listed[2]
 
@@ -190,7 +201,8 @@ class Gaps:
 
     def _describe_idle(self, gap: Gap, ledger: Ledger, found_at: int) -> clocks.IdleRange | None:
         """Return the part of a gap that the floor may go back into, or None if the gap is short."""
-        after, first = gap.after, dict[str, EpochSeconds]()
+        after = gap.after
+        first: dict[str, EpochSeconds] = {}  # by job: its earliest time in the gap that is or may be caught up
         backlog = read_backlog(ledger)
         for job, times in (*self._index(gap, ledger).items(), *backlog.items(), *self._backlog.items()):
             for at in (at for at in times if gap.after < at <= gap.until):
@@ -242,17 +254,20 @@ class Gaps:
         self._metadata = {key: value for key, value in self._metadata.items() if value != ledger.get_value(key)}
         if not (self._backlog or self._skips):
             return dict(self._metadata), ()
-        unlogged = (
-            (job, {at for at in times.difference(list_backlog(ledger, job)) if ledger.get_decision(job, at) is None})
-            for job, times in self._backlog.items()
-        )
-        self._backlog = {job: times for job, times in unlogged if times}
+        unlogged = {}
+        for job, times in self._backlog.items():
+            missing = times.difference(list_backlog(ledger, job))
+            undecided = {at for at in missing if ledger.get_decision(job, at) is None}
+            if undecided:
+                unlogged[job] = undecided
+        self._backlog = unlogged
         self._skips = {key: skip for key, skip in self._skips.items() if skip.at in self._list_all(skip.job, ledger)}
         backlog: dict[str, Json] = {BACKLOG + job: [*sorted(self._list_all(job, ledger))] for job in self._backlog}
         # A gap counts as closed only together with the backlog that it leaves.
         return backlog | self._metadata, tuple(self._skips.values())
 
     def _list_all(self, job: str, ledger: Ledger) -> set[EpochSeconds]:
+        """Return the job's backlog, including the times that are not logged yet."""
         return {*list_backlog(ledger, job), *self._backlog.get(job, ())}
 
     @property

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from types import MappingProxyType
 from typing import Final
 
 from cronstable.engine.claims.rules import handover_notes
@@ -52,15 +53,16 @@ class Handover:
         cancel: tuple[str, ...] = (),
         spawned: tuple[str, ...] = (),
         active: tuple[str, ...] = (),
-        results: Mapping[str, RunResult] | None = None,
-        outbox: Mapping[str, Json] | None = None,
-        pools: Mapping[str, tuple[str, ...]] | None = None,
+        results: Mapping[str, RunResult] = MappingProxyType({}),
+        outbox: Mapping[str, Json] = MappingProxyType({}),
+        pools: Mapping[str, tuple[str, ...]] = MappingProxyType({}),
     ) -> bytes:
         """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
         self._has_note = bool(runs or cancel or spawned or active or results or outbox)
         self._blocking = frozenset(runs)
-        tables = dict(results or {}), dict(outbox or {}), dict(pools or {})
-        note = HandoverNote(self._token, nonce, dict(runs), cancel, spawned, active, *tables)
+        note = HandoverNote(
+            self._token, nonce, dict(runs), cancel, spawned, active, dict(results), dict(outbox), dict(pools)
+        )
         return handover_notes.encode(note) if self._has_note else b""
 
     def is_quiet(self, boot: float) -> bool:
@@ -137,6 +139,7 @@ class Handover:
             self._changed_at = None
         self.results = {run: end for observed in self._notes.values() for run, end in observed.note.results.items()}
         outbox = [entry for observed in self._notes.values() for entry in observed.note.outbox.items()]
+        # Finished entries sort last, so they win over another note that still offers the same key.
         self.outbox = dict(sorted(outbox, key=lambda entry: entry[1] is None))
         self._active = {run for observed in self._notes.values() for run in observed.note.active}
         for observed in sorted(self._notes.values(), key=lambda observed: observed.since):
@@ -189,8 +192,9 @@ class Handover:
         if job.options.concurrency_policy is not ConcurrencyPolicy.FORBID or not self.runs_elsewhere(job.name, boot):
             return False
         since = max(self._first_read_at, boot - FRESH_FOR)
-        fresh = (name for each in self._notes.values() if each.since > since for name in each.note.runs.values())
-        return job.name not in map(self.names.get_present, fresh)
+        fresh_notes = (observed.note for observed in self._notes.values() if observed.since > since)
+        confirmed_jobs = (self.names.get_present(name) for note in fresh_notes for name in note.runs.values())
+        return job.name not in confirmed_jobs
 
     @property
     def started_runs(self) -> frozenset[str]:

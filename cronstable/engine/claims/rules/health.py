@@ -19,13 +19,17 @@ SLOW_OPENING: Final = Blocked(
 
 def describe_silence(detail: str) -> Blocked:
     """Describe a claim log that does not answer although the lease does."""
-    text = f"the claim log does not answer{f' ({detail})' if detail else ''}"
+    text = "the claim log does not answer"
+    if detail:
+        text += f" ({detail})"
     return Blocked("log-unavailable", text, "check the store, and this node's connection and permissions")
 
 
 def describe_full_log(detail: str) -> Blocked:
     """Describe a claim log that stays full."""
-    text = f"the claim log has no room{f' ({detail})' if detail else ''}"
+    text = "the claim log has no room"
+    if detail:
+        text += f" ({detail})"
     return Blocked(LOG_FULL, text, "free space in the store, or shorten cluster.catchUp.window")
 
 
@@ -55,22 +59,30 @@ class Health:
 
         This is no reason to give way, because the next leader would have to begin again.
         """
-        self._opening_since = boot if self._opening_since is None else self._opening_since
+        if self._opening_since is None:
+            self._opening_since = boot
         if boot < self._opening_since + self._ttl or self.get_problem(boot) not in (None, SLOW_OPENING):
             return None
-        self._problem, self._shown_until = SLOW_OPENING, boot + self._ttl
+        self._problem = SLOW_OPENING
+        self._shown_until = boot + self._ttl
         return SLOW_OPENING
 
     def record_failure(self, problem: Blocked, boot: float, *, is_definite: bool) -> None:
         """Record a failed call. Unless it ``is_definite``, it counts only if the failures last for a ttl."""
-        self.outages += self._since is None and boot > self._failed_at + self._ttl
-        self._since, self._failed_at = boot if self._since is None else self._since, boot
+        if self._since is None:
+            self._since = boot
+            if boot > self._failed_at + self._ttl:
+                self.outages += 1
+        self._failed_at = boot
         if is_definite or boot >= self._since + self._ttl or self.get_problem(boot) not in (None, SLOW_OPENING):
-            self._problem, self._shown_until = problem, math.inf
+            self._problem = problem
+            self._shown_until = math.inf
 
     def record_success(self) -> None:
         """Record that this leader can claim again."""
-        self._problem, self._since, self._resignations = None, None, 0
+        self._problem = None
+        self._since = None
+        self._resignations = 0
         self._opening_since = None
 
     def stop_leading(self) -> None:
@@ -95,5 +107,6 @@ class Health:
 
     def give_way(self, boot: float, seconds: Seconds) -> None:
         """Record that this node leaves the lease to others for ``seconds``."""
-        self._since, self._shown_until = None, boot + seconds + self._ttl
+        self._since = None
+        self._shown_until = boot + seconds + self._ttl
         self._resignations += 1

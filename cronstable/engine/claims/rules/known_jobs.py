@@ -55,7 +55,8 @@ class _LoggedJobs:
         if snapshot is None or snapshot.digest != logged.digest:
             snapshot = _LoggedSnapshot(logged.digest, b"", b"", is_complete=not logged.digest)
         self.snapshot = snapshot
-        self._old, self._new = _split_hashes(snapshot.old), _split_hashes(snapshot.new)
+        self._old = _split_hashes(snapshot.old)
+        self._new = _split_hashes(snapshot.new)
         # If this process has loaded the same set, it knows all jobs of that set without the snapshot.
         self._same_set = next((job_set for job_set in state.sets if job_set.digest == logged.digest), None)
         has_recent_change = max((logged.since, *logged.changed.values())) > state.ledger.decided
@@ -83,21 +84,26 @@ def _split_hashes(data: bytes) -> frozenset[bytes]:
 
 def load_job_set(state: ClaimState, event: JobsLoaded, now: Instant) -> ClaimState:
     """Record a newly loaded job set. Unchanged jobs keep their original load time."""
-    before, definitions = _get_current(state), event.definitions
+    before = _get_current(state)
+    definitions = event.definitions
     text = "\n".join(f"{len(job)}:{job} {definition}" for job, definition in sorted(definitions.items()))
     digest = hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()[:16]
     if digest == before.digest:
         return state
     changed = {job for job, definition in definitions.items() if before.definitions.get(job) != definition}
-    back = {job for job in changed for old in state.sets if old.definitions.get(job) == definitions[job]}
+    back = set()
+    for old in state.sets:
+        back |= {job for job in changed if old.definitions.get(job) == definitions[job]}
+    loaded = {job: now.boot if job in changed else before.loaded[job] for job in definitions}
     new = JobSet(
         digest,
-        MappingProxyType(dict(definitions)),
-        MappingProxyType({job: now.boot if job in changed else before.loaded[job] for job in definitions}),
-        frozenset(back | (before.back - changed)),
-        event.soonest or tuple(definitions)[:JOB_SNAPSHOT_LIMIT],
+        definitions=MappingProxyType(dict(definitions)),
+        loaded=MappingProxyType(loaded),
+        back=frozenset(back | (before.back - changed)),
+        soonest=event.soonest or tuple(definitions)[:JOB_SNAPSHOT_LIMIT],
     )
-    state = replace(state, sets=(new, *(old for old in state.sets if old.digest != digest))[:REMEMBERED_SETS])
+    older = [old for old in state.sets if old.digest != digest]
+    state = replace(state, sets=(new, *older)[:REMEMBERED_SETS])
     if state.known is None:
         return state
     since = max(int(now.wall), _find_reach(state.ledger, now))
@@ -112,7 +118,9 @@ def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[flo
     A job that the log's job set lacks counts from its load, but not from before the last time that another leader
     decided without it. ``others`` has the terms that this node has watched, as in ``Term``.
     """
-    ledger, current, logged = state.ledger, _get_current(state), _LoggedJobs(state)
+    ledger = state.ledger
+    current = _get_current(state)
+    logged = _LoggedJobs(state)
     last_decision = _find_last_decision(ledger, now, others)
     since: dict[str, int] = {}
     added: dict[str, int] = {}
@@ -120,7 +128,8 @@ def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[flo
     for job, definition in current.definitions.items():
         found = logged.match(job, definition)
         if not found.is_logged:
-            since[job], added[job] = max(last_decision, to_wall(current.loaded[job], now)), last_decision
+            since[job] = max(last_decision, to_wall(current.loaded[job], now))
+            added[job] = last_decision
         elif job in current.back:
             since[job] = to_wall(current.loaded[job], now)
         elif not found.is_old:
@@ -144,7 +153,8 @@ def _find_last_decision(ledger: Ledger, now: Instant, others: Iterable[tuple[flo
     """Return the latest time that an earlier leader has decided on, according to the log and the terms ``others``."""
     # An idle leader decides without a record. One that has not even opened its term has decided nothing.
     opened = (until for since, until in others if to_wall(since, now) <= ledger.written_at + OPENING_TOLERANCE)
-    reach, led_until = _find_reach(ledger, now), max(opened, default=None)
+    reach = _find_reach(ledger, now)
+    led_until = max(opened, default=None)
     return reach if led_until is None else max(reach, to_wall(led_until, now))
 
 
@@ -193,14 +203,18 @@ def _find_reach(ledger: Ledger, now: Instant) -> int:
 
 def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], added: Mapping[str, int]) -> ClaimState:
     """Put the current job set in force. Times up to which the log has decided everything need not be kept."""
-    current, ledger = _get_current(state), state.ledger
+    current = _get_current(state)
+    ledger = state.ledger
     latest = max(since.values(), default=0)
     since = {job: at for job, at in since.items() if at > ledger.decided and job in current.definitions}
+    # An added job matters only if times remain between the last decision without it and its own `since`.
     added = {job: after for job, after in added.items() if since.get(job, after) > after and job not in unsure}
+    unchanged = (job for job in current.soonest if job not in since)
+    changed = (job for job in current.soonest if job in since)
     snapshot = _LoggedSnapshot(
         current.digest,
-        _join_hashes(current, (job for job in current.soonest if job not in since)),
-        _join_hashes(current, (job for job in current.soonest if job in since)),
+        old=_join_hashes(current, unchanged),
+        new=_join_hashes(current, changed),
         is_complete=len(current.soonest) == len(current.definitions),
         has_unsure=not unsure.isdisjoint(since),
         added_after=min(added.values(), default=None),
@@ -212,7 +226,7 @@ def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], 
         latest,
         unsure,
         MappingProxyType(added),
-        None if is_logged else to_builtins(snapshot),
+        snapshot=None if is_logged else to_builtins(snapshot),
     )
     return replace(state, known=known)
 

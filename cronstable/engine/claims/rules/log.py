@@ -78,7 +78,9 @@ def may_spawn(state: ClaimState, claim: Claim) -> bool:
 
     A claim carried over into a new term gets that term's fence. A launch that still has the old fence is refused.
     """
-    return is_open(state) and any(own.run_id == claim.run_id and own.fence == claim.fence for own in state.pending)
+    if not is_open(state):
+        return False
+    return any(own.run_id == claim.run_id and own.fence == claim.fence for own in state.pending)
 
 
 def list_unspawned(state: ClaimState) -> tuple[Claim, ...]:
@@ -115,7 +117,8 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
         case TermBegan(returned, fence, others, forgot_until):
             if forgot_until is not None:
                 # A forgotten leader may have started the returned claims.
-                state, returned = replace(state, forgot_until=forgot_until), ()
+                state = replace(state, forgot_until=forgot_until)
+                returned = ()
             highest = max(state.fence, compute_min_fence(fence, now) - 1)
             term = Term(returned=frozenset(returned), others=others)
             return replace(state, term=term, pending_append=None, known=None, fence=highest), ()
@@ -183,6 +186,7 @@ def _handle_ready(state: ClaimState, event: Ready, now: Instant) -> Result:
 
 
 def _open(state: ClaimState, term: Term, nonce: str, now: Instant) -> Result:
+    """Append the record that opens the term, or stand down if this node's clock is too far behind the log."""
     ledger = state.ledger
     lag = None if term.raise_floor else clocks.find_blocking_lag(state, now)
     if lag is not None:
@@ -254,6 +258,7 @@ def _make_head(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, n
 
 
 def _send(state: ClaimState, number: int, record: Record) -> Result:
+    """Make ``record`` the pending append. Add an unlogged job snapshot, and copies of what a trim would remove."""
     changes = record.changes or RunChanges()
     if state.known is not None and state.known.snapshot is not None:
         items = {metadata.JOB_SNAPSHOT: state.known.snapshot, **changes.metadata}
@@ -288,17 +293,32 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
     commands: tuple[Command, ...] = (StartsRefused(refused, Reason.CLAIM_TAKEN),) if refused else ()
     if not starts and not skips and not started_elsewhere and not _must_flush(state, wants, now):
         return state, commands
-    wants = replace(wants, metadata={**wants.metadata, **clocks.drop_passed_ranges(ledger)})
+    record = _make_record(state, term, event, starts, skips, started_elsewhere, now)
+    state, sent = _send(state, ledger.last + 1, record)
+    return state, (*commands, *sent)
+
+
+def _make_record(
+    state: ClaimState,
+    term: Term,
+    event: Ready,
+    starts: tuple[Start, ...],
+    skips: tuple[Skip, ...],
+    started_elsewhere: tuple[str, ...],
+    now: Instant,
+) -> Record:
+    """Return the record for ``starts`` and ``skips``. If the log is full, the record may leave both out."""
+    ledger = state.ledger
+    wants = replace(event.wants, metadata={**event.wants.metadata, **clocks.drop_passed_ranges(ledger)})
     changes = describe_changes(ledger.open, wants, starts, state.chunk)
     oldest = _find_oldest_waiting(state, wants, starts, changes.through)
     floor = compute_next_floor(ledger, now.wall, clocks.estimate_store_time(state, now), state.window, oldest)
     head = _make_head(state, term, event.nonce, floor, now)
-    record = Record(head, starts, skips, (*state.spawned, *started_elsewhere)[:IDS_PER_APPEND], changes=changes)
-    if state.full and (state.spawned or (ledger.first_records and head.low > ledger.low)):
+    allows_trim = bool(ledger.first_records) and head.low > ledger.low
+    if state.full and (state.spawned or allows_trim):
         # A record without claims is small and lets old records be trimmed. Otherwise a full log would stay full.
-        record = Record(head, spawned=state.spawned[:CLAIMS_PER_APPEND], changes=replace(changes, kinds=()))
-    state, sent = _send(state, ledger.last + 1, record)
-    return state, (*commands, *sent)
+        return Record(head, spawned=state.spawned[:CLAIMS_PER_APPEND], changes=replace(changes, kinds=()))
+    return Record(head, starts, skips, (*state.spawned, *started_elsewhere)[:IDS_PER_APPEND], changes=changes)
 
 
 def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
@@ -309,7 +329,8 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
     unstarted = state.ledger.unstarted
     given_up = _collect_unspawned(state)
     state = replace(state, pending=(), returning=given_up)
-    returned = tuple(run for run in given_up if run in unstarted and run not in state.ledger.returned)[:IDS_PER_APPEND]
+    returnable = unstarted.keys() - state.ledger.returned
+    returned = tuple(run for run in given_up if run in returnable)[:IDS_PER_APPEND]
     dropped = (Skip(*unstarted[run], reason) for run, reason in state.dropped.items() if run in unstarted)
     skips = tuple(dropped)[:IDS_PER_APPEND]
     # Spawns in progress count as started, because the daemon waits for them before it exits.
@@ -324,13 +345,12 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
 
 def _must_flush(state: ClaimState, wants: SweepResult, now: Instant) -> bool:
     """Return True if something other than a decision needs its own append now."""
-    return (
-        wants.urgent
-        or bool(wants.metadata)
-        or (state.spawned_at is not None and now.boot >= state.spawned_at + FLUSH_AFTER)
-        or state.ledger.decided < wants.settled_until <= (wants.through or 0)
-        or (state.known is not None and state.known.since.digest != state.ledger.known.digest)
-    )
+    if wants.urgent or wants.metadata:
+        return True
+    have_starts_waited = state.spawned_at is not None and now.boot >= state.spawned_at + FLUSH_AFTER
+    has_closed_gap = state.ledger.decided < wants.settled_until <= (wants.through or 0)
+    has_new_job_set = state.known is not None and state.known.since.digest != state.ledger.known.digest
+    return have_starts_waited or has_closed_gap or has_new_job_set
 
 
 def collect_own_runs(state: ClaimState) -> set[str]:
@@ -341,7 +361,7 @@ def collect_own_runs(state: ClaimState) -> set[str]:
 def _find_started_elsewhere(state: ClaimState, wants: SweepResult) -> tuple[str, ...]:
     """Return the run ids that other processes report as started but could not log. This leader logs them instead."""
     excluded = collect_own_runs(state) | state.dropped.keys() | collect_returned(state)
-    return tuple(sorted(run for run in wants.spawned if run in state.ledger.unstarted and run not in excluded))
+    return tuple(sorted(run for run in wants.spawned - excluded if run in state.ledger.unstarted))
 
 
 def collect_returned(state: ClaimState) -> frozenset[str]:
@@ -371,8 +391,10 @@ def _split_claimable(
 
 
 def _list_new_skips(ledger: Ledger, skips: tuple[Skip, ...], starts: tuple[Start, ...]) -> list[Skip]:
+    """Return the skips of the occurrences that neither the log nor one of the ``starts`` decides."""
     starting = {(start.job, start.at) for start in starts}
-    return [skip for skip in skips if _is_undecided(ledger, skip.job, skip.at) and (skip.job, skip.at) not in starting]
+    undecided = (skip for skip in skips if _is_undecided(ledger, skip.job, skip.at))
+    return [skip for skip in undecided if (skip.job, skip.at) not in starting]
 
 
 def _is_undecided(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
@@ -454,10 +476,13 @@ def _handle_answer(state: ClaimState, event: AppendAnswered, now: Instant) -> Re
 
 
 def _handle_full(state: ClaimState, pending_append: PendingAppend, now: Instant) -> Result:
+    """Refuse the starts of an append that did not fit, and halve the size of the next one."""
     record = pending_append.record
     commands: tuple[Command, ...] = ()
-    if state.full and not record.starts and min(record.head.low, state.ledger.last) > state.ledger.low:
-        commands = (Trim(min(record.head.low, state.ledger.last)),)
+    first_needed = min(record.head.low, state.ledger.last)
+    if state.full and not record.starts and first_needed > state.ledger.low:
+        # Not even the small record that would allow this trim fits.
+        commands = (Trim(first_needed),)
     if pending_append.unanswered_at is not None and now.boot < pending_append.unanswered_at + LATE_WRITE_LIMIT:
         # An earlier, unanswered try of this append may have been written before the log filled up.
         return replace(state, full=True), commands
@@ -472,6 +497,7 @@ def is_own_record(data: bytes, pending_append: PendingAppend) -> bool:
 
 
 def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, now: Instant) -> Result:
+    """Apply this process's accepted record to the ledger, and have the claims that are now won spawned."""
     record = pending_append.record
     ledger = claim_records.apply(state.ledger, pending_append.number, record)
     # A record that only allows a trim does not show that larger ones fit.
@@ -486,17 +512,20 @@ def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, no
             term, phase=TermPhase.OPEN, nonce=record.head.nonce, fence=record.head.fence, opened_at=now.wall
         )
         state = _carry_over_claims(replace(state, term=opened), opened.fence)
-        return state, (Spawn(waiting),) if (waiting := list_unspawned(state)) else ()
+        if waiting := list_unspawned(state):
+            return state, (Spawn(waiting),)
+        return state, ()
     claims = tuple(
         Claim(record.derive_run_id(index), start, record.head.fence) for index, start in enumerate(record.starts)
     )
     spawned = tuple(run for run in state.spawned if run not in record.spawned)
+    dropped = {run: reason for run, reason in state.dropped.items() if run in ledger.unstarted}
     state = replace(
         state,
         pending=(*state.pending, *claims),
         spawned=spawned,
         spawned_at=now.boot if spawned else None,
-        dropped=MappingProxyType({run: reason for run, reason in state.dropped.items() if run in ledger.unstarted}),
+        dropped=MappingProxyType(dropped),
     )
     commands: list[Command] = [Spawn(claims)] if claims else []
     if record.skips:
@@ -510,11 +539,8 @@ def _carry_over_claims(state: ClaimState, fence: int) -> ClaimState:
     They get this term's fence, because a term in between may have started runs with a fence higher than their old one.
     """
     unstarted = state.ledger.unstarted.keys() - state.ledger.returned
+    pending = tuple(replace(claim, fence=fence) for claim in state.pending if claim.run_id in unstarted)
     spawned = tuple(run for run in state.spawned if run in unstarted)
-    return replace(
-        state,
-        pending=tuple(replace(claim, fence=fence) for claim in state.pending if claim.run_id in unstarted),
-        spawned=spawned,
-        spawned_at=state.spawned_at if spawned else None,
-        dropped=MappingProxyType({run: reason for run, reason in state.dropped.items() if run in unstarted}),
-    )
+    spawned_at = state.spawned_at if spawned else None
+    dropped = {run: reason for run, reason in state.dropped.items() if run in unstarted}
+    return replace(state, pending=pending, spawned=spawned, spawned_at=spawned_at, dropped=MappingProxyType(dropped))

@@ -110,6 +110,7 @@ def is_set_aside(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
 def _list_times(value: Json) -> list[Json]:
     """Return the scheduled time of each entry of a backlog or a list of waits."""
     entries = value if isinstance(value, list) else ()
+    # A wait is a list that begins with its time. An entry of a backlog is only the time.
     return [entry[0] if isinstance(entry, list) and entry else entry for entry in entries]
 
 
@@ -117,15 +118,20 @@ def remove_decided(
     metadata: Mapping[str, MetadataItem], decided: Iterable[tuple[str, EpochSeconds]]
 ) -> Mapping[str, MetadataItem]:
     """Return ``metadata`` without the ``decided`` occurrences in the backlog and among the waits."""
-    left: dict[str, MetadataItem] | None = None  # a copy, made at the first change
+    copy: dict[str, MetadataItem] | None = None  # made at the first change, because most records need none
     for job, at in decided:
         for key in (BACKLOG + job, WAIT + job):
-            item = (metadata if left is None else left).get(key)
-            if item is not None and isinstance(item.value, list) and at in (times := _list_times(item.value)):
-                rest: Json = [entry for entry, time in zip(item.value, times, strict=True) if time != at] or None
-                left = dict(metadata) if left is None else left
-                _set_item(left, key, rest, item.number)
-    return metadata if left is None else left
+            item = metadata.get(key)
+            if item is None or not isinstance(item.value, list):
+                continue
+            times = _list_times(item.value)
+            if at not in times:
+                continue
+            if copy is None:
+                metadata = copy = dict(metadata)
+            rest: Json = [entry for entry, time in zip(item.value, times, strict=True) if time != at]
+            _set_item(copy, key, rest or None, item.number)
+    return metadata
 
 
 def keep_harmless(metadata: Mapping[str, MetadataItem]) -> Mapping[str, MetadataItem]:
@@ -142,6 +148,7 @@ def is_outbox_nearly_full(ledger: Ledger) -> bool:
 def measure(key: str, value: Json) -> int:
     """Return about how many bytes a metadata item adds to a record."""
     text = json.dumps([key, value], separators=(",", ":"))
+    # The record holds this JSON inside a JSON string, where each quote and backslash is escaped.
     return len(text) + text.count('"') + text.count("\\")
 
 
@@ -149,7 +156,8 @@ def take_fitting(changes: Mapping[str, Json], capacity: int) -> dict[str, Json]:
     """Return the first ``changes`` that fit into ``capacity`` bytes."""
     taken: dict[str, Json] = {}
     for key, value in changes.items():
-        if (capacity := capacity - measure(key, value)) < 0:
+        capacity -= measure(key, value)
+        if capacity < 0:
             break
         taken[key] = value
     return taken
@@ -247,11 +255,9 @@ class LoggedOutbox:
         logged = {key: item for key, item in ledger.metadata.items() if key.startswith(OUTBOX)}
         if self.is_idle and not (logged or handover.outbox):
             return {}
-        known = _KnownEntries(
-            logged,
-            offered={key: value for key, value in handover.outbox.items() if value is not None},
-            finished={key for key, value in (*handover.outbox.items(), *self._ended.items()) if value is None},
-        )
+        offered = {key: value for key, value in handover.outbox.items() if value is not None}
+        finished = {key for key, value in (*handover.outbox.items(), *self._ended.items()) if value is None}
+        known = _KnownEntries(logged, offered, finished)
         removals = self._plan_removals(known)
         self._forget_passed_on(known, removals.keys())
         added = self._plan_additions(known, removals.keys())
@@ -273,11 +279,11 @@ class LoggedOutbox:
     def _forget_passed_on(self, known: _KnownEntries, removed: Collection[str]) -> None:
         """Forget the finished entries that no other process can still find, and the released ones that are logged."""
         unannounced = {*removed, *self._noted}
-        self._ended = {
-            key: value
-            for key, value in self._ended.items()
-            if (key in unannounced if value is None else key not in known.logged)
-        }
+        for key, value in tuple(self._ended.items()):
+            is_finished = value is None
+            is_needed = key in unannounced if is_finished else key not in known.logged
+            if not is_needed:
+                del self._ended[key]
         self._declined &= known.logged.keys() | self._ended.keys()
 
     def _plan_additions(self, known: _KnownEntries, removed: Collection[str]) -> dict[str, Json]:
@@ -289,14 +295,16 @@ class LoggedOutbox:
 
     def inherit(self, ledger: Ledger, handover: Handover) -> dict[str, Json]:
         """Take over the logged outbox entries that no live process works on, and return them."""
-        found = {
-            key: item.value
-            for key, item in ledger.metadata.items()
-            if key.startswith(OUTBOX)
-            and not (item.value is DONE or key in self._own or key in self._ended or key in self._declined)
-            and handover.outbox.get(key, item.value) is not None
-            and (handover.is_released(key) or handover.is_abandoned(key))
-        }
+        found: dict[str, Json] = {}
+        for key, item in ledger.metadata.items():
+            if not key.startswith(OUTBOX):
+                continue
+            is_handled_here = key in self._own or key in self._ended or key in self._declined
+            is_finished = item.value is DONE or handover.outbox.get(key, item.value) is None
+            if is_handled_here or is_finished:
+                continue
+            if handover.is_released(key) or handover.is_abandoned(key):
+                found[key] = item.value
         self._own |= found
         self._shared.update(found)
         return {key.removeprefix(OUTBOX): value for key, value in found.items()}
@@ -306,7 +314,12 @@ class LoggedOutbox:
         logged = {key: item.value for key, item in ledger.metadata.items() if key.startswith(OUTBOX + prefix)}
         done = {key for key, value in logged.items() if value is DONE}
         outbox = {**logged, **handover.outbox, **self._ended, **self._own}
-        return [value for key, value in outbox.items() if value and key.startswith(OUTBOX + prefix) and key not in done]
+        unfinished: list[Json] = []
+        for key, value in outbox.items():
+            is_finished = not value or key in done
+            if not is_finished and key.startswith(OUTBOX + prefix):
+                unfinished.append(value)
+        return unfinished
 
     # -- as former leader
 

@@ -27,14 +27,16 @@ def pack(claims: Mapping[str, OpenClaim], run_ids: Iterable[str]) -> ClaimSet:
     """Return the stored form of those ``run_ids`` that are among the open ``claims``."""
     masks: dict[int, int] = {}
     for claim in (claims[run] for run in run_ids if run in claims):
-        masks[claim.number] = masks.get(claim.number, 0) | 1 << claim.index
+        masks[claim.number] = masks.get(claim.number, 0) | (1 << claim.index)
     return tuple(sorted(masks.items()))
 
 
 def unpack(claims: Mapping[str, OpenClaim], packed: ClaimSet) -> set[str]:
     """Return the run ids of the open ``claims`` that are in ``packed``."""
     masks = dict(packed)
-    return {run for run, claim in claims.items() if masks.get(claim.number, 0) >> claim.index & 1} if masks else set()
+    if not masks:
+        return set()
+    return {run for run, claim in claims.items() if masks.get(claim.number, 0) & (1 << claim.index)}
 
 
 def compute_metadata_capacity(chunk: int) -> int:
@@ -50,16 +52,16 @@ def describe_changes(
     draining = (run for run in wants.draining if run in claims and not claims[run].draining)
     confirmed = (run for run in wants.confirmed if run in claims and not claims[run].confirmed)
     metadata = take_fitting(wants.metadata, compute_metadata_capacity(chunk))
-    # Neither a run's end nor the end of a gap may reach the log before the metadata items that follow from it.
-    is_whole = len(metadata) == len(wants.metadata)
-    return RunChanges(
-        ended=pack(claims, wants.ended) if is_whole else (),
+    changes = RunChanges(
         draining=pack(claims, draining),
         kinds=kinds if any(kinds) else (),
         confirmed=pack(claims, confirmed),
         metadata=metadata,
-        through=(wants.through or 0) if is_whole else 0,
     )
+    if len(metadata) < len(wants.metadata):
+        # Neither a run's end nor the end of a gap may reach the log before the metadata items that follow from it.
+        return changes
+    return replace(changes, ended=pack(claims, wants.ended), through=wants.through or 0)
 
 
 def _classify(start: Start, wants: SweepResult) -> RunKind:
@@ -107,19 +109,23 @@ def keep_readable(ledger: Ledger, record: Record, *, is_full: bool, chunk: int =
 
     If the copies do not all fit, trimming waits for later records. A full log is trimmed regardless.
     """
-    head, changes = record.head, record.changes or RunChanges()
+    head = record.head
+    changes = record.changes or RunChanges()
     ended = unpack(ledger.open, changes.ended)
-    old = sorted((c.number, run) for run, c in ledger.open.items() if c.number < head.low and run not in ended)
-    if len(old) > chunk and not is_full:
-        head = replace(head, low=min(head.low, max(ledger.low, old[chunk][0])))
+    trimmed_claims = ((claim.number, run) for run, claim in ledger.open.items() if claim.number < head.low)
+    claims_to_copy = sorted((number, run) for number, run in trimmed_claims if run not in ended)
+    if len(claims_to_copy) > chunk and not is_full:
+        first_uncopied, _ = claims_to_copy[chunk]
+        head = replace(head, low=min(head.low, max(ledger.low, first_uncopied)))
     # A reader that starts at this record cannot resolve the old positions, so each copy must be complete.
     claims = _apply_flags(ledger.open, changes)
-    carried = {run: claims[run] for _, run in old[:chunk]}
-    due = sorted(
-        (m.number, key) for key, m in ledger.metadata.items() if m.number < head.low and key not in changes.metadata
-    )
+    carried = {run: claims[run] for _, run in claims_to_copy[:chunk]}
+
+    trimmed_items = ((item.number, key) for key, item in ledger.metadata.items() if item.number < head.low)
+    items_to_copy = sorted((number, key) for number, key in trimmed_items if key not in changes.metadata)
     capacity = compute_metadata_capacity(chunk) - sum(measure(key, value) for key, value in changes.metadata.items())
-    copies = take_fitting({key: ledger.metadata[key].value for _, key in due}, capacity)
-    if len(copies) < len(due) and not is_full:
-        head = replace(head, low=min(head.low, max(ledger.low, due[len(copies)][0])))
+    copies = take_fitting({key: ledger.metadata[key].value for _, key in items_to_copy}, capacity)
+    if len(copies) < len(items_to_copy) and not is_full:
+        first_uncopied, _ = items_to_copy[len(copies)]
+        head = replace(head, low=min(head.low, max(ledger.low, first_uncopied)))
     return replace(record, head=head, changes=replace(changes, carried=carried, metadata=copies | changes.metadata))

@@ -19,10 +19,16 @@ FLOOR: Final = "pause-floor"
 
 def read_pause_set(ledger: Ledger) -> PauseSet:
     """Return the pause set that the log holds."""
-    changes = (read_metadata(ledger, key, PauseChange) for key in ledger.metadata if key.startswith(PAUSE))
-    return PauseSet(
-        tuple(change for change in changes if change and change.id), read_metadata(ledger, FLOOR, float) or 0.0
-    )
+    changes = []
+    for key in _list_keys(ledger):
+        change = read_metadata(ledger, key, PauseChange)
+        if change is not None and change.id:
+            changes.append(change)
+    return PauseSet(tuple(changes), floor=read_metadata(ledger, FLOOR, float) or 0.0)
+
+
+def _list_keys(ledger: Ledger) -> list[str]:
+    return [key for key in ledger.metadata if key.startswith(PAUSE)]
 
 
 def plan_changes(ledger: Ledger, pause_set: PauseSet) -> dict[str, Json]:
@@ -33,7 +39,7 @@ def plan_changes(ledger: Ledger, pause_set: PauseSet) -> dict[str, Json]:
     }
     if pause_set.floor > (read_metadata(ledger, FLOOR, float) or 0.0):
         changes[FLOOR] = pause_set.floor
-    changes |= {key: None for key in ledger.metadata if key.startswith(PAUSE) and key not in wanted}
+    changes |= {key: None for key in _list_keys(ledger) if key not in wanted}
     return take_fitting(changes, METADATA_BYTES_PER_NOTE)
 
 

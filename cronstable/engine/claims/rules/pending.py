@@ -127,7 +127,8 @@ class PendingClaims:
             return
         unanswered = session.state.pending_append
         sent = set() if unanswered is None else {make_claim_key(start) for start in unanswered.record.starts}
-        self._cancelled = {key for key in sent if key[0] == job or key in self._cancelled}
+        self._cancelled &= sent
+        self._cancelled |= {(name, at, attempt) for name, at, attempt in sent if name == job}
         for claim in session.state.pending:
             if claim.start.job == job and is_retry(claim.start) and claim.run_id not in self._launching:
                 session.feed(Dropped(claim.run_id, Reason.RETRY_SETTLED), now)
@@ -143,7 +144,8 @@ class PendingClaims:
         if session.state.pending_append is not None:
             return []
         claimed = {make_claim_key(claim.start) for claim in session.state.pending}
-        return [self._requested.pop(key) for key in tuple(self._requested) if key not in claimed and is_wanted(key[0])]
+        unsent = [key for key in self._requested if key not in claimed]
+        return [self._requested.pop((job, at, attempt)) for job, at, attempt in unsent if is_wanted(job)]
 
     def withdraw(self, start: Start) -> Attempt | None:
         """Remove and return the attempt that requested ``start``, if there is one."""
@@ -167,27 +169,19 @@ class PendingClaims:
         """Stop tracking occurrences scheduled at or before ``since``, at most once per ``FORGET_INTERVAL``."""
         if (period := int(since // FORGET_INTERVAL)) != self._forgotten_in:
             self._forgotten_in = period
-            self._due = {due: None for due in self._due if due[1] > since}
+            self._due = {(job, at): None for job, at in self._due if at > since}
 
     # -- claiming -----------------------------------------------------------------------------------------------------
 
     def plan_append(self, session: Session, facts: LocalFacts, now: Instant) -> SweepResult:
         """Return the starts and skips for the next append, sweeping again if the last result is stale or used up."""
-        term, now = session.state.term, session.correct(now)
+        term = session.state.term
+        now = session.correct(now)
         if term is None or term.phase is not TermPhase.OPEN or session.state.pending_append is not None:
             return SweepResult()
         if claim_log.list_unspawned(session.state):
             return SweepResult()
-        left, next_at = session.left, session.horizon.next_at
-        # A newly due occurrence overtakes late starts at once. Behind on-time starts, it waits for the next sweep.
-        is_due = next_at is not None and next_at <= now.wall and all(start.late for start in left.starts)
-        stale = is_due or now.boot >= session.swept_at + session.sweep_interval
-        if not (left.starts or left.skips):
-            # A sweep reads all due jobs. Sweeping again after every `limit` late starts would take quadratic time.
-            left = structs.replace(left, starts=left.later[: session.limit], later=left.later[session.limit :])
-        if stale or not (left.starts or left.skips):
-            left = self._sweep(session, facts, now, term.opened_at)
-            session.swept_at = now.boot
+        left = self._continue_sweep(session, facts, now, term.opened_at)
         left = structs.replace(left, spawned=session.handover.started_runs, settled=session.handover.is_settled)
         rest = session.left = SweepResult(
             left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.repeat, later=left.later
@@ -205,6 +199,7 @@ class PendingClaims:
             self._unpaused = {(make_claim_key(start), term.fence) for start in wants.starts}
 
         def is_busy(name: str) -> bool:
+            """Return True if the repeat of an interrupted run must wait for a pause or for another run of its job."""
             if facts.admissions.is_paused(session.jobs[name]):
                 return True
             if session.jobs[name].options.concurrency_policy is ConcurrencyPolicy.ALLOW:
@@ -222,6 +217,21 @@ class PendingClaims:
         return session.runs.extend_plan(
             session.add_progress(wants, now), session.state, session.handover, is_busy, take_permit, now.boot
         )
+
+    def _continue_sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
+        """Return what is left of the last sweep, or the result of a new sweep if that rest is stale or empty."""
+        left = session.left
+        next_at = session.horizon.next_at
+        # A newly due occurrence overtakes late starts at once. Behind on-time starts, it waits for the next sweep.
+        is_due = next_at is not None and next_at <= now.wall and all(start.late for start in left.starts)
+        stale = is_due or now.boot >= session.swept_at + session.sweep_interval
+        if not (left.starts or left.skips):
+            # A sweep reads all due jobs. Sweeping again after every `limit` late starts would take quadratic time.
+            left = structs.replace(left, starts=left.later[: session.limit], later=left.later[session.limit :])
+        if stale or not (left.starts or left.skips):
+            left = self._sweep(session, facts, now, opened_at)
+            session.swept_at = now.boot
+        return left
 
     def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
         """Sweep the due occurrences, and add the attempts that were admitted or requested."""
@@ -245,8 +255,10 @@ class PendingClaims:
         # A retry waits until the failed attempt's claim is resolved. Its own claim would close that one, and the
         # failure might never be reported.
         unresolved = session.runs.list_unresolved(state)
-        requested = (key for key in self._list_open_requests(session, Cause.RETRY) if key[:2] not in unresolved)
-        retries = [Start(*key) for key in requested if not _follows_former_leader(session, key[0], now)]
+        retries = []
+        for name, at, attempt in self._list_open_requests(session, Cause.RETRY):
+            if (name, at) not in unresolved and not _follows_former_leader(session, name, now):
+                retries.append(Start(name, at, attempt))
         missed = self._list_missed_starts(session, facts, now)
         return structs.replace(wants, starts=(*retries, *missed, *wants.starts))
 
@@ -412,7 +424,8 @@ class PendingClaims:
         ledger = session.state.ledger
         since = session.correct(now).wall - max(session.horizon.window, 2 * session.handover.ttl)
         # An occurrence that is in the log has already been claimed or skipped.
-        due = {key: None for key in self._due if key[1] > since and ledger.get_decision(*key) is None}
+        recent = ((name, at) for name, at in self._due if at > since)
+        due = {(name, at): None for name, at in recent if ledger.get_decision(name, at) is None}
         for claim in session.state.pending:
             if claim.start.attempt == 0 and claim.start.at > since and claim.run_id not in self._launching:
                 due[(claim.start.job, claim.start.at)] = None
@@ -433,8 +446,10 @@ class PendingClaims:
 
     def _remember_unclaimed(self, job: Job, at: EpochSeconds) -> None:
         ranges = self._unclaimed.setdefault(job.name, [])
-        follows = bool(ranges) and job.schedule.next_after(ranges[-1].until) == at
-        ranges.append(TimeRange(ranges.pop().after if follows else at - 1, at))
+        if ranges and job.schedule.next_after(ranges[-1].until) == at:
+            ranges[-1] = TimeRange(ranges[-1].after, at)
+        else:
+            ranges.append(TimeRange.of(at))
         del ranges[:-UNCLAIMED_RANGES_KEPT]
 
     def _has_run_unclaimed(self, job: str, at: EpochSeconds) -> bool:
@@ -450,12 +465,14 @@ class PendingClaims:
         unknown = read_unknown(ledger) if self._due else None
         if unknown is None:
             return []
-        covered = [
-            (job, at)
-            for name, at in self._due
-            if unknown[0] < at <= unknown[1] and ledger.get_decision(name, at) is None
-            if (job := session.jobs.get(name)) and job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
-        ]
+        after, until = unknown
+        covered = []
+        for name, at in self._due:
+            job = session.jobs.get(name)
+            if job is None or job.options.cluster_policy is not ClusterPolicy.PREFER_LEADER:
+                continue
+            if after < at <= until and ledger.get_decision(name, at) is None:
+                covered.append((job, at))
         for job, at in covered:
             del self._due[job.name, at]
         return covered
@@ -469,7 +486,8 @@ def _is_blocked(job: Job, session: Session, facts: LocalFacts, now: Instant) -> 
 
 def _follows_former_leader(session: Session, name: str, now: Instant) -> bool:
     """Return True if a retry has to wait for a run on a former leader. For ``Replace``, that run is asked to end."""
-    job, handover = session.jobs.get(name), session.handover
+    job = session.jobs.get(name)
+    handover = session.handover
     return job is not None and (handover.is_awaiting_cancel(job, now.boot) or handover.is_blocked(job, now.boot))
 
 
@@ -487,7 +505,9 @@ def _list_admitted(session: Session, local: LocalChecks) -> list[Start]:
 def _find_oldest(rest: SweepResult, ledger: Ledger) -> EpochSeconds | None:
     """Return the oldest scheduled time that the floor must not pass, among those that wait for a later append."""
     times = [skip.at for skip in rest.skips]
-    oldest = min(times if rest.waiting is None else [*times, rest.waiting], default=None)
+    if rest.waiting is not None:
+        times.append(rest.waiting)
+    oldest = min(times, default=None)
     for start in rest.starts:
         if (oldest is None or start.at < oldest) and claim_log.holds_floor(ledger, start):
             oldest = start.at

@@ -86,10 +86,14 @@ def _plan_reading_again(term: Term, number: int, now: Instant) -> Term | None:
     A network file system can hide a new file for a while. Only the first gap is waited for, because no job starts
     during the wait. The raised floor covers further gaps.
     """
-    first_miss = term.first_miss if term.first_miss is not None and term.first_miss[0] == number else (number, now.boot)
-    if term.has_gap or now.boot >= first_miss[1] + MISSING_RECORD_TIMEOUT:
+    missing_since = now.boot
+    if term.first_miss is not None:
+        missed_number, missed_at = term.first_miss
+        if missed_number == number:
+            missing_since = missed_at
+    if term.has_gap or now.boot >= missing_since + MISSING_RECORD_TIMEOUT:
         return None
-    return replace(term, phase=TermPhase.READ_SPAN, peek=None, first_miss=first_miss)
+    return replace(term, phase=TermPhase.READ_SPAN, peek=None, first_miss=(number, missing_since))
 
 
 def _apply_next(state: ClaimState, term: Term, number: int, record: Record | None) -> ClaimState:
@@ -107,7 +111,8 @@ def _apply_next(state: ClaimState, term: Term, number: int, record: Record | Non
         ledger = claim_records.apply(state.ledger, number, record)
     after = max(number + 1, term.first)
     if term.unread >= MAX_UNREADABLE_RECORDS:
-        after, term = max(after, term.last), replace(term, has_jumped=True)
+        after = max(after, term.last)
+        term = replace(term, has_jumped=True)
     raise_floor = record is None or term.has_jumped
     term = replace(term, cursor=after, last=max(term.last, number), raise_floor=raise_floor)
     return replace(state, term=term, ledger=ledger)
@@ -124,8 +129,9 @@ def _bound_hole(state: ClaimState, number: int, record: Record) -> EpochSeconds:
 
 def _parse_record(number: int, data: bytes | None, *, expected: bool) -> tuple[Record | None, tuple[Alarm, ...]]:
     if data is None:
-        text = f"record {number} of the claim log is missing"
-        return None, (Alarm("claims-damaged", text),) if expected else ()
+        if not expected:
+            return None, ()
+        return None, (Alarm("claims-damaged", f"record {number} of the claim log is missing"),)
     try:
         return claim_records.decode(data), ()
     except claim_records.DamagedRecordError as error:
@@ -145,7 +151,9 @@ def _choose_first_record(term: Term, number: int, record: Record | None) -> Term
 
 def has_gone_back(state: ClaimState) -> bool:
     """Return True if the log that was read for this term is whole, but shorter than this process has seen it."""
-    ledger, remembered, is_whole = state.ledger, state.remembered, state.term is None or not state.term.raise_floor
+    ledger = state.ledger
+    remembered = state.remembered
+    is_whole = state.term is None or not state.term.raise_floor
     return is_whole and (ledger.fence, ledger.last) < (remembered.fence, remembered.last)
 
 
@@ -175,7 +183,8 @@ def cover_lost_records(
     # No claim can be for a time later than every clock.
     latest = math.floor(max(now.wall, clocks.estimate_store_time(state, now) or 0) + clocks.CLOCK_TOLERANCE)
     floor = latest if term.raise_floor else min(latest, term.hole_until)
-    forgotten, alarms = find_unseen_loss(state, now), []
+    forgotten = find_unseen_loss(state, now)
+    alarms = []
     if has_gone_back(state):
         text = (
             f"the store went back in time: the claim log ends at record {ledger.last}, but this node has seen "
@@ -183,13 +192,17 @@ def cover_lost_records(
         )
         alarms.append(Alarm("rollback", text))
         forgotten = max(forgotten, min(remembered.reach, latest + clocks.MAX_CLOCK_LEAD))
-    floor, changes = max(floor, forgotten, ledger.floor), dict[str, Json]()
+    floor = max(floor, forgotten, ledger.floor)
+    changes: dict[str, Json] = {}
     if forgotten:
         changes[metadata.FORGOTTEN] = forgotten
     if floor > ledger.decided:
-        before = metadata.read_unknown(ledger)
-        # A range that begins at 0 stands for a new log, which has forgotten nothing.
-        after = ledger.decided if before is None or (forgotten and not before[0]) else before[0]
+        after = ledger.decided
+        if (unknown := metadata.read_unknown(ledger)) is not None:
+            unknown_after, _ = unknown
+            # A range that begins at 0 stands for a new log, which has forgotten nothing. A rollback does not extend it.
+            if unknown_after != 0 or not forgotten:
+                after = unknown_after
         changes[metadata.UNKNOWN] = [after, floor]
     if term.raise_floor and floor < remembered.reach <= latest + clocks.MAX_CLOCK_LEAD:
         # A fast clock has decided these times in the lost records.

@@ -60,6 +60,10 @@ class _StoredRecord(Struct, omit_defaults=True):
 def encode(record: Record) -> bytes:
     """Return the canonical JSON of ``record``. Equal records have equal bytes."""
     head = record.head
+    returned = record.returned
+    if record.changes is not None:
+        # Older versions reject an unknown key, but ignore a returned run id that they do not know.
+        returned = (*returned, _dump(record.changes))
     stored = _StoredRecord(
         version=VERSION,
         nonce=head.nonce,
@@ -73,8 +77,7 @@ def encode(record: Record) -> bytes:
         starts=tuple((start.job, start.at, start.attempt) for start in record.starts),
         skips=tuple((skip.job, skip.at, skip.reason) for skip in record.skips),
         spawned=record.spawned,
-        # Older versions reject an unknown key, but ignore a returned run id that they do not know.
-        returned=record.returned if record.changes is None else (*record.returned, _dump(record.changes)),
+        returned=returned,
     )
     return _dump(stored).encode("utf-8", "surrogatepass")
 
@@ -91,15 +94,18 @@ def decode(data: bytes) -> Record:
         if isinstance(document, dict) and document.get("v") != VERSION:
             raise ValueError(f"version {document.get('v')!r} is unknown")
         stored = convert(document, _StoredRecord)
-        returned, changes = stored.returned, None
+        returned = stored.returned
+        changes = None
         if returned and returned[-1].startswith("{"):
-            returned, changes = returned[:-1], convert(json.loads(returned[-1]), RunChanges)
+            changes = convert(json.loads(returned[-1]), RunChanges)
+            returned = returned[:-1]
     except (ValueError, ValidationError, RecursionError) as error:
         raise DamagedRecordError(f"not a claim record: {error}") from None
     digest, since, changed = stored.known
     known = KnownSince(digest, since, MappingProxyType(changed))
     head = Head(stored.nonce, stored.term, stored.fence, *stored.writer, stored.at, stored.floor, stored.low, known)
-    starts, skips = tuple(Start(*row) for row in stored.starts), tuple(Skip(*row) for row in stored.skips)
+    starts = tuple(Start(*row) for row in stored.starts)
+    skips = tuple(Skip(*row) for row in stored.skips)
     if _dump(stored).encode("utf-8", "surrogatepass") != data:
         raise DamagedRecordError("not a claim record in canonical form")
     return Record(head, starts, skips, stored.spawned, returned, changes)
@@ -107,7 +113,8 @@ def decode(data: bytes) -> Record:
 
 def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
     """Return the ledger after record ``number``. Records must be applied in order."""
-    head, changes = record.head, record.changes or RunChanges()
+    head = record.head
+    changes = record.changes or RunChanges()
     if changes.rewind:
         ledger = rewind(ledger, head.floor, changes.through, head.at)
     unstarted = dict(ledger.unstarted)
@@ -161,18 +168,14 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
 
 def rewind(ledger: Ledger, floor: EpochSeconds, through: EpochSeconds, wall: int) -> Ledger:
     """Return the ledger without the times that are far ahead of ``wall``. Early ranges stand for them."""
-    decisions = {
-        at: {job: replace(decision, at=min(decision.at, wall)) for job, decision in jobs.items()}
-        for at, jobs in ledger.decisions.items()
-        if at <= wall + MAX_CLOCK_LEAD
-    }
+    decisions = {}
+    for at, jobs in ledger.decisions.items():
+        if at <= wall + MAX_CLOCK_LEAD:
+            decisions[at] = {job: replace(decision, at=min(decision.at, wall)) for job, decision in jobs.items()}
+    first_records = {at: ledger.first_records[at] for at in decisions}
+    unstarted = {run: (job, at) for run, (job, at) in ledger.unstarted.items() if at in decisions}
     return replace(
-        ledger,
-        floor=floor,
-        through=through,
-        decisions=decisions,
-        first_records={at: ledger.first_records[at] for at in decisions},
-        unstarted={run: (job, at) for run, (job, at) in ledger.unstarted.items() if at in decisions},
+        ledger, floor=floor, through=through, decisions=decisions, first_records=first_records, unstarted=unstarted
     )
 
 
@@ -202,8 +205,10 @@ def _keep_recent(decisions: Mapping[str, LoggedDecision], floor: EpochSeconds) -
 
 def find_lowest_needed(ledger: Ledger, number: int, floor: EpochSeconds) -> int:
     """Return the number of the oldest record that readers still need once record ``number`` sets ``floor``."""
-    first_records = [first for at, first in ledger.first_records.items() if at > floor]
-    covered = (_keep_recent(ledger.decisions[at], floor) for at in ledger.first_records if at <= floor)
-    return min(
-        [*first_records, *(decision.number for recent in covered for decision in recent.values())], default=number
-    )
+    needed = []
+    for at, first in ledger.first_records.items():
+        if at > floor:
+            needed.append(first)
+        else:
+            needed += [decision.number for decision in _keep_recent(ledger.decisions[at], floor).values()]
+    return min(needed, default=number)

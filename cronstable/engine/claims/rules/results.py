@@ -53,7 +53,9 @@ class Results:
 
     def load(self, parents: Collection[str], claimed: Collection[str]) -> None:
         """Replace the jobs whose results are kept."""
-        self._parents, self._claimed, self._term = set(parents), set(claimed), None
+        self._parents = set(parents)
+        self._claimed = set(claimed)
+        self._term = None
         self._by_job = {job: results for job, results in self._by_job.items() if job in parents}
 
     def track(self, job: str, *, is_claimed: bool) -> None:
@@ -79,7 +81,10 @@ class Results:
 
     def add(self, job: str, at: EpochSeconds, result: OccurrenceResult) -> bool:
         """Merge a result. Return True if it is new or outranks the known one."""
-        if job not in self._parents or ((old := self.get(job, at)) is not None and old.rank >= result.rank):
+        if job not in self._parents:
+            return False
+        old = self.get(job, at)
+        if old is not None and old.rank >= result.rank:
             return False
         self._by_job.setdefault(job, {})[at] = result
         if job in self._claimed:
@@ -89,10 +94,12 @@ class Results:
     def prune(self, job: str, since: EpochSeconds, is_read: Callable[[str, EpochSeconds], bool]) -> None:
         """Keep the results that a waiting attempt reads, and those that an occurrence after ``since`` may ask for."""
         results = self._by_job.get(job, {})
-        older, recent = [at for at in results if at <= since], sorted(at for at in results if at > since)
+        older = [at for at in results if at <= since]
+        recent = sorted(at for at in results if at > since)
         kept = {max(older, default=since), *recent[:RECENT_RESULTS], *recent[-1:]}
-        for at in [at for at in results if at not in kept and not is_read(job, at)]:
-            del results[at]
+        for at in tuple(results):
+            if at not in kept and not is_read(job, at):
+                del results[at]
 
     # -- as leader
 
@@ -103,7 +110,9 @@ class Results:
             self._term = ledger.term
             logged = [key.removeprefix(RESULT) for key in ledger.metadata if key.startswith(RESULT)]
             self._changed = dict.fromkeys((*logged, *(job for job in self._by_job if job in self._claimed)))
-            found += [(job, *each) for job in logged if job in self._claimed for each in _decode(ledger, job)]
+            for job in logged:
+                if job in self._claimed:
+                    found += [(job, at, result) for at, result in _decode(ledger, job)]
             for job, at, decision in ledger.list_decisions():
                 is_skip = decision.state is OccurrenceState.SKIPPED and decision.reason not in _NOT_SKIPS
                 if is_skip and not decision.attempt and job in self._claimed:
@@ -119,28 +128,37 @@ class Results:
         capacity = RESULT_BYTES - sum(item.size for key, item in ledger.metadata.items() if key.startswith(RESULT))
         changes: dict[str, Json] = {}
         for job in self._changed:
-            key, value = RESULT + job, self._encode(job)
+            key = RESULT + job
+            value = self._encode(job)
             old = ledger.metadata.get(key)
-            capacity += 0 if old is None else old.size
+            if old is not None:
+                capacity += old.size
             if value is not None and measure(key, value) > capacity:
                 # An outdated result must not stand in for the last one.
                 value = None
-            capacity -= 0 if value is None else measure(key, value)
+            if value is not None:
+                capacity -= measure(key, value)
             if value != ledger.get_value(key):
                 changes[key] = value
         self._changed = {key.removeprefix(RESULT): None for key in changes}
         return changes
 
     def _encode(self, job: str) -> Json:
-        results = sorted(self._by_job.get(job, {}).items())[-MAX_WAITING_PER_JOB:] if job in self._claimed else ()
+        """Return the value of the job's metadata item, or None if the log should have no such item."""
+        if job not in self._claimed:
+            return None
+        results = sorted(self._by_job.get(job, {}).items())[-MAX_WAITING_PER_JOB:]
         rows: list[Json] = [[at, OUTCOME_ORDER.index(result.outcome), result.attempt] for at, result in results]
         missed: list[Json] = [[at, _MISSED, result.attempt] for at, result in results if result.is_missed]
-        return rows + missed or None
+        return (rows + missed) or None
 
 
 def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, OccurrenceResult]]:
     rows = read_metadata(ledger, RESULT + job, tuple[tuple[EpochSeconds, int, int], ...]) or ()
-    known = ((at, code, attempt) for at, code, attempt in rows if 0 <= code <= _MISSED)
-    return [
-        (at, OccurrenceResult(OUTCOME_ORDER[code % _MISSED], attempt, code == _MISSED)) for at, code, attempt in known
-    ]
+    results = []
+    for at, code, attempt in rows:
+        if code == _MISSED:
+            results.append((at, OccurrenceResult(Outcome.SKIPPED, attempt, is_missed=True)))
+        elif 0 <= code < len(OUTCOME_ORDER):
+            results.append((at, OccurrenceResult(OUTCOME_ORDER[code], attempt)))
+    return results

@@ -143,23 +143,32 @@ class RunTracker:
             # These starts are logged with their ends, which follow soon.
             starts_due = math.inf
         starts_due = min(starts_due, self._confirmations_due)
-        if not has_ends or any(run in self.running for run in state.spawned) or (state.spawning and state.spawned):
+        if not has_ends:
             return starts_due
-        return min(starts_due, self._flushed_at + FLUSH_AFTER) if self.running else -math.inf
+        is_starting_more = bool(state.spawning and state.spawned)
+        if is_starting_more or any(run in self.running for run in state.spawned):
+            # The ends share the append that the unlogged starts will get.
+            return starts_due
+        if not self.running:
+            return -math.inf
+        return min(starts_due, self._flushed_at + FLUSH_AFTER)
 
     @property
     def _confirmations_due(self) -> float:
+        """The boot time at which the oldest unlogged confirmation needs its own append, or infinity."""
         return next(iter(self.confirmed.values()), math.inf) + FLUSH_AFTER
 
     # -- other processes' runs
 
     def find_adoptable(self, state: ClaimState, handover: Handover, jobs: Collection[str]) -> dict[str, OpenClaim]:
         """Return the open claims of durable runs of ``jobs`` that this leader does not follow yet."""
-        others = {
-            run: claim
-            for run, claim in (state.ledger.open.items() if jobs else ())
-            if claim.kind and handover.names.get_present(claim.job) in jobs and not self.knows(run)
-        }
+        if not jobs:
+            return {}
+        others = {}
+        for run, claim in state.ledger.open.items():
+            is_durable = claim.kind is not RunKind.LOCAL
+            if is_durable and handover.names.get_present(claim.job) in jobs and not self.knows(run):
+                others[run] = claim
         if not others:
             return {}
         handled = {*self.gone, *self._fates, *handover.results, *state.dropped, *collect_returned(state)}
@@ -169,20 +178,23 @@ class RunTracker:
     def find_abandoned(self, state: ClaimState, handover: Handover, durable: Collection[str]) -> list[OpenRun]:
         """Return the open claims that no live process lists as active. Pass the fate of each to ``record_fate``."""
         handled = {*self._fates, *self.results, *handover.results, *self.find_adoptable(state, handover, durable)}
-        return [
-            describe_claim(run, claim, started=_has_started(run, claim, handover))
-            for run, claim in self._list_foreign(state).items()
-            if handover.is_abandoned(run)
-            and not (run in handled or self.gone.get(run) or _is_presumed(run, claim, handover))
-        ]
+        abandoned = []
+        for run, claim in self._list_foreign(state).items():
+            will_be_resent = self.gone.get(run, False)
+            if run in handled or will_be_resent:
+                continue
+            if handover.is_abandoned(run) and not _is_presumed(run, claim, handover):
+                abandoned.append(describe_claim(run, claim, started=_has_started(run, claim, handover)))
+        return abandoned
 
     def find_presumed(self, state: ClaimState, handover: Handover) -> list[OpenRun]:
         """Return the open claims that count as finished, although no handover note has their result any more."""
-        return [
-            describe_claim(run, claim, started=True)
-            for run, claim in self._list_foreign(state).items()
-            if not (run in self._fates or run in self.results) and _is_presumed(run, claim, handover)
-        ]
+        presumed = []
+        for run, claim in self._list_foreign(state).items():
+            is_handled = run in self._fates or run in self.results
+            if not is_handled and _is_presumed(run, claim, handover):
+                presumed.append(describe_claim(run, claim, started=True))
+        return presumed
 
     def list_unresolved(self, state: ClaimState) -> set[tuple[str, EpochSeconds]]:
         """Return the occurrences whose open claim belongs to another process, and has no known fate yet."""
@@ -194,15 +206,21 @@ class RunTracker:
 
     def list_repeats(self, ledger: Ledger, jobs: Collection[str]) -> dict[str, Start]:
         """Return the attempts that would follow the interrupted runs of ``jobs``, by the id of each run."""
-        interrupted = (run for run, fate in self._fates.items() if fate is Fate.INTERRUPTED)
-        claims = ((run, ledger.open.get(run)) for run in interrupted if run not in self.cancelled)
-        return {run: _make_repeat(claim) for run, claim in claims if claim is not None and claim.job in jobs}
+        repeats = {}
+        for run, fate in self._fates.items():
+            if fate is not Fate.INTERRUPTED or run in self.cancelled:
+                continue
+            claim = ledger.open.get(run)
+            if claim is not None and claim.job in jobs:
+                repeats[run] = _make_repeat(claim)
+        return repeats
 
     def record_fate(self, run_id: str, fate: Fate) -> None:
         """Record how an abandoned claim was resolved, so that the next append can close it."""
         self._fates[run_id] = fate
 
     def _list_foreign(self, state: ClaimState) -> dict[str, OpenClaim]:
+        """Return the open claims that this process neither runs, nor is about to start, close or claim again."""
         ends = set(self.iter_ends())
         others = [run for run in state.ledger.open if run not in self.running and run not in ends]
         if not others:
@@ -226,12 +244,13 @@ class RunTracker:
         self._keep_unlogged_results(ledger.open)
         self._record_interruptions(handover)
         self._forget_logged(ledger, handover)
-        own_starts = {run for run in ledger.unstarted if run in self.running or run in self.results}
+        own_starts = {run for run in ledger.unstarted if self.knows(run)}
         foreign = _ForeignPlan(wants.repeat, is_busy, take_permit)
         self._plan_foreign(foreign, state, handover)
         are_ends_due = any(self.iter_ends()) and boot >= self.compute_flush_time(state)
         if are_ends_due:
-            self._flushed_at, self._is_urgent = boot, False
+            self._flushed_at = boot
+            self._is_urgent = False
         return replace(
             wants,
             starts=(*foreign.repeats.values(), *wants.starts),
@@ -290,7 +309,9 @@ class RunTracker:
         """Return what has become of another process's run, or None if that is not known yet."""
         if self.has_result(run_id, handover) or run_id in self.cancelled:
             return Fate.FINISHED
-        return self._fates.get(run_id, Fate.FINISHED if _is_presumed(run_id, claim, handover) else None)
+        if run_id in self._fates:
+            return self._fates[run_id]
+        return Fate.FINISHED if _is_presumed(run_id, claim, handover) else None
 
 
 def is_from_before_rollback(ledger: Ledger, claim: OpenClaim) -> bool:
@@ -303,7 +324,10 @@ def _make_repeat(claim: OpenClaim) -> Start:
 
 
 def _has_started(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
-    return claim.confirmed if claim.kind else claim.started or handover.has_listed(run_id)
+    """Return True if the run is known to have started. A durable run needs its engine's confirmation."""
+    if claim.kind is not RunKind.LOCAL:
+        return claim.confirmed
+    return claim.started or handover.has_listed(run_id)
 
 
 def _is_presumed(run_id: str, claim: OpenClaim, handover: Handover) -> bool:

@@ -123,7 +123,9 @@ class Session:
 
     def feed(self, event: Event, now: Instant) -> tuple[Command, ...]:
         """Apply an event to the state machine and return its commands."""
-        before, was_open, decided = self.state, self.is_open, self.state.ledger.decided
+        before = self.state
+        was_open = self.is_open
+        decided = self.state.ledger.decided
         self.state, commands = claim_log.step(self.state, event, now)
         if isinstance(event, Spawned):
             # The most frequent event changes neither the term nor the log.
@@ -170,7 +172,9 @@ class Session:
 
     def _forget_term(self) -> None:
         self._forget_sweep()
-        self.gaps, self.waits, self.forced_low = Gaps(), Waits(self.waits.capacity), 0
+        self.gaps = Gaps()
+        self.waits = Waits(self.waits.capacity)
+        self.forced_low = 0
 
     def _resolve_withdrawn(self, now: Instant) -> None:
         if self.is_open and self.state.pending_append is None:
@@ -179,7 +183,8 @@ class Session:
     def record_other_leader(self, leader: object, boot: float, worst_handover: Seconds) -> None:
         """Record that the lease names another node. It may have died one handover ago."""
         until = boot - worst_handover
-        self._others[leader] = (self._others.pop(leader, (boot, until))[0], until)
+        since, _ = self._others.pop(leader, (boot, until))
+        self._others[leader] = (since, until)
         if len(self._others) > TERMS_WATCHED:
             del self._others[next(iter(self._others))]
         self.withdrawn.forget(until)
@@ -218,7 +223,8 @@ class Session:
         self.jobs = {job.name: job for job in jobs if is_claimable(job)}
         self.repeat = frozenset(name for name, job in self.jobs.items() if job.options.rerun_unfinished)
         self._has_deadlines = any(job.options.starting_deadline is not None for job in self.jobs.values())
-        self.left, self.swept_at = SweepResult(), float("-inf")
+        self.left = SweepResult()
+        self.swept_at = float("-inf")
         claimable = (make_claimable(job, order) for order, job in enumerate(self.jobs.values()))
         if self.horizon.load(claimable, self.correct(now).wall) and self.is_open:
             # Log that the past is decided, so that the next leader does not catch up what the old calendar excluded.
@@ -257,11 +263,23 @@ class Session:
     def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
         """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
         unspawned = {*(claim.run_id for claim in self.state.pending), *self.state.returning}
-        blocking = {run: job.name for run, job in active.items() if self._can_block(run, job) and run not in unspawned}
-        pools = {run: names for run in blocking if (names := self.runs.pools.get(run))}
+        blocking = {}
+        pools = {}
+        for run, job in active.items():
+            if self._can_block(run, job) and run not in unspawned:
+                blocking[run] = job.name
+                if names := self.runs.pools.get(run):
+                    pools[run] = names
         outbox, kept = self.runs.outbox.announce(self.state.ledger)
-        spawned, running = self.list_unlogged_starts(boot), (*self.runs.running, *kept)
-        return self.handover.encode_note(nonce, blocking, (), spawned, running, self.runs.results, outbox, pools)
+        return self.handover.encode_note(
+            nonce,
+            runs=blocking,
+            spawned=self.list_unlogged_starts(boot),
+            active=(*self.runs.running, *kept),
+            results=self.runs.results,
+            outbox=outbox,
+            pools=pools,
+        )
 
     def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now."""
@@ -290,7 +308,8 @@ class Session:
 
     def find_expired(self, wall: float) -> dict[str, str]:
         """Return why the returned claims that have waited too long are skipped, by run id."""
-        ledger, expired = self.state.ledger, dict[str, str]()
+        ledger = self.state.ledger
+        expired: dict[str, str] = {}
         for run_id in sorted(ledger.unstarted.keys() & claim_log.collect_returned(self.state)):
             name, at = ledger.unstarted[run_id]
             job = self.jobs.get(name) if ledger.get_last_attempt(name, at) == 0 else None
@@ -315,7 +334,8 @@ class Session:
             return False
         if is_from_before_rollback(self.state.ledger, claim):
             return False
-        deadline, now = job.options.starting_deadline, self.correct(now)
+        deadline = job.options.starting_deadline
+        now = self.correct(now)
         # An engine may have executed an older run and forgotten it.
         return now.wall <= claim.since + self.horizon.window and (deadline is None or now.wall <= claim.at + deadline)
 
@@ -323,6 +343,11 @@ class Session:
     def is_open(self) -> bool:
         """Whether this term's open record is in the log."""
         return claim_log.is_open(self.state)
+
+    @property
+    def has_read_log_and_notes(self) -> bool:
+        """Whether this term is open, and has also read the handover notes."""
+        return claim_log.is_open(self.state) and self.handover.has_read_notes
 
     @property
     def is_opening(self) -> bool:
@@ -371,8 +396,10 @@ class Session:
     def is_settled(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the first attempt of an occurrence is claimed or skipped, or never will be."""
         ledger, swept = self.state.ledger, self.gaps.swept
-        is_unswept = swept is None or at > swept or self.horizon.is_kept(job, at)
-        if swept is None or (is_unswept and not ledger.is_claimed(job, at)):
+        if swept is None:
+            return False
+        is_unswept = at > swept or self.horizon.is_kept(job, at)
+        if is_unswept and not ledger.is_claimed(job, at):
             return False
         return not (self.waits.has(job, at) or self.gaps.covers(job, at, ledger))
 
@@ -406,9 +433,11 @@ class Session:
         self._was_full = self._was_full or is_full
         low = self.state.ledger.low
         is_urgent = self._was_full or min(self._large, default=low) < low
-        return low if low >= self._trimmed_below + (1 if is_urgent else TRIM_BATCH_RECORDS) else None
+        batch = 1 if is_urgent else TRIM_BATCH_RECORDS
+        return low if low >= self._trimmed_below + batch else None
 
     def record_trim(self, low: int) -> None:
         """Record that a trim below record ``low`` was requested."""
-        self._trimmed_below, self._was_full = low, False
+        self._trimmed_below = low
+        self._was_full = False
         self._large = {number for number in self._large if number >= low}

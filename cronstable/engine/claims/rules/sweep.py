@@ -67,9 +67,15 @@ def is_exclusive(job: Job) -> bool:
 
 def make_claimable(job: Job, order: int) -> ClaimableJob:
     """Extract the settings that the sweep needs from ``job``."""
-    options, forbids = job.options, job.options.concurrency_policy is ConcurrencyPolicy.FORBID
+    options = job.options
     return ClaimableJob(
-        job.name, order, job.schedule, is_exclusive(job), options.starting_deadline, forbids, options.on_missed
+        job.name,
+        order,
+        job.schedule,
+        coalesce=is_exclusive(job),
+        deadline=options.starting_deadline,
+        takes_turns=options.concurrency_policy is ConcurrencyPolicy.FORBID,
+        on_missed=options.on_missed,
     )
 
 
@@ -105,13 +111,16 @@ class DueOccurrences:
 
     def load(self, jobs: Iterable[ClaimableJob], wall: float) -> bool:
         """Replace the job set. Occurrences of removed jobs are forgotten. Return True if dates or zones changed."""
-        old, self._jobs = self._jobs, {job.name: job for job in jobs}
-        since, has_new_dates = int(wall - self.window), False
-        self._excluded = {each for each in self._excluded if each[1] > since}
+        old = self._jobs
+        self._jobs = {job.name: job for job in jobs}
+        since = int(wall - self.window)
+        has_new_dates = False
+        self._excluded = {(name, at) for name, at in self._excluded if at > since}
         for name, job in self._jobs.items():
             before = old.get(name, job).schedule
             if before.calendars not in ((), job.schedule.calendars) or has_new_rules(before, job.schedule):
-                times, has_new_dates = job.schedule.fires(since, int(wall), int(wall) - since), True
+                times = job.schedule.fires(since, int(wall), int(wall) - since)
+                has_new_dates = True
                 self._excluded.update((name, at) for at in times if before.next_after(at - 1) != at)
         self._kept = {(job, at) for job, at in self._kept if job in self._jobs}
         self._seed(wall)
@@ -126,7 +135,9 @@ class DueOccurrences:
         self._wall = None
 
     def _seed(self, wall: float) -> None:
-        since, until = int(wall - self.window), int(wall)
+        """Find all occurrences in the window anew. Older ones stay only if a sweep has picked them up."""
+        since = int(wall - self.window)
+        until = int(wall)
         self._wall = wall
         self._due = {}
         self._heap = []
@@ -165,8 +176,12 @@ class DueOccurrences:
         self, ledger: Ledger, known: KnownSince, wall: float
     ) -> Iterable[tuple[ClaimableJob, list[EpochSeconds]]]:
         """Yield each job with its unclaimed due times, leaving out those from before the job was known."""
-        unclaimed = ((name, [at for at in due if not ledger.is_claimed(name, at)]) for name, due in self._due.items())
-        self._due = {name: due for name, due in unclaimed if due}
+        still_due = {}
+        for name, due in self._due.items():
+            unclaimed = [at for at in due if not ledger.is_claimed(name, at)]
+            if unclaimed:
+                still_due[name] = unclaimed
+        self._due = still_due
         for name, due in self._due.items():
             since = known.get_since(name)
             ready = [at for at in due if since < at <= wall]
@@ -256,9 +271,12 @@ class _SweepChoices:
         held = [start for start in self._starts if start.job in waiting_jobs]
         starts = [start for start in self._starts if start.job not in waiting_jobs]
         starts.sort(key=lambda start: (start.late, start.job in several, start.at, order[start.job]))
-        count = sum(not start.late for start in starts) + rules.limit
-        first, later = starts[:count], tuple(starts[count:])
+        on_time = [start for start in starts if not start.late]
+        count = len(on_time) + rules.limit
+        first = starts[:count]
+        later = tuple(starts[count:])
         if self._local.has_starts_left:
+            # The late starts of jobs with one due occurrence move to the front.
             first.sort(key=lambda start: not start.late or start.job in several)
         left = [start.at for start in (*later, *held)] + [skip.at for skip in self._skips]
         return SweepResult(
@@ -305,12 +323,15 @@ def _count_direct(
     """Return how many of a job's starts the sweep makes itself. The others join the backlog."""
     if job.on_missed is OnMissed.SKIP:
         return len(found)
+    if local.is_behind(job.name, found[-1].at):
+        return 0
     follows_backlog = has_backlog and job.on_missed is OnMissed.RUN_ALL
-    if local.is_behind(job.name, found[-1].at) or (found[0].late and (follows_backlog or local.blocked(job.name))):
+    if found[0].late and (follows_backlog or local.blocked(job.name)):
         return 0
     if len(found) > 1 and (found[0].late or job.coalesce):
         # If the backlog had no room at the last sweep, the oldest does not wait for it.
-        return int(horizon.is_kept(job.name, found[0].at) and not has_backlog)
+        was_refused = horizon.is_kept(job.name, found[0].at) and not has_backlog
+        return 1 if was_refused else 0
     return len(found)
 
 
@@ -321,7 +342,9 @@ def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:
 
 def find_expiry(job: Job, at: EpochSeconds, ledger: Ledger, wall: float, window: Seconds) -> Reason | None:
     """Return why an occurrence whose claim was returned is too late to start, or None. ``onMissed`` applies."""
-    deadline, on_missed, boundary = job.options.starting_deadline, job.options.on_missed, int(wall - window)
+    deadline = job.options.starting_deadline
+    on_missed = job.options.on_missed
+    boundary = int(wall - window)
     if deadline is not None and wall - at > deadline:
         return Reason.STARTING_DEADLINE
     if at > boundary or on_missed is OnMissed.RUN_ALL:
@@ -332,7 +355,8 @@ def find_expiry(job: Job, at: EpochSeconds, ledger: Ledger, wall: float, window:
 
 
 def _is_paused(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
-    return (decision := ledger.get_decision(job, at)) is not None and decision.reason == Reason.PAUSED
+    decision = ledger.get_decision(job, at)
+    return decision is not None and decision.reason == Reason.PAUSED
 
 
 def _decide_job(
@@ -357,8 +381,13 @@ def _keeps_newest(job: ClaimableJob, rules: CatchUpRules, local: LocalChecks, *,
     """Return True if only the newest due occurrence starts. ``onMissed`` takes the place of ``catchUp.mode``."""
     if job.on_missed is OnMissed.RUN_ALL:
         return False
-    is_last = has_late if job.on_missed is OnMissed.RUN_ONCE else rules.mode is CatchUpMode.LAST
-    return is_last or (job.coalesce and not (job.takes_turns and local.has_rules(job.name)))
+    wants_only_newest = has_late if job.on_missed is OnMissed.RUN_ONCE else rules.mode is CatchUpMode.LAST
+    if wants_only_newest:
+        return True
+    if not job.coalesce:
+        return False
+    starts_in_turn = job.takes_turns and local.has_rules(job.name)
+    return not starts_in_turn
 
 
 def _find_skip_reason(

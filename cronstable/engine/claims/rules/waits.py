@@ -38,11 +38,16 @@ class Wait(Struct, eq=False):
         return self.start.attempt == 0 and not self.is_restored
 
     def encode(self) -> Json:
+        """Return the fields of a ``LoggedWait``. Trailing fields with their default are left out, to save space."""
         start = self.start
-        fields: list[Json] = [start.at, 0 if self.deadline is None else max(1, self.deadline - start.at), start.attempt]
+        ends_after = 0 if self.deadline is None else max(1, self.deadline - start.at)
         if self.awaited or self.by:
-            return [*fields, [[job, start.at - at] for job, at in self.awaited], *([self.by] if self.by else [])]
-        return fields if start.attempt else fields[:2] if fields[1] else fields[:1]
+            awaited: Json = [[job, start.at - at] for job, at in self.awaited]
+            fields: list[Json] = [start.at, ends_after, start.attempt, awaited]
+            return [*fields, self.by] if self.by else fields
+        if start.attempt:
+            return [start.at, ends_after, start.attempt]
+        return [start.at, ends_after] if ends_after else [start.at]
 
 
 class Waits:
@@ -72,7 +77,7 @@ class Waits:
             self._load(ledger)
         self._unlogged = {key: wait for key, wait in self._unlogged.items() if not is_waiting(ledger, *key)}
         for job, at in [key for key in (*self._released, *self._skips) if ledger.is_claimed(*key)]:
-            if self.has(job, at) and not is_waiting(ledger, job, at) and self._is_decided(ledger, job, at):
+            if self.has(job, at) and not is_waiting(ledger, job, at) and self._is_decided(job, at):
                 self._forget(job, at)
 
     def restore(self, ledger: Ledger, metadata: Mapping[str, MetadataItem]) -> None:
@@ -96,11 +101,17 @@ class Waits:
                 self._insert(_decode(job, logged))
             self._resize(job)
 
-    def _is_decided(self, ledger: Ledger, job: str, at: EpochSeconds) -> bool:
+    def _is_decided(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if this wait is over, given that the log has its time as claimed and not as waiting.
+
+        That proves nothing for a rerun or a restored wait that is not logged yet, whose time may be claimed already.
+        """
         return (job, at) not in self._unlogged or self._by_job[job][at].is_open
 
     def _insert(self, wait: Wait) -> None:
-        self._by_job.setdefault(wait.start.job, {})[wait.start.at] = self._new[wait.start.job, wait.start.at] = wait
+        start = wait.start
+        self._by_job.setdefault(start.job, {})[start.at] = wait
+        self._new[start.job, start.at] = wait
 
     def _forget(self, job: str, at: EpochSeconds) -> None:
         wait = self._by_job[job].pop(at)
@@ -129,7 +140,8 @@ class Waits:
 
     def add(self, start: Start) -> None:
         """Leave an occurrence that does not wait yet to the admission rules."""
-        self._insert(wait := Wait(start))
+        wait = Wait(start)
+        self._insert(wait)
         self._unlogged[start.job, start.at] = wait
 
     def add_all(self, starts: Sequence[Start], by: str) -> bool:
@@ -142,7 +154,8 @@ class Waits:
             return False
         for start, wait in zip(starts, waits, strict=True):
             self._insert(wait)
-            self._unlogged[start.job, start.at], self._changed[start.job] = wait, None
+            self._unlogged[start.job, start.at] = wait
+            self._changed[start.job] = None
             self._resize(start.job)
         return True
 
@@ -165,8 +178,12 @@ class Waits:
 
     def find_oldest_unlogged(self, metadata: Container[str]) -> EpochSeconds | None:
         """Return the time of the oldest open wait that neither the log nor the ``metadata`` changes contain."""
-        left = (wait for (job, _), wait in self._unlogged.items() if not (wait.is_kept and WAIT + job in metadata))
-        return min((wait.start.at for wait in left if wait.is_open), default=None)
+        times = []
+        for (job, at), wait in self._unlogged.items():
+            is_being_logged = wait.is_kept and WAIT + job in metadata
+            if not is_being_logged and wait.is_open:
+                times.append(at)
+        return min(times, default=None)
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
         """Return the metadata items and the skips that are not logged yet."""
@@ -178,14 +195,18 @@ class Waits:
 
     def _encode(self, job: str) -> Json:
         waits = self._by_job.get(job, {})
-        return [waits[at].encode() for at in sorted(waits) if waits[at].is_kept] or None
+        kept = [waits[at].encode() for at in sorted(waits) if waits[at].is_kept]
+        return kept or None  # None removes the job's metadata item.
 
     def _resize(self, job: str, group: str | None = None) -> None:
-        before, group_before = self._sizes.pop(job, 0), self._groups.pop(job, "")
+        """Count the bytes of the job's metadata item again. With ``group``, they move to that wait group."""
+        before = self._sizes.pop(job, 0)
+        group_before = self._groups.pop(job, "")
         self._bytes -= before
         self._group_bytes[group_before] -= before
         if (value := self._encode(job)) is not None:
-            self._sizes[job], self._groups[job] = measure(WAIT + job, value), group or group_before
+            self._sizes[job] = measure(WAIT + job, value)
+            self._groups[job] = group or group_before
             self._bytes += self._sizes[job]
             self._group_bytes[self._groups[job]] += self._sizes[job]
 
@@ -198,7 +219,8 @@ class Waits:
 
     def take_done(self) -> list[Start]:
         """Return the starts that have stopped waiting since the last call."""
-        done, self._done = self._done, []
+        done = self._done
+        self._done = []
         return done
 
     def keep(
@@ -206,16 +228,21 @@ class Waits:
     ) -> bool:
         """Have a wait logged. Return False if it is not logged yet and its wait ``group`` has no capacity left."""
         wait = self._by_job[job][at]
-        before = (wait.is_kept, wait.deadline, wait.awaited)
-        if before == (True, deadline, awaited) and self._groups.get(job) == group:
+        was_kept = wait.is_kept
+        awaited_before = wait.awaited
+        is_unchanged = wait.deadline == deadline and awaited_before == awaited and self._groups.get(job) == group
+        if was_kept and is_unchanged:
             return True
-        wait.is_kept, wait.deadline, wait.awaited = True, deadline, awaited
+        wait.is_kept = True
+        wait.deadline = deadline
+        wait.awaited = awaited
         self._resize(job, group)
-        if awaited != before[2] and (self._sizes[job] > AWAITED_BYTES_PER_JOB or 4 * self._bytes > self.capacity):
-            # The names must not take the place of other waits.
-            wait.awaited = before[2]
+        is_crowded = self._sizes[job] > AWAITED_BYTES_PER_JOB or 4 * self._bytes > self.capacity
+        if awaited != awaited_before and is_crowded:
+            # The names of the parents must not take the place of other waits.
+            wait.awaited = awaited_before
             self._resize(job)
-        if not before[0] and self._group_bytes[group] > GROUP_SHARE * (self.capacity - self._bytes):
+        if not was_kept and self._group_bytes[group] > GROUP_SHARE * (self.capacity - self._bytes):
             wait.is_kept = False
             self._resize(job)
             return False
@@ -225,7 +252,8 @@ class Waits:
     def release(self, job: str, at: EpochSeconds, wall: float) -> None:
         """Have a waiting occurrence claimed."""
         wait = self._by_job[job][at]
-        self._released[job, at], wait.ready_at = wait.start, wall if wait.is_kept else at
+        self._released[job, at] = wait.start
+        wait.ready_at = wall if wait.is_kept else at
 
     def recall(self, job: str, at: EpochSeconds) -> None:
         """Offer an admitted occurrence to the admission rules again."""

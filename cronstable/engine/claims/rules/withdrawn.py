@@ -36,15 +36,20 @@ class Withdrawn:
 
     def add(self, jobs: Mapping[str, Job], before: JobSet, after: JobSet, now: Instant) -> None:
         """Remember those ``jobs`` of the set ``before`` that have been due, and that ``after`` lacks."""
-        changed = (job for name, job in jobs.items() if after.definitions.get(name) != before.definitions[name])
-        loads = ((job, before.loaded[job.name]) for job in changed)
-        due = [(job, at) for job, at in loads if (job.schedule.prev_before(int(now.wall) + 1) or 0) > to_wall(at, now)]
+        due = []
+        for name, job in jobs.items():
+            if after.definitions.get(name) == before.definitions[name]:
+                continue
+            loaded_at = before.loaded[job.name]
+            last_due = job.schedule.prev_before(int(now.wall) + 1) or 0
+            if last_due > to_wall(loaded_at, now):
+                due.append((job, loaded_at))
         if due:
             self._reloads.append((now.boot, due))
 
     def forget(self, led_until: float) -> None:
         """Forget the reloads before a boot time at which another node has led."""
-        self._reloads = [reload for reload in self._reloads if reload[0] > led_until]
+        self._reloads = [(boot, jobs) for boot, jobs in self._reloads if boot > led_until]
 
     def resolve(self, ledger: Ledger, gaps: Gaps, now: Instant) -> None:
         """Find the leftovers. The ledger must be that of an open term without an unanswered append."""
