@@ -22,7 +22,6 @@ from cronstable.engine.admission.stored import StoredWait
 from cronstable.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.open_gaps import OpenGaps
-from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.runs.launcher import HeldClaim
 from cronstable.engine.scope import is_every_node
@@ -107,6 +106,7 @@ class AdmissionController(RunObserver):
         return self._daemon.find_pause_end(job) is not None
 
     def _find_hold(self, waiter: Waiter) -> Admission | None:
+        """Return a wait if the job is paused, or if the attempt's stored wait cannot be deleted now."""
         if (until := self._daemon.find_pause_end(waiter.request.job)) is not None:
             return Admission.wait(Reason.PAUSED.clause, ask_at=until)
         if self._stored.is_stuck(waiter.key):
@@ -165,10 +165,9 @@ class AdmissionController(RunObserver):
 
     def admit(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> Decision:
         """Call ``proceed`` once the attempt need not wait. Return ``decision``, or the refusal of a manual start."""
-        job, key = attempt.job, _identify(attempt)
+        key = _identify(attempt)
         if attempt.cause is Cause.MANUAL:
-            is_full = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE and self.queue.has_queued(job.name)
-            refusal = QUEUE_FULL if is_full else None if attempt.is_forced else self.ask(attempt, is_elsewhere=False)
+            refusal = self._check_manual(attempt)
             return proceed(attempt, decision) if refusal is None else self._refuse(attempt, refusal)
         if attempt.cause is Cause.RETRY and self.queue.occupancy.is_admitted(key):
             return proceed(attempt, decision)
@@ -185,10 +184,21 @@ class AdmissionController(RunObserver):
             self._wait(attempt, decision, proceed)
         return decision
 
+    def _check_manual(self, attempt: Attempt) -> Decision | None:
+        """Return the refusal of a manual start on this node, or None. Forcing it bypasses only the rules."""
+        job = attempt.job
+        if job.options.concurrency_policy is ConcurrencyPolicy.QUEUE and self.queue.has_queued(job.name):
+            return QUEUE_FULL
+        if attempt.is_forced:
+            return None
+        return self.ask(attempt, is_elsewhere=False)
+
     def _wait(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> None:
         if self._is_stopped:
             self._leave(attempt, None)
-        elif (waiter := self._enter(attempt, partial(self._answer, attempt, decision, proceed))) is None:
+            return
+        waiter = self._enter(attempt, partial(self._answer, attempt, decision, proceed))
+        if waiter is None:
             attempt.finish(NOT_NOW)
         elif not self.logged.needs_log(attempt):
             self._unlogged[waiter] = attempt
@@ -198,7 +208,10 @@ class AdmissionController(RunObserver):
         if not self.covers(attempt.job.name):
             return None
         self.update()
-        held, request, now = self.logged.held, _describe_request(attempt), self._claims.wall
+        held = self.logged.held
+        request = _describe_request(attempt)
+        now = self._claims.wall
+        # The permit that this very run already holds must not count against it.
         self.hold({run: each for run, each in held.items() if run != attempt.run_id})
         is_local = self._is_local(attempt) and not is_elsewhere
         refusal = self.queue.ask_now(request, is_local=is_local, is_elsewhere=is_elsewhere, now=now)
@@ -219,7 +232,8 @@ class AdmissionController(RunObserver):
     def list_starting(self, job: str) -> list[EpochSeconds]:
         """Return the job's scheduled times that are admitted or claimed, but have not started yet."""
         admitted = (each.scheduled_at for each in self.queue.occupancy.list_admitted(job))
-        claimed = () if (log := self._claims.open_log) is None else log.list_unspawned(job)
+        log = self._claims.open_log
+        claimed = () if log is None else log.list_unspawned(job)
         return [*(at for at in admitted if at is not None), *claimed]
 
     def list_times(self, job: str) -> list[EpochSeconds]:
@@ -257,21 +271,25 @@ class AdmissionController(RunObserver):
 
     def withdraw(self, attempt: Attempt) -> None:
         """Take an attempt out of the queue, or free the permit that it was given."""
-        if self.queue.has(key := _identify(attempt)):
+        key = _identify(attempt)
+        if self.queue.has(key):
             self.queue.withdraw(key)
             self._woken.set()
 
     def _enter(self, attempt: Attempt, on_answer: Callable[[Waiter, Decision], None]) -> Waiter | None:
         """Put an attempt into the queue. Return None if it needs a claim, and this node cannot see the log now."""
         self.logged.follow()
-        needs_log, key = self.logged.needs_log(attempt), _identify(attempt)
+        needs_log = self.logged.needs_log(attempt)
+        key = _identify(attempt)
         if needs_log and not self.logged.is_open:
             return None
         waiter = Waiter(key, _describe_request(attempt), on_answer, self._is_local(attempt), self._claims.wall)
         if (stored := self._stored.get(key)) is not None:
             waiter.deadline, waiter.awaited = stored.deadline, stored.awaited
-        waiter.is_new, waiter.is_backlog = attempt.cause is Cause.DUE and not stored, attempt.cause is Cause.MISSED
-        waiter.is_unclaimed, waiter.is_repeat = not needs_log, attempt.cause is Cause.RERUN and not attempt.started_by
+        waiter.is_new = attempt.cause is Cause.DUE and not stored
+        waiter.is_backlog = attempt.cause is Cause.MISSED
+        waiter.is_unclaimed = not needs_log
+        waiter.is_repeat = attempt.cause is Cause.RERUN and not attempt.started_by
         if key.scheduled_at is not None:
             self.statuses.reopen(key.job, key.scheduled_at)
         self.queue.occupancy.track(key.job, self._daemon.list_job_runs(key.job))
@@ -282,10 +300,11 @@ class AdmissionController(RunObserver):
         return waiter
 
     def _is_local(self, attempt: Attempt) -> bool:
-        is_unclaimed = should_start_unclaimed(attempt.job, quorate=not self._claims.has_lost_store)
+        is_unclaimed = self._claims.starts_unclaimed(attempt.job)
         return is_unclaimed or is_every_node(attempt.job)
 
     def _answer(self, attempt: Attempt, decision: Decision, proceed: Proceed, waiter: Waiter, answer: Decision) -> None:
+        """Act on the queue's ``answer`` about an attempt. ``decision`` is the gate's earlier one, for ``proceed``."""
         attempt = replace(attempt, job=waiter.request.job)
         if _is_waiting(answer):
             self._daemon.record(attempt.job, attempt.scheduled_at, answer, attempt.rerun)
@@ -327,6 +346,7 @@ class AdmissionController(RunObserver):
     def _finish(
         self, attempt: Attempt, decision: Decision, proceed: Proceed, has_waited: bool, refusal: Decision | None
     ) -> None:
+        """Free the permit of an admitted attempt that is over. After a ``refusal``, the attempt may wait again."""
         self.withdraw(attempt)
         if refusal is None or not attempt.can_wait or self._claims.uses_log_for(attempt.job):
             attempt.finish(refusal)
@@ -350,9 +370,11 @@ class AdmissionController(RunObserver):
             self.left_waiting[waiter.key] = "" if waiter.wait is None else waiter.wait.reason
             self._leave(attempt, waiter)
         while self._unlogged:
-            self.queue.withdraw(self._unlogged.popitem()[0].key)
+            waiter, _ = self._unlogged.popitem()
+            self.queue.withdraw(waiter.key)
 
     def _leave(self, attempt: Attempt, waiter: Waiter | None) -> None:
+        """At the stop, store a waiting attempt for the next daemon, leave it to other nodes, or skip it."""
         if attempt.can_wait and self._daemon.is_own(attempt.job):
             self._store(attempt, waiter)
         elif attempt.can_wait and self._claims.needs_claim(attempt.job):
@@ -375,7 +397,8 @@ class AdmissionController(RunObserver):
         if self.queue.occupancy.counts(key.job):
             self.queue.occupancy.add_run(key.run_id, describe_run(key))
             self._name_pools(job, key)
-            if self.queue.occupancy.is_admitted(own := ActiveAttempt(key.job, key.scheduled_at, key.attempt)):
+            own = ActiveAttempt(key.job, key.scheduled_at, key.attempt)
+            if self.queue.occupancy.is_admitted(own):
                 self.queue.withdraw(own)
             if not self.queue.occupancy.counts_admitted:
                 self.logged.recall(self.queue.rules.list_pools(key.job))
@@ -404,7 +427,8 @@ class AdmissionController(RunObserver):
             self.logged.send_back(ActiveAttempt(job, at, record.key.attempt))
         if at is None or not self.statuses.results.tracks(job):
             return
-        statuses, result = self.statuses, read_result([record], at)
+        statuses = self.statuses
+        result = read_result([record], at)
         if result is not None and record.key.scheduled_at is None and (known := statuses.results.get(job, at)):
             # A manual run's success counts for the last attempt.
             result = replace(result, attempt=known.attempt)
@@ -421,7 +445,8 @@ class AdmissionController(RunObserver):
     @property
     def queued(self) -> frozenset[str]:
         """The names of the jobs that have an attempt queued behind their active run."""
-        return frozenset(job for job, waits in self.describe()[0].items() if waits[0].reason == TURN.reason)
+        waiting, _ = self.describe()
+        return frozenset(job for job, waits in waiting.items() if waits[0].reason == TURN.reason)
 
     def describe(self) -> tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]]:
         """Return the waiting attempts by job, and the use of each pool. Both stay the same objects until a change."""
@@ -459,8 +484,8 @@ def _is_lost(attempt: Attempt, refusal: Decision, *, has_waited: bool) -> bool:
 
 
 def _describe_wait(node: str, attempt: Attempt, waiter: Waiter | None) -> StoredWait:
-    wait = StoredWait(node, attempt.job.name, attempt.scheduled_at or 0, attempt.number, attempt.cause is not Cause.DUE)
-    wait = replace(wait, by=attempt.started_by)
+    is_late = attempt.cause is not Cause.DUE
+    wait = StoredWait(node, attempt.job.name, attempt.scheduled_at or 0, attempt.number, is_late, by=attempt.started_by)
     return wait if waiter is None else replace(wait, deadline=waiter.deadline, awaited=waiter.awaited)
 
 

@@ -13,7 +13,7 @@ from cronstable.engine.admission.rules.statuses import Statuses
 from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable.engine.claims.open_log import AdmissionLog
-from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait, should_start_unclaimed
+from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait
 from cronstable.model.admission import ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -54,7 +54,7 @@ class LoggedWaits:
         job = attempt.job
         if attempt.scheduled_at is None or not self._claims.needs_claim(job):
             return False
-        is_unclaimed = should_start_unclaimed(job, quorate=not self._claims.has_lost_store)
+        is_unclaimed = self._claims.starts_unclaimed(job)
         return attempt.cause is Cause.MISSED or (attempt.cause is Cause.RETRY and not is_unclaimed)
 
     def bind(self, waiter: Waiter) -> None:
@@ -103,7 +103,9 @@ class LoggedWaits:
 
     def load(self) -> None:
         """Skip the waiting occurrences of jobs that a reload has taken out of the log."""
-        for key in tuple(self._own) if self._log is not None else ():
+        if self._log is None:
+            return
+        for key in tuple(self._own):
             job = self._daemon.jobs.get(key.job)
             if job is None or not self._claims.needs_claim(job):
                 self._queue.withdraw(key)
@@ -121,16 +123,19 @@ class LoggedWaits:
     def follow(self) -> None:
         """Bring the queue up to date with the log."""
         log = self._claims.admission_log
-        if log is not self._log and not (log is not None and log.has_same_term(self._log)):
-            self._switch(log)
         if log is None:
+            if self._log is not None:
+                self._switch(None)
             return
+        if not log.has_same_term(self._log):
+            self._switch(log)
         for job, at in log.follow():
             self._statuses.reopen(job, at)
             self._queue.touch(job, at)
         if self._queue.occupancy.is_unused and log.waits.is_idle:
             return
-        self._leaving = self._leaving if log.has_outdated_notes else {}
+        if not log.has_outdated_notes:
+            self._leaving = {}
 
         def is_paused(job: str) -> bool:
             return job in log.jobs and self._daemon.find_pause_end(log.jobs[job]) is not None
@@ -144,7 +149,8 @@ class LoggedWaits:
         # An admitted occurrence waits again if its job is paused before its claim.
         self._recall(is_paused)
         new = log.waits.take_new()
-        if uncounted := [wait.start.job for wait in new if not self._queue.occupancy.counts(wait.start.job)]:
+        uncounted = [wait.start.job for wait in new if not self._queue.occupancy.counts(wait.start.job)]
+        if uncounted:
             for job in uncounted:
                 self._queue.occupancy.track(job, self._daemon.list_job_runs(job))
             self._set_logged(*active)
@@ -161,7 +167,8 @@ class LoggedWaits:
             return
         self._trimmed_below = log.first_kept
         for key in tuple(self._own):
-            job, at = log.jobs.get(key.job), key.scheduled_at or 0
+            job = log.jobs.get(key.job)
+            at = key.scheduled_at or 0
             if job is not None and log.is_trimmed(key.job, at):
                 self._queue.withdraw(key)
                 skip = explain_overflow("the claim log is full")
@@ -177,8 +184,12 @@ class LoggedWaits:
                 self._skip(start, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
 
     def _switch(self, log: AdmissionLog | None) -> None:
-        self._log, own, bound = log, self._own, self._bound
-        self._own, self._bound = {}, {}
+        """Follow another term, or none. Take the old term's attempts, runs and statuses out of the queue."""
+        self._log = log
+        own = self._own
+        bound = self._bound
+        self._own = {}
+        self._bound = {}
         for key in own:
             self._queue.withdraw(key)
         for key, waiter in bound.items():
@@ -195,8 +206,10 @@ class LoggedWaits:
             self._queue.touch(attempt.job, attempt.scheduled_at)
 
     def _enter(self, log: AdmissionLog, wait: Wait) -> None:
+        """Put a wait of the log into the queue, unless its job is gone or the attempt is under way without a claim."""
         start = wait.start
-        key, job = ActiveAttempt(start.job, start.at, start.attempt), log.jobs.get(start.job)
+        key = ActiveAttempt(start.job, start.at, start.attempt)
+        job = log.jobs.get(start.job)
         if job is None:
             self._skip(start, Decision(Verdict.SKIP, Reason.DISABLED))
         elif self._queue.has(key) or (start.attempt == 0 and self._daemon.has_started(start.job, start.at)):
@@ -215,7 +228,16 @@ class LoggedWaits:
                 # Any result of the rerun outranks this one. An earlier success must not count in the meantime.
                 self._statuses.results.add(start.job, start.at, OccurrenceResult(Outcome.SKIPPED, start.attempt))
             self._statuses.reopen(start.job, start.at)
-            waiter = Waiter(key, request, answer, False, since, wait.deadline, wait.awaited, not_before=start.at)
+            waiter = Waiter(
+                key,
+                request,
+                answer,
+                is_local=False,
+                since=since,
+                deadline=wait.deadline,
+                awaited=wait.awaited,
+                not_before=start.at,
+            )
             waiter.is_new = not (wait.is_kept or start.late or start.at < log.opened_at)
             self._queue.enter(waiter)
 
@@ -231,7 +253,8 @@ class LoggedWaits:
 
     def list_repeats(self) -> Mapping[str, Start]:
         """Return the repeats that wait in the log, by the id of the interrupted run."""
-        return {} if (log := self._claims.open_log) is None else log.list_repeats()
+        log = self._claims.open_log
+        return {} if log is None else log.list_repeats()
 
     def cancel_repeats(self, job: str, until: float, skip: Decision) -> int:
         """Skip the job's waiting repeats up to a scheduled time. Return their number."""
@@ -245,6 +268,7 @@ class LoggedWaits:
         return len(repeats)
 
     def _answer(self, log: AdmissionLog, start: Start, waiter: Waiter, answer: Decision) -> None:
+        """Have the queue's answer logged as a skip, a wait or a claim. An answer for an earlier term is ignored."""
         if not (log.is_current and log.has_same_term(self._log)):
             return
         job = waiter.request.job

@@ -13,7 +13,6 @@ from attrs import define
 from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
 from cronstable.engine.claims.client import ClaimLogClient
-from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.gate.gate import Gate
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -95,7 +94,9 @@ class StatusLookups:
 
     def _select(self) -> list[tuple[Job, EpochSeconds]]:
         """Set the final statuses that this node knows from memory. Return the occurrences to look up in the store."""
-        statuses, boot, selected = self._statuses, self._clock.now().boot, []
+        statuses = self._statuses
+        boot = self._clock.now().boot
+        selected = []
         for name, at in statuses.list_known():
             if not self._queue.is_read(name, at):
                 statuses.forget(name, at)
@@ -113,7 +114,7 @@ class StatusLookups:
 
     def is_open(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if this node knows that the occurrence may still start or be retried."""
-        is_unclaimed = should_start_unclaimed(job, quorate=not self._claims.has_lost_store)
+        is_unclaimed = self._claims.starts_unclaimed(job)
         if self._claims.needs_claim(job) and not is_unclaimed and not self._claims.is_settled(job.name, at):
             return True
         if self._queue.has_attempt(job.name, at) or self._retries.is_planned(job, at):
@@ -135,15 +136,16 @@ class StatusLookups:
         self._next_read[key] = (self._clock.now().boot + pause, pause)
 
     async def _read(self, job: Job, at: EpochSeconds) -> None:
+        """Read the occurrence's rows, and give it a final status unless a run or a retry may still follow."""
         results, name = self._statuses.results, job.name
         # A run leaves its run list only after its row is stored, so the lists are read first.
         if results.get(name, at) is None and await self._occurrences.is_listed(job, at):
             return
         rows = await self._occurrences.read_rows(job, at, is_thorough=results.get(name, at) is None)
         if self._occurrences.has_all_rows(job):
-            times = (time for row in rows or () for time in (row.key.scheduled_at, row.skipped_until))
-            self._statuses.stored_times[name, at] = {time for time in times if time is not None}
-        if (found := read_result(rows or (), at)) is not None and results.add(name, at, found):
+            self._statuses.stored_times[name, at] = _collect_times(rows or ())
+        found = read_result(rows or (), at)
+        if found is not None and results.add(name, at, found):
             self._claims.wake()
         result = results.get(name, at)
         if result is None and rows is None:
@@ -158,8 +160,15 @@ class StatusLookups:
             self._conclude(name, at)
 
     def _conclude(self, job: str, at: EpochSeconds) -> None:
-        result, known = self._statuses.results.get(job, at), self._gate.jobs.get(job)
+        result = self._statuses.results.get(job, at)
+        known = self._gate.jobs.get(job)
         if result is None and known is not None and not self._occurrences.was_due(known, at):
             self._statuses.never_due.add((job, at))
         self._statuses.conclude(job, at, OccurrenceStatus.UNKNOWN if result is None else STATUSES[result.outcome])
         self._admissions.touch(job, at)
+
+
+def _collect_times(rows: Sequence[RunRecord]) -> set[EpochSeconds]:
+    """Return the scheduled times that the rows name. A gap row names its first and its last."""
+    times = (time for row in rows for time in (row.key.scheduled_at, row.skipped_until))
+    return {time for time in times if time is not None}

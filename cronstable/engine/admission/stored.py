@@ -81,7 +81,8 @@ class StoredWaits:
 
     def get(self, key: ActiveAttempt) -> StoredWait | None:
         """Return what is kept of an attempt."""
-        return None if (document := self._documents.get(key)) is None else document.wait
+        document = self._documents.get(key)
+        return None if document is None else document.wait
 
     def is_stuck(self, key: ActiveAttempt) -> bool:
         """Return True if the attempt's document cannot be deleted now."""
@@ -92,7 +93,8 @@ class StoredWaits:
         """Have a new or changed wait stored, if there is a state store."""
         if (document := self._documents.get(wait.key)) is None:
             document = self._documents[wait.key] = WaitDocument(PREFIX + self._ids.token(8), wait)
-        document.wait, document.on_deleted = wait, None
+        document.wait = wait
+        document.on_deleted = None
         self._queue(document)
 
     def take(self, key: ActiveAttempt, on_deleted: Callable[[Decision | None], None]) -> None:
@@ -127,8 +129,11 @@ class StoredWaits:
 
         own = {document.name for document in (*self._documents.values(), *self._changed)}
         names = await self._state.names("documents", PREFIX)
-        await for_each((name for name in names or () if name not in own), read)
-        return sorted(found, key=lambda each: each.wait.at) if names is not None and self._state.is_open else None
+        listed = names or ()
+        await for_each((name for name in listed if name not in own), read)
+        if names is None or not self._state.is_open:
+            return None
+        return sorted(found, key=lambda each: each.wait.at)
 
     def adopt(self, document: WaitDocument) -> None:
         """Take on a document from ``read_all``."""
@@ -145,6 +150,7 @@ class StoredWaits:
     # -- the store ----------------------------------------------------------------------------------------------------
 
     def _queue(self, document: WaitDocument) -> None:
+        """Have a worker write or delete the document, if the store needs that. Deletions go to the front."""
         is_needed = document.may_exist if document.on_deleted else document.wait != document.stored
         if not (is_needed and self._state.configured):
             self._changed.pop(document, None)
@@ -162,20 +168,30 @@ class StoredWaits:
         """Bring the store up to date until cancelled."""
         async with anyio.create_task_group() as tasks:
             while True:
-                for document in () if self._state.is_open else tuple(self._changed):
-                    if document.on_deleted:
-                        document.on_deleted(STORE_AWAY)
+                if not self._state.is_open:
+                    self._refuse_deletions()
                 self._woken.clear()
-                for _ in range(min(len(self._changed), TASKS - self._workers) if self._state.is_open else 0):
-                    self._workers += 1
-                    tasks.start_soon(self._work)
-                await self._woken.wait(RETRY_DELAY if self._changed and not self._state.is_open else None)
+                if self._state.is_open:
+                    for _ in range(min(len(self._changed), TASKS - self._workers)):
+                        self._workers += 1
+                        tasks.start_soon(self._work)
+                awaits_store = bool(self._changed) and not self._state.is_open
+                await self._woken.wait(RETRY_DELAY if awaits_store else None)
+
+    def _refuse_deletions(self) -> None:
+        """Tell each attempt that waits for the deletion of its document that the store is away."""
+        for document in tuple(self._changed):
+            if document.on_deleted:
+                document.on_deleted(STORE_AWAY)
 
     async def _work(self) -> None:
         while self._changed and self._state.is_open:
             document, _ = self._changed.popitem(last=False)
             document.is_busy = True
-            is_answered = await (self._delete if document.on_deleted else self._write)(document)
+            if document.on_deleted:
+                is_answered = await self._delete(document)
+            else:
+                is_answered = await self._write(document)
             document.is_busy = False
             if not is_answered and document.on_deleted:
                 document.on_deleted(STORE_AWAY)
@@ -186,6 +202,7 @@ class StoredWaits:
         self._woken.set()
 
     async def _write(self, document: WaitDocument) -> bool:
+        """Store the document's wait. Return False if the store did not answer."""
         if document.is_unsure and not await self._read_version(document):
             return False
         wait = document.wait
@@ -195,7 +212,8 @@ class StoredWaits:
             document.version = answer.version
         if not document.is_unsure:
             # After a conflict, another daemon has the wait, and the deletion will fail.
-            document.stored, document.version = wait, document.version or ""
+            document.stored = wait
+            document.version = document.version or ""
         return not document.is_unsure
 
     async def _read_version(self, document: WaitDocument) -> bool:
@@ -209,7 +227,9 @@ class StoredWaits:
         return not isinstance(answer, Unavailable)
 
     async def _delete(self, document: WaitDocument) -> bool:
-        was_unsure, refusal = document.is_unsure, None
+        """Delete the document, and tell its attempt whether it may start. Return False if the store did not answer."""
+        was_unsure = document.is_unsure
+        refusal = None
         if was_unsure and not await self._read_version(document):
             return False
         if document.version is not None:

@@ -43,7 +43,8 @@ class Occupancy:
     ) -> None:
         """Apply a configuration. ``runs`` are this node's, by run id. ``waiting`` names the jobs in the queue."""
         queued = (name for name, job in jobs.items() if job.options.concurrency_policy is ConcurrencyPolicy.QUEUE)
-        self._jobs, self._pools = jobs, {job: rules.list_pools(job) for job in (*rules.by_job, *rules.parents, *queued)}
+        self._jobs = jobs
+        self._pools = {job: rules.list_pools(job) for job in (*rules.by_job, *rules.parents, *queued)}
         self._busy = {}
         for job in waiting:
             self.track(job)
@@ -116,8 +117,11 @@ class Occupancy:
         old = {run: attempt for attempts in self._logged.values() for run, attempt in attempts.items()}
         new = {run: attempt for run, attempt in runs.items() if run in pools or self._is_shared(attempt.job)}
         changed = [attempt for run, attempt in old.items() if run not in new]
-        changed += [a for run, a in new.items() if run not in old or pools.get(run) != self._noted_pools.get(run)]
-        self._logged, self._noted_pools = {}, pools
+        for run, attempt in new.items():
+            if run not in old or pools.get(run) != self._noted_pools.get(run):
+                changed.append(attempt)
+        self._logged = {}
+        self._noted_pools = pools
         for run_id, attempt in new.items():
             self._logged.setdefault(attempt.job, {})[run_id] = attempt
         for attempt in changed:
@@ -130,9 +134,11 @@ class Occupancy:
         return job is None or (job.name in self._pools and not is_every_node(job))
 
     def _index(self, job: str) -> None:
+        """After a change to the job's attempts, drop its empty entries, and list the job in each of its pools."""
         for table in (self._runs, self._logged, self._admitted):
             if job in table and not table[job]:
                 del table[job]
+        # The empty run id stands for the admitted attempts, which count in the job's present pools.
         for run_id in ("", *self._runs.get(job, ()), *self._logged.get(job, ())):
             for pool in self.list_pools(job, run_id):
                 self._busy.setdefault(pool, {})[job] = None
@@ -145,8 +151,11 @@ class Occupancy:
 
     def list_job(self, job: str, *, is_local: bool) -> list[ActiveAttempt]:
         """Return the job's active attempts in the cluster, or only those on this node."""
-        names = (*self._names.list_former(job), job)
-        return [attempt for name in names for part in self._split(name, is_local=is_local) for _, attempt in part]
+        found = []
+        for name in (*self._names.list_former(job), job):
+            here, elsewhere = self._split(name, is_local=is_local)
+            found += [attempt for _, attempt in here + elsewhere]
+        return found
 
     def list_pool(self, pool: str, *, is_local: bool, but: str | None = None) -> list[ActiveAttempt]:
         """Return the attempts that hold a permit in a pool, except this node's attempts of the job ``but``."""
@@ -156,21 +165,29 @@ class Occupancy:
             if not (job in self._runs or job in self._logged or job in self._admitted):
                 del busy[job]
                 continue
-            here, elsewhere = (
-                [attempt for run_id, attempt in part if pool in self.list_pools(job, run_id)]
-                for part in self._split(job, is_local=is_local)
-            )
-            is_serial = job in self._jobs and self._jobs[job].options.concurrency_policy is not ConcurrencyPolicy.ALLOW
-            found += [] if self._names.get_present(job) == but else here[:1] if is_serial else here
-            found += elsewhere
+            here, elsewhere = self._split(job, is_local=is_local)
+            if self._names.get_present(job) != but:
+                own = [attempt for run_id, attempt in here if pool in self.list_pools(job, run_id)]
+                # Attempts that cannot overlap share one permit.
+                found += own[:1] if self._is_serial(job) else own
+            found += [attempt for run_id, attempt in elsewhere if pool in self.list_pools(job, run_id)]
         return found
 
-    def _split(self, job: str, *, is_local: bool) -> Iterable[list[tuple[str, ActiveAttempt]]]:
+    def _is_serial(self, job: str) -> bool:
+        return job in self._jobs and self._jobs[job].options.concurrency_policy is not ConcurrencyPolicy.ALLOW
+
+    def _split(
+        self, job: str, *, is_local: bool
+    ) -> tuple[list[tuple[str, ActiveAttempt]], list[tuple[str, ActiveAttempt]]]:
         """Return the job's attempts on this node, and those that only the claim log knows of. Runs have their ids."""
         runs = self._runs.get(job, {})
         admitted = self._admitted.get(job, {})
         if is_local and not self.counts_admitted:
             admitted = {attempt: True for attempt, needs_no_claim in admitted.items() if needs_no_claim}
-        logged = {} if is_local else self._logged.get(job, {})
-        elsewhere = [(run, each) for run, each in logged.items() if not (run in runs or each in admitted)]
-        return [*runs.items(), *(("", attempt) for attempt in admitted)], elsewhere
+        here = [*runs.items(), *(("", attempt) for attempt in admitted)]
+        elsewhere = []
+        if not is_local:
+            for run_id, attempt in self._logged.get(job, {}).items():
+                if run_id not in runs and attempt not in admitted:
+                    elsewhere.append((run_id, attempt))
+        return here, elsewhere

@@ -99,10 +99,13 @@ class AdmissionQueue:
 
     def load(self, rules: JobRules, jobs: Mapping[str, Job], runs: Mapping[str, ActiveAttempt]) -> None:
         """Follow a configuration. ``runs`` are this node's, by run id. All attempts are decided again."""
-        self.rules, self.jobs, self.former_parents = rules, jobs, {}
+        self.rules = rules
+        self.jobs = jobs
+        self.former_parents = {}
         self._order = {name: order for order, name in enumerate(jobs) if name in rules.by_job}
         self._waited = {pool: totals for pool, totals in self._waited.items() if pool in rules.limits}
-        self._held_by_job, self._piled_up = +self._held_by_job, Counter()
+        self._held_by_job = +self._held_by_job  # The plus drops the jobs whose count is 0.
+        self._piled_up = Counter()
         for name, count in self._held_by_job.items():
             self._piled_up[rules.find_group(name)] += count - 1
         for waiter in self._waiters.values():
@@ -149,7 +152,8 @@ class AdmissionQueue:
 
     def enter(self, waiter: Waiter) -> None:
         """Add an attempt that the queue does not have. The next ``decide`` asks the rules."""
-        key, self._serial = waiter.key, self._serial + 1
+        key = waiter.key
+        self._serial += 1
         at = waiter.since if key.scheduled_at is None or waiter.is_backlog else key.scheduled_at
         waiter.rank = (at, self._order.get(key.job, 0), self._serial)
         self._waiters[key] = self._by_job.setdefault(key.job, {})[key] = waiter
@@ -234,6 +238,7 @@ class AdmissionQueue:
             self._mark(self._queues[queue][0])
 
     def _mark(self, waiter: Waiter) -> None:
+        """Have the next ``decide`` ask the rules about this attempt again."""
         if waiter not in self._stale:
             self._stale[waiter] = None
             heapq.heappush(self._heap, (waiter.rank, waiter))
@@ -276,20 +281,32 @@ class AdmissionQueue:
             self._is_deciding = False
 
     def _review(self, now: float) -> None:
+        """Mark the attempts whose alarm is due. Every ``REVIEW_INTERVAL``, mark all that stand behind no other."""
         is_thorough = abs(now - self._reviewed_at) >= REVIEW_INTERVAL
-        self._alarm, self._reviewed_at = math.inf, now if is_thorough else self._reviewed_at
+        self._alarm = math.inf
+        if is_thorough:
+            self._reviewed_at = now
         for waiter in self._waiters.values():
-            alarm, queue = waiter.alarm, waiter.queue
-            if alarm <= now or (is_thorough and (queue is None or self._queues[queue][0] is waiter)):
+            alarm = waiter.alarm
+            if alarm <= now or (is_thorough and self._get_head(waiter) is waiter):
                 self._mark(waiter)
             else:
                 self._alarm = min(self._alarm, alarm)
 
+    def _get_head(self, waiter: Waiter) -> Waiter:
+        """Return the first attempt in the waiter's pool queue, or the waiter itself if it waits for no pool."""
+        queue = waiter.queue
+        return waiter if queue is None else self._queues[queue][0]
+
     def _decide(self, waiter: Waiter, now: float) -> None:
+        """Admit or skip one attempt, or let it wait. A waiting attempt gets an answer only if its wait has changed."""
         if now < waiter.not_before:
             self._alarm = min(self._alarm, waiter.not_before)
             return
-        waiter.not_before, before, name = -math.inf, (waiter.wait, waiter.awaited, waiter.deadline), waiter.key.job
+        waiter.not_before = -math.inf
+        before = (waiter.wait, waiter.awaited, waiter.deadline)
+        was_waiting = waiter.wait is not None
+        name = waiter.key.job
         parents = self.rules.list_parents(name)
         view = View(self, waiter.request, match_parents(waiter.awaited, parents, self.jobs), waiter.is_local, now)
         ruling = self._ask(waiter.request, view)
@@ -303,7 +320,7 @@ class AdmissionQueue:
         elif answer is ADMITTED:
             # A deadline may have passed while no node led.
             answer = _check_deadlines(waiter, now) or answer
-        if answer.verdict is Verdict.DEFER and before[0] is None:
+        if answer.verdict is Verdict.DEFER and not was_waiting:
             answer = self._check_capacity(name) or answer
         if answer.verdict is Verdict.DEFER:
             self._alarm = min(self._alarm, max(waiter.alarm, now + SHORTEST_PAUSE))
@@ -322,8 +339,10 @@ class AdmissionQueue:
 
         Return None during a look at the other nodes. That is no wait, so nothing is recorded.
         """
-        sighting, waiter.sighting = waiter.sighting, None
-        if answer is not ADMITTED and not (isinstance(answer, Admission) and answer.pool is not None):
+        sighting = waiter.sighting
+        waiter.sighting = None
+        waits_for_pool = isinstance(answer, Admission) and answer.pool is not None
+        if answer is not ADMITTED and not waits_for_pool:
             return answer
         # A retry's sequence handles a pause.
         hold = None if waiter.request.trigger is Trigger.RETRY else self._find_hold(waiter)
@@ -334,7 +353,8 @@ class AdmissionQueue:
         waiter.overlaps = waiter.overlaps and bool(active)
         if hold is not None:
             # The attempt leaves its pool's queue, so that it holds up no other job. Only a pause resets its deadline.
-            waiter.deadline = None if hold.timeout is None else waiter.deadline
+            if hold.timeout is None:
+                waiter.deadline = None
             return hold
         if not active or self._may_start_beside(waiter, active):
             return answer
@@ -349,8 +369,11 @@ class AdmissionQueue:
         active = self.occupancy.list_job(job.name, is_local=is_local)
         if request.trigger is not Trigger.RETRY:
             return active
-        is_queued = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
-        return [each for each in active if is_queued and (at is None or each.scheduled_at != at)]
+        if job.options.concurrency_policy is not ConcurrencyPolicy.QUEUE:
+            return []
+        if at is None:
+            return active
+        return [each for each in active if each.scheduled_at != at]
 
     def _may_start_beside(self, waiter: Waiter, active: Sequence[ActiveAttempt]) -> bool:
         """Return True if ``concurrencyPolicy`` lets the attempt run beside the ``active`` ones, or replace them."""
@@ -367,7 +390,8 @@ class AdmissionQueue:
             return None
         if sighting is None or not (sighting.run or sighting.is_unreadable):
             return ADMITTED
-        waiter.overlaps = waiter.overlaps or (waiter.is_new and not waiter.has_waited)
+        if waiter.is_new and not waiter.has_waited:
+            waiter.overlaps = True
         if sighting.run is None:
             answer = STORE_UNAVAILABLE if waiter.is_new else STORE_WAIT
         elif waiter.overlaps and job.options.concurrency_policy is not ConcurrencyPolicy.QUEUE:
@@ -383,9 +407,10 @@ class AdmissionQueue:
 
     def _find_skip(self, waiter: Waiter, run: OpenRun, patience: Seconds, now: float) -> Decision | None:
         """Return the skip of a ``Forbid`` or ``Replace`` occurrence that fell due during a run on another node."""
-        is_replacing = waiter.request.job.options.concurrency_policy is ConcurrencyPolicy.REPLACE
-        if is_replacing and any(each.is_new and each.rank > waiter.rank for each in self.list_waiters(waiter.key.job)):
-            return Decision(Verdict.SKIP, Reason.COALESCED)
+        if waiter.request.job.options.concurrency_policy is ConcurrencyPolicy.REPLACE:
+            has_newer = any(each.is_new and each.rank > waiter.rank for each in self.list_waiters(waiter.key.job))
+            if has_newer:
+                return Decision(Verdict.SKIP, Reason.COALESCED)
         return explain_overlap(run) if not patience or now >= waiter.since + patience else None
 
     def _check_overlap(self, waiter: Waiter, answer: Admission | Decision, view: View) -> Admission | Decision:
@@ -400,7 +425,8 @@ class AdmissionQueue:
             is_here = bool(self.occupancy.list_job(name, is_local=True))
             known_at = waiter.since + (SHORTEST_PAUSE if is_here else REMOTE_END_DELAY)
             return QUEUE_FULL if view.now >= known_at else replace(TURN, ask_at=known_at)
-        waiter.overlaps, waiter.is_queued = False, policy is ConcurrencyPolicy.QUEUE
+        waiter.overlaps = False
+        waiter.is_queued = policy is ConcurrencyPolicy.QUEUE
         return TURN
 
     def has_queued(self, job: str) -> bool:
@@ -411,8 +437,10 @@ class AdmissionQueue:
     def _check_capacity(self, job: str) -> Decision | None:
         if self._held_by_job[job] > MAX_WAITING_PER_JOB:
             return explain_overflow(f"{MAX_WAITING_PER_JOB} attempts of this job wait already")
-        if self._held_by_job[job] > 1 and self._piled_up[group := self.rules.find_group(job)] > MAX_WAITING:
-            return explain_overflow(f"{MAX_WAITING:,} attempts wait already behind {group}")
+        if self._held_by_job[job] > 1:
+            group = self.rules.find_group(job)
+            if self._piled_up[group] > MAX_WAITING:
+                return explain_overflow(f"{MAX_WAITING:,} attempts wait already behind {group}")
         return None
 
     def ask_now(self, request: AdmissionRequest, *, is_local: bool, is_elsewhere: bool, now: float) -> Decision | None:
@@ -461,19 +489,22 @@ class AdmissionQueue:
         self._set_wait(waiter, wait, reads - {wait.pool})
 
     def _set_wait(self, waiter: Waiter, wait: Admission | None, reads: set[Topic]) -> None:
+        """Replace an attempt's wait and the topics that wake it, and move it to the queue of the wait's pool."""
         for topic in waiter.reads - reads:
             del self._readers[topic][waiter]
             if not self._readers[topic]:
                 del self._readers[topic]
         for topic in reads - waiter.reads:
             self._readers.setdefault(topic, {})[waiter] = None
-        if step := (wait is not None) - (waiter.wait is not None):
-            held = self._held_by_job[name := waiter.key.job]
-            self._held_by_job[name] += step
-            if held and held + step:
-                self._piled_up[self.rules.find_group(name)] += step
-        self.version += wait != waiter.wait
-        left, waiter.wait, waiter.reads = waiter.queue, wait, reads
+        if waiter.wait is None and wait is not None:
+            self._count_held(waiter.key.job, +1)
+        elif waiter.wait is not None and wait is None:
+            self._count_held(waiter.key.job, -1)
+        if wait != waiter.wait:
+            self.version += 1
+        left = waiter.queue
+        waiter.wait = wait
+        waiter.reads = reads
         if left == waiter.queue:
             return
         if left is not None:
@@ -485,6 +516,14 @@ class AdmissionQueue:
         if waiter.queue is not None:
             bisect.insort(self._queues.setdefault(waiter.queue, []), waiter, key=_get_rank)
 
+    def _count_held(self, job: str, step: int) -> None:
+        """Count one waiting attempt more or less. A job's only waiting attempt does not count as piled up."""
+        before = self._held_by_job[job]
+        after = before + step
+        self._held_by_job[job] = after
+        if before and after:
+            self._piled_up[self.rules.find_group(job)] += step
+
     def _count_wait(self, waiter: Waiter, now: float) -> None:
         if waiter.wait is not None and (pool := waiter.wait.pool) is not None:
             count, seconds = self._waited.get(pool, (0, 0.0))
@@ -493,20 +532,21 @@ class AdmissionQueue:
     def has_capacity_here(self, job: str, planned: Sequence[str]) -> bool:
         """Return True if this node's attempts and those of the ``planned`` jobs leave a permit in the job's pools."""
         taken = [pool for name in planned for pool in self.rules.list_pools(name)]
-        return all(
-            len(self.occupancy.list_pool(pool, is_local=True)) + taken.count(pool)
-            < (self.rules.limits[pool] or math.inf)
-            for pool in self.rules.list_pools(job)
-        )
+        for pool in self.rules.list_pools(job):
+            used = len(self.occupancy.list_pool(pool, is_local=True)) + taken.count(pool)
+            if used >= (self.rules.limits[pool] or math.inf):
+                return False
+        return True
 
     # -- for display --------------------------------------------------------------------------------------------------
 
     def list_waiting(self) -> Iterator[WaitingAttempt]:
         """Yield the attempts that a rule holds back, oldest first."""
         for waiter in self.waiters:
-            head = waiter if waiter.queue is None else self._queues[waiter.queue][0]
+            head = self._get_head(waiter)
             if head.wait is not None:
-                key, deadline = waiter.key, min((at for at, _ in waiter.deadlines), default=None)
+                key = waiter.key
+                deadline = min((at for at, _ in waiter.deadlines), default=None)
                 at, reason = waiter.request.scheduled_at, head.wait.reason
                 yield WaitingAttempt(key.job, at, key.attempt, waiter.since, reason, head.wait.pool, deadline)
 
@@ -535,7 +575,9 @@ def _get_rank(waiter: Waiter) -> tuple[float, int, int]:
 
 def _check_deadlines(waiter: Waiter, now: float) -> Decision | None:
     at, reason = min(waiter.deadlines, default=(math.inf, Reason.WAIT_EXPIRED))
-    return _explain(Verdict.SKIP, reason, waiter.wait.reason if waiter.wait else "") if now >= at else None
+    if now >= at:
+        return _explain(Verdict.SKIP, reason, waiter.wait.reason if waiter.wait else "")
+    return None
 
 
 def _check_answer(answer: object, applied: AppliedRule) -> Admission:

@@ -55,23 +55,28 @@ class View:
 
     def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
         self.reads.add(pool)
-        job, is_retry = self._request.job, self._request.trigger is Trigger.RETRY
+        job = self._request.job
+        is_retry = self._request.trigger is Trigger.RETRY
         # Such an attempt replaces its job's run, follows it or is skipped for it, so it needs no second permit.
         policy = job.options.concurrency_policy
         is_exclusive = policy is ConcurrencyPolicy.REPLACE or (policy is ConcurrencyPolicy.FORBID and not is_retry)
         but = job.name if is_exclusive and not self.is_elsewhere else None
         found = self._queue.occupancy.list_pool(pool, is_local=self._is_local, but=but)
+        if not is_retry:
+            return found
         # A retry may have won its claim earlier. That claim must not count against it.
         own = ActiveAttempt(job.name, self._request.scheduled_at, self._request.attempt)
-        return [each for each in found if each != own] if is_retry else found
+        return [each for each in found if each != own]
 
     def list_active(self, job: str) -> Sequence[ActiveAttempt]:
         return self._queue.occupancy.list_job(self._read(job, None), is_local=self._is_local)
 
     def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
-        name, statuses = self._read(job, scheduled_at), self._queue.statuses
+        name = self._read(job, scheduled_at)
+        statuses = self._queue.statuses
         has_attempt = self._queue.has_attempt(name, scheduled_at)
-        if not self.awaited[job][1] and (has_attempt or statuses.results.get(name, scheduled_at) is not None):
+        _, awaited_at = self.awaited[job]  # 0 until the parent's occurrence is found
+        if not awaited_at and (has_attempt or statuses.results.get(name, scheduled_at) is not None):
             self.awaited[job] = (name, scheduled_at)
         return OccurrenceStatus.PENDING if has_attempt else statuses.find(name, scheduled_at)
 
@@ -80,17 +85,22 @@ class View:
         return result is not None and result.is_missed
 
     def find_occurrence(self, job: str, until: EpochSeconds) -> EpochSeconds | None:
-        if job in self.awaited and (known := self.awaited[job][1]) and until == self._request.scheduled_at:
-            return known
-        parent, statuses = self._queue.jobs.get(job), self._queue.statuses
+        _, awaited_at = self.awaited.get(job, (job, 0))
+        if awaited_at and until == self._request.scheduled_at:
+            return awaited_at
+        parent = self._queue.jobs.get(job)
+        statuses = self._queue.statuses
         scheduled = None if parent is None else parent.schedule.prev_before(until + 1)
         # The lookup of this time also finds the times that the parent had under an earlier schedule.
         at = until if scheduled is None else scheduled
-        if not self._queue.has_attempt(name := self._read(job, at), at):
+        name = self._read(job, at)
+        if not self._queue.has_attempt(name, at):
             statuses.find(name, at)
         times = (*self._queue.list_times(name), *statuses.list_times(name, at))
         newest = max((time for time in times if time <= until), default=None)
-        return newest if (name, at) in statuses.never_due or (newest or 0) > at else at
+        if (name, at) in statuses.never_due:
+            return newest
+        return newest if (newest or 0) > at else at
 
     def _read(self, job: str, at: EpochSeconds | None) -> str:
         """Note a read of a parent. Return the name that the parent had when the wait began."""

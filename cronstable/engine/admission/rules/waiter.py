@@ -90,5 +90,6 @@ def match_parents(
 ) -> dict[str, ParentOccurrence]:
     """Return the awaited occurrence of each present parent. New parents stand for the removed jobs, in their order."""
     kept = {job: (job, at) for job, at in awaited if job in parents}
-    removed = (each for each in awaited if each[0] not in jobs)
-    return kept | dict(zip((parent for parent in parents if parent not in kept), removed, strict=False))
+    removed = ((job, at) for job, at in awaited if job not in jobs)
+    new_parents = (parent for parent in parents if parent not in kept)
+    return kept | dict(zip(new_parents, removed, strict=False))
