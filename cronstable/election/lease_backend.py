@@ -151,17 +151,22 @@ class LeaseBackend:
 
     def view(self) -> ClusterView:
         """Return the current cluster view. Deadlines are compared with the clock on every call."""
-        state, boot = self._state, self._host.clock.now().boot
+        state = self._state
+        boot = self._host.clock.now().boot
         fields = tuple(self._lease_fields() if callable(self._lease_fields) else self._lease_fields)
-        job_set_id, warning = self._context.job_set_id(), self._rollback_watch.get_warning(boot)
+        job_set_id = self._context.job_set_id()
+        warning = self._rollback_watch.get_warning(boot)
         error = self._health.error or (self._claims.error if self._claims is not None else None)
-        quorate, leader = lease.is_quorate(state, boot), lease.get_leader_name(state, boot)
-        is_leader, available = lease.is_leader(state, boot), lease.is_available(state, boot)
+        quorate = lease.is_quorate(state, boot)
+        leader = lease.get_leader_name(state, boot)
+        is_leader = lease.is_leader(state, boot)
+        available = lease.is_available(state, boot)
         restore_warning = self.__explain_unnoticed_restore()
         # Cache the view. Each run reads it several times, and building it is slower than comparing its sources.
         sources = (state, fields, job_set_id, warning, restore_warning, error, quorate, leader, is_leader, available)
         if self.__view is not None and self.__view[0] == sources:
             return self.__view[1]
+        holder = state.holder.name if state.holder is not None else None
         view = ClusterView(
             backend=self._context.backend,
             node_name=self._context.node_name,
@@ -177,7 +182,7 @@ class LeaseBackend:
             restore_warning=restore_warning,
             lease=LeaseView(
                 identity=state.me.name,
-                holder=state.holder.name if state.holder is not None else None,
+                holder=holder,
                 expiry=state.expiry,
                 fence=state.fence,
                 fields=fields,
@@ -355,7 +360,8 @@ class LeaseBackend:
     def _watch_for_rollback(self, request: Request, event: Event) -> None:
         if isinstance(event, Answered):
             self.__recall(event.observation)
-            before, boot = self._rollback_watch, self._host.clock.now().boot
+            before = self._rollback_watch
+            boot = self._host.clock.now().boot
             watch = self._rollback_watch = before.apply(event.observation, boot, renewing=isinstance(request, Renew))
             if watch.found_at != before.found_at:
                 self._log.log_note(Note("rollback", NoteLevel.WARNING, WARNING))
@@ -402,7 +408,8 @@ class LeaseBackend:
                 assert_never(request)
 
     async def _read_marks(self) -> None:
-        state, boot = self._state, self._host.clock.now().boot
+        state = self._state
+        boot = self._host.clock.now().boot
         if not isinstance(self._reboot_marks, ClusterRebootMarks) or not self._reboot_marks.is_read_due(
             state.grant, boot
         ):
@@ -467,7 +474,8 @@ class LeaseBackend:
         return state.leading, state.quorate, lease.get_leader_name(state, now.boot)
 
     def _notify(self) -> None:
-        event, self._change = self._change, None
+        event = self._change
+        self._change = None
         if event is not None:
             event.set()
 

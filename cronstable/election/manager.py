@@ -163,7 +163,8 @@ class ClusterManager:
                 self.edited_at = self._clock.now().boot
                 self._edited.set()
                 self._edited.clear()
-            running.last_view, running.job_sets = view, job_sets
+            running.last_view = view
+            running.job_sets = job_sets
         return view
 
     @property
@@ -372,7 +373,8 @@ class ClusterManager:
 
     async def stop(self, reason: str) -> None:
         """Stop the running election and let it release; lost leadership and quorum count as transitions."""
-        running, self._running = self._running, None
+        running = self._running
+        self._running = None
         if running is None:
             return
         self._leaving = running
@@ -426,7 +428,9 @@ class ClusterManager:
             # A stale view is not yet a loss of leadership. Jobs are deferred until it is refreshed.
             return
         # A failing store ends leadership before it ends quorum, so name the store's error in both cases.
-        if (running.quorate and not view.quorate) or (running.is_leader and not view.is_leader and view.store_error):
+        lost_quorum = running.quorate and not view.quorate
+        lost_leadership = running.is_leader and not view.is_leader
+        if lost_quorum or (lost_leadership and view.store_error):
             reason = explain_quorum_loss(view) or reason
         self._publish_changes(running, leader=view.is_leader, quorate=view.quorate, name=view.leader, reason=reason)
 
@@ -440,7 +444,8 @@ class ClusterManager:
     ) -> None:
         if running.leaseless:
             self._log_changes(running, leader=leader, quorate=quorate, name=name, reason=reason)
-        wall, node = self._clock.now().wall, running.config.node_name
+        wall = self._clock.now().wall
+        node = running.config.node_name
         if quorate != running.quorate:
             running.quorate = quorate
             if running.config.elect_leader:

@@ -35,7 +35,8 @@ class MemoryRebootMarks:
         """Record a run of ``job``. Return False if one was already recorded."""
         scope = self._job_set_id()
         if scope != self._scope:
-            self._scope, self._jobs = scope, set()
+            self._scope = scope
+            self._jobs = set()
         if job in self._jobs:
             return False
         self._jobs.add(job)
@@ -72,7 +73,8 @@ class ClusterRebootMarks:
             lost_term_only = scope[0] == self._scope[0] and scope[1] is None
             if not lost_term_only:
                 self._cached = None
-            self._scope, self._next_read = scope, boot
+            self._scope = scope
+            self._next_read = boot
         return boot >= self._next_read
 
     async def read(self) -> str | None:

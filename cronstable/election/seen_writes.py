@@ -61,9 +61,11 @@ class SeenWrites:
 
     async def load(self, context: ElectionContext) -> None:
         """Read what earlier daemons have seen. Call this when an election begins."""
-        self._store, self._node = _hash(context.cluster.get(context.backend)), _hash(context.node_name)
+        self._store = _hash(context.cluster.get(context.backend))
+        self._node = _hash(context.node_name)
         if context.backend != self._backend:
-            self._backend, self._newest = context.backend, None
+            self._backend = context.backend
+            self._newest = None
             self._group = _hash([self._store, self._node, self._clock.now().wall])
             self._found = await self.file.read_unused(context.backend, context.node_name)
         self._choose_file(fence=None)
@@ -107,7 +109,8 @@ class SeenWrites:
             if before.version.token and not seen.version.has_term_of(before.version):
                 self.earlier_term_at = min(before.at, seen.at)
                 self.has_moved = before.store != seen.store
-        self._newest, self.advanced_at = seen, self._clock.now().boot
+        self._newest = seen
+        self.advanced_at = self._clock.now().boot
         self.file.save(seen)
 
 

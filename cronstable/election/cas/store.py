@@ -81,7 +81,8 @@ class CasStore(ABC):
         self.__highest_fence = 0
         self.__next_number: tuple[int, int] | None = None  # the fence, and the number after this handle's last append
         self.__read_ahead: dict[str, bytes] = {}
-        self.__time_offset, self.__time_read_at = 0.0, -math.inf
+        self.__time_offset = 0.0
+        self.__time_read_at = -math.inf
         self.__token = host.ids.token(8)
         self.__entry_writes = 0
         self.__entries_seen: dict[tuple[str, int], float] = {}
@@ -156,7 +157,8 @@ class CasStore(ABC):
 
     async def observe(self) -> Observation:
         # After a failure or a cancellation, the next call reads without waiting.
-        before, self.__observed = self.__observed, None
+        before = self.__observed
+        self.__observed = None
         clock = self.host.clock
         end = clock.now().boot + self.timing.watch
         if before is None or not self.timing.watch:
@@ -194,7 +196,9 @@ class CasStore(ABC):
     # -- ClaimLog -----------------------------------------------------------------------------------------------------
 
     async def append(self, grant: Grant, number: int, record: bytes) -> Appended:
-        key, previous, at = locate_record(number), locate_record(number - 1), await self.__estimate_time()
+        key = locate_record(number)
+        previous = locate_record(number - 1)
+        at = await self.__estimate_time()
         for attempt in range(MAX_TRIES):
             # Consecutive appends of one term need no read.
             guess = attempt == 0 and self.__next_number == (grant.fence, number)
@@ -226,7 +230,8 @@ class CasStore(ABC):
         return self.__read_ahead.pop(key, None)
 
     async def span(self) -> Span:
-        self.__read_ahead, self.__time_read_at = {}, -math.inf
+        self.__read_ahead = {}
+        self.__time_read_at = -math.inf
         found = await self.__get(LEASE, COUNTERS)
         counters = self.__decode(found.get(LEASE))[0] or _decode_counters(found)
         return Span(counters.first, counters.last, await self.__estimate_time())
@@ -264,11 +269,11 @@ class CasStore(ABC):
             versions = [(token, count) for token, (count, _) in stored.items() if token != self.__token]
             boot = self.host.clock.now().boot
             seen = self.__entries_seen = {version: self.__entries_seen.get(version, boot) for version in versions}
-            kept = {
-                token: (count, entry)
-                for token, (count, entry) in {**stored, **own}.items()
-                if entry and seen.get((token, count), boot) > dead_before
-            }
+            kept = {}
+            for token, (count, entry) in {**stored, **own}.items():
+                unchanged_since = seen.get((token, count), boot)
+                if entry and unchanged_since > dead_before:
+                    kept[token] = (count, entry)
             try:
                 if kept != stored and not await self.__swap(ENTRIES, value, encode(StoredEntries(1, kept)), {}):
                     continue
@@ -349,7 +354,8 @@ class CasStore(ABC):
         self.__lease = None
         swapped = await self.__swap(LEASE, old, new, also)
         if swapped:
-            self.__lease, self.__highest_fence = new, max(self.__highest_fence, lease.fence)
+            self.__lease = new
+            self.__highest_fence = max(self.__highest_fence, lease.fence)
         return swapped
 
     async def __swap(self, key: str, old: bytes | None, new: bytes, also: Mapping[str, bytes | None]) -> bool:

@@ -172,15 +172,19 @@ def step(state: LeaseState, event: Event, now: Instant) -> Result:
         case RequestFailed(detail):
             after, commands = _handle_failure(state, detail, now)
         case WatchCancelled():
-            after, commands = structs.replace(state, in_flight=None, next_at=now.boot), ()
+            after = structs.replace(state, in_flight=None, next_at=now.boot)
+            commands = ()
         case Tick():
-            after, commands = state, ()
+            after = state
+            commands = ()
         case Stop():
             after, commands = _stop(state, now)
         case Resign(seconds):
-            after, commands = _resign(state, seconds, now), ()
+            after = _resign(state, seconds, now)
+            commands = ()
         case SetDrained(is_drained):
-            after, commands = structs.replace(state, is_drained=is_drained), ()
+            after = structs.replace(state, is_drained=is_drained)
+            commands = ()
         case _:
             assert_never(event)
     return _announce(_apply_drain(after), commands, now)
@@ -194,7 +198,8 @@ def _apply_drain(state: LeaseState) -> LeaseState:
 
 
 def _announce(state: LeaseState, commands: tuple[Command, ...], now: Instant) -> Result:
-    leading, quorate = is_leader(state, now.boot), is_quorate(state, now.boot)
+    leading = is_leader(state, now.boot)
+    quorate = is_quorate(state, now.boot)
     if leading == state.leading and quorate == state.quorate and state.loss is None:
         return state, commands
     notices: list[Command] = []
@@ -269,7 +274,8 @@ def _handle_answer(state: LeaseState, observation: Observation | None, now: Inst
         case Seen(record):
             after, notes = _handle_seen(_record_contact(state, now), in_flight, record, now)
         case Vacant():
-            after, notes = _handle_vacant(_record_contact(state, now), request, observation, now), ()
+            after = _handle_vacant(_record_contact(state, now), request, observation, now)
+            notes = ()
         case _:
             assert_never(observation)
     if late:
@@ -416,6 +422,9 @@ def _is_same_record(record: LeaseRecord, other: LeaseRecord) -> bool:
 def _handle_vacant(state: LeaseState, request: Request, answer: Vacant, now: Instant) -> LeaseState:
     raced = isinstance(request, Acquire)
     acquire_at = _find_vacancy_time(state, answer, raced, now)
+    fence = state.fence
+    if answer.fence is not None:
+        fence = max(answer.fence, state.fence or 0)
     # Remember the last holder while it may still act, so that PreferLeader jobs do not run here too.
     holder_may_act = acquire_at > now.boot and not raced and state.grant is None
     return structs.replace(
@@ -424,7 +433,7 @@ def _handle_vacant(state: LeaseState, request: Request, answer: Vacant, now: Ins
         deadline=None,
         holder=state.holder if holder_may_act else None,
         expiry=None,
-        fence=state.fence if answer.fence is None else max(answer.fence, state.fence or 0),
+        fence=fence,
         observed=None,
         vacant=answer,
         vacant_since=acquire_at,
@@ -530,7 +539,8 @@ def _continue_stopping(state: LeaseState, now: Instant) -> Result:
     if state.phase is not LeasePhase.STOPPED and state.grant is not None:
         request = Release(state.grant, by)
     elif state.phase is LeasePhase.STOPPING and state.unsettled:
-        state, request = structs.replace(state, phase=LeasePhase.FINAL_READ), Observe(by)
+        state = structs.replace(state, phase=LeasePhase.FINAL_READ)
+        request = Observe(by)
     else:
         return structs.replace(state, phase=LeasePhase.STOPPED), (Finished(),)
     return structs.replace(state, in_flight=InFlight(request, now.boot)), (request,)
