@@ -119,9 +119,10 @@ class SimAdmissions:
                 is_claimed = name in self._jobs and self._claims.needs_claim(self._jobs[name])
                 if not queue.is_read(name, at):
                     statuses.forget(name, at)
-                elif not (is_open(name, at) or queue.has_attempt(name, at)) and (
-                    not is_claimed or self._claims.is_settled(name, at)
-                ):
+                    continue
+                if is_open(name, at) or queue.has_attempt(name, at):
+                    continue
+                if not is_claimed or self._claims.is_settled(name, at):
                     result = statuses.results.get(name, at)
                     statuses.conclude(name, at, STATUSES[result.outcome] if result else OccurrenceStatus.UNKNOWN)
                     queue.touch(name, at)

@@ -277,7 +277,8 @@ class Checker:
 
     def _check_run_fence(self, process: DaemonProcess, label: str, fence: int) -> None:
         """Check that the fence passed to a run is not lower than that of the previous run on any node (S3)."""
-        before, self._last_run_fence = self._last_run_fence, (fence, process)
+        before = self._last_run_fence
+        self._last_run_fence = (fence, process)
         if before is None or fence >= before[0]:
             return
         # A leader that was frozen, or whose lease the store dropped, may briefly overlap with its successor.
@@ -407,7 +408,8 @@ class Checker:
                 if (name, at) in self._decided or (name, at) in self._logged_waits:
                     continue
                 self.counts.misses += 1
-                first, last = at - start, min(at - start + window - 5.0, end)
+                first = at - start
+                last = min(at - start + window - 5.0, end)
                 if any(since < at <= covered + 1 for since, covered in self._covered):
                     continue
                 if at > floor + 1 and any(

@@ -14,7 +14,8 @@ from cronstable.engine.claims.writer import ClaimWriter
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.open_run import Fate
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.rows import make_unstarted_row
+from cronstable.model.runs import Outcome
 from cronstable_builtin.simulator.claim_log_access import SimClaimLog
 from cronstable_builtin.simulator.engine import FiberClock, FiberWakeup, Steps, follow, limit_time
 from cronstable_builtin.simulator.faults import Moment
@@ -29,7 +30,8 @@ class _WatchedSession(Session):
     """A session that reports the moment between a won claim and its launch."""
 
     def __init__(self, world: World, node: Node, token: str, claims: ClaimLogClient) -> None:
-        handover, setup = Handover(token, world.timings[node].ttl), world.setup
+        handover = Handover(token, world.timings[node].ttl)
+        setup = world.setup
         super().__init__(
             node.name, token, handover, window=world.window, mode=setup.mode, limit=setup.limit, runs=claims.runs
         )
@@ -59,7 +61,8 @@ class SimClaims:
         self._open_gaps = OpenGaps(claims)
         self._runs = runs
         self._is_in_round = True
-        rng, clock = process.rng.fork("claims"), FiberClock(node)
+        rng = process.rng.fork("claims")
+        clock = FiberClock(node)
         self._session = session = _WatchedSession(world, node, rng.token(6), claims)
         session.load(world.jobs.values(), process.now())
         log = SimClaimLog(process, network, lease, session)
@@ -123,7 +126,7 @@ class SimClaims:
             self._checker.record_interruption(self._node, run.key)
             fate = Fate.MAY_HAVE_STARTED if run.started_at is None else Fate.INTERRUPTED
             session.runs.record_fate(run.key.run_id, fate)
-            row = RunRecord(run.key, Outcome.UNKNOWN, None, None, self._process.now().wall, None)
+            row = make_unstarted_row(run.key, Outcome.UNKNOWN, at=self._process.now().wall)
             self._runs.admissions.component.on_recorded(row)
 
     # -- stopping -----------------------------------------------------------------------------------------------------
@@ -162,7 +165,8 @@ class SimClaims:
 
     def _find_longest_sleep(self) -> Seconds:
         """Return the longest time to sleep. In a coarse simulation an idle process sleeps longer than the daemon."""
-        state, boot = self._session.state, self._process.now().boot
+        state = self._session.state
+        boot = self._process.now().boot
         leading = self._session.term is not None
         has_note = not leading and (self._runs.has_runs or not self._session.runs.is_idle)
         if not self._world.idle_interval or state.pending or has_note:
@@ -187,11 +191,13 @@ class SimClaims:
 
     def skip_polls(self, boot: float) -> None:
         """Apply only the last poll of an idle leader before ``boot``. The earlier ones would find the same data."""
-        now, last = self._process.now(), self.find_last_poll(boot)
+        now = self._process.now()
+        last = self.find_last_poll(boot)
         if last <= now.boot:
             return
         handover = self._session.handover
-        wall, horizon = self._session.correct(now).wall + last - now.boot, self._session.horizon
+        wall = self._session.correct(now).wall + last - now.boot
+        horizon = self._session.horizon
         horizon.advance(wall)
         self._session.gaps.end_sweep(wall, None, horizon.next_at)
         if handover.is_read_due(last):
@@ -203,8 +209,11 @@ class SimClaims:
 
     def is_idle(self) -> bool:
         """Return True if no round is in progress and nothing is left to claim, launch or log."""
-        session, now = self._session, self._process.now()
-        state, left, ahead = session.state, session.left, session.horizon.next_at
+        session = self._session
+        now = self._process.now()
+        state = session.state
+        left = session.left
+        ahead = session.horizon.next_at
         if (
             session.closing
             or self._is_in_round
@@ -216,13 +225,14 @@ class SimClaims:
             return False
         if session.term is None:
             return state.term is None
+        has_claims = bool(state.pending or state.spawned or state.ledger.unstarted or state.ledger.open)
+        has_sweep_left = bool(left.starts or left.skips or left.waiting)
+        has_due_job = ahead is not None and ahead <= now.wall
         return (
             self.can_claim()
-            and not (state.pending or state.spawned or state.ledger.unstarted or state.ledger.open)
+            and not (has_claims or has_sweep_left or has_due_job)
             and session.gaps.is_idle
             and session.waits.is_idle
-            and not (left.starts or left.skips or left.waiting)
-            and (ahead is None or ahead > now.wall)
             and not session.handover.has_changed(self._peek_notes(), now.boot)
             and self._checker.is_working(self._node.name)
         )

@@ -26,7 +26,8 @@ class NodeClock:
             return self._last
         passed = 0.0 if self.frozen else self.rate * (at - self._since)
         reading = Instant(self._start + self._since + self._offset + passed, self._boot + passed)
-        self._last, self._read_at = reading, at
+        self._last = reading
+        self._read_at = at
         return reading
 
     def seconds_until(self, boot: float, at: float) -> Seconds:

@@ -100,7 +100,8 @@ def simulate_command(
     if years is not None:
         if log is not None or shrink:
             raise click.UsageError("--years does not support --log or --shrink; use them on the failing month alone")
-        backends = [name for name in BACKENDS if name != NONE] if backend == EACH else [setup.backend]
+        electing = [name for name in BACKENDS if name != NONE]
+        backends = electing if backend == EACH else [setup.backend]
         return _simulate_years(setup, years, backends, path, as_json=as_json)
     result = public.simulate(setup)
     if log is not None:
@@ -188,7 +189,8 @@ def _build_setup(config: Config, backend: str | None) -> Setup:
     configured = config.cluster.backend.name if config.cluster is not None else NONE
     catch_up = section.get("catchUp")
     given: Mapping[str, object] = catch_up if isinstance(catch_up, Mapping) else {}
-    limit, window = given.get("limit"), given.get("window")
+    limit = given.get("limit")
+    window = given.get("window")
     return Setup(
         jobs=config.jobs,
         rules=config.rules,
@@ -274,9 +276,9 @@ def _print(result: Result, shrunk: Result | None, path: str) -> None:
         style="bold",
     )
     rows = _format_counts(result.counts)
-    _print_table(
-        rows if setup.backend != NONE else [row for row in rows if row[0] in ("starts", "  retries", "waited")]
-    )
+    if setup.backend == NONE:
+        rows = [row for row in rows if row[0] in ("starts", "  retries", "waited")]
+    _print_table(rows)
     for violation in result.violations[:MAX_VIOLATIONS_SHOWN]:
         console.print(Text(str(violation), style="red"))
     if len(result.violations) > MAX_VIOLATIONS_SHOWN:

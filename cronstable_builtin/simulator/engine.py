@@ -52,7 +52,8 @@ class Signal:
         self._waiting.append((fiber, ticket))
 
     def set(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for fiber, ticket in waiting:
             fiber.engine.call_soon(partial(fiber.resume, ticket, True))
 
@@ -174,11 +175,13 @@ class Engine:
         ``on_idle`` is called when no work is in progress. It may ``jump``, and returns when to call it again.
         """
         heap, fixed = self._heap, self._fixed
-        simultaneous, next_idle_check = 0, 0.0
+        simultaneous = 0
+        next_idle_check = 0.0
         while not self.halted:
             while heap and (timer := heap[0][4]) is not None and timer.stale:
                 heapq.heappop(heap)  # without advancing the time
-            source = fixed if not heap or (fixed and fixed[0] < heap[0]) else heap
+            is_fixed_next = not heap or (fixed and fixed[0] < heap[0])
+            source = fixed if is_fixed_next else heap
             if not source or source[0][0] > until:
                 self.at = until
                 return
@@ -192,7 +195,9 @@ class Engine:
                 if simultaneous > MAX_EVENTS_PER_INSTANT:
                     raise Livelock(f"events repeat at t={at:.3f} and no time passes")
             else:
-                self.at, self._ordinal, simultaneous = at, 0, 0
+                self.at = at
+                self._ordinal = 0
+                simultaneous = 0
             if timer is None and source is heap:
                 self._pending_calls -= 1
             self.events += 1
@@ -213,7 +218,8 @@ class Engine:
                 entries.append((moved, self._rank(int(moved * GRID), -timer.number), age, timer, timer))
         heapq.heapify(entries)
         self._heap[:] = entries
-        self.at, self._ordinal = to, 0
+        self.at = to
+        self._ordinal = 0
 
 
 class WakeTimer(Struct):
@@ -345,7 +351,8 @@ def perform(steps: Steps[T]) -> Steps[T]:
 
 def limit_time(machine: Machine, seconds: float, steps: Steps[None]) -> Steps[None]:
     """Run ``steps``, and cancel them if they take ``seconds`` of the machine's clock."""
-    until, value = machine.now().boot + seconds, None
+    until = machine.now().boot + seconds
+    value = None
     try:
         while machine.now().boot < until - 1e-6:
             effect = steps.send(value)

@@ -57,7 +57,8 @@ class SimLease:
         return lease.is_leader(self.state, self._process.now().boot)
 
     def view(self) -> ClusterView:
-        state, boot = self.state, self._process.now().boot
+        state = self.state
+        boot = self._process.now().boot
         # One round of the claims driver asks several times, and a view is slow to build.
         if self._view is None or self._view[0] is not state or self._view[1] != boot:
             self._view = (state, boot, self._make_view(state, boot))
@@ -119,7 +120,9 @@ class SimLease:
         return last
 
     def _send(self, request: Request) -> Steps[lease_state.Event]:
-        world, node, boot = self._world, self._process.node, self._process.now().boot
+        world = self._world
+        node = self._process.node
+        boot = self._process.now().boot
         cut = request.cut if isinstance(request, Observe) else None
         until = request.by if cut is None else min(cut, request.by)
         operation, commit = self._prepare(request)

@@ -187,7 +187,8 @@ class Network:
 
     def _notify_watchers(self) -> None:
         self._version += 1
-        watchers, self._watchers = self._watchers, []
+        watchers = self._watchers
+        self._watchers = []
         for watcher in sorted(watchers, key=lambda watcher: watcher.node.index):
             # A polling node sees the change at its next poll. A watching node sees it at once.
             self._engine.call_later(self._rngs[watcher.node].uniform(0.0, self.world.poll), watcher)

@@ -52,7 +52,8 @@ class Node:
 
     def resume(self) -> None:
         """Run the postponed actions in random order."""
-        postponed, self._postponed = self._postponed, []
+        postponed = self._postponed
+        self._postponed = []
         for action in self.rng.shuffled(postponed):
             self.engine.call_soon(action)
 

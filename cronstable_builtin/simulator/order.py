@@ -32,7 +32,11 @@ class OrderChecker:
             return
         self._active = {run: each for run, each in self._active.items() if not each[0].over}
         self._active[key.run_id] = (process, key, is_claimed)
-        seen = [run for owner, run, claimed in self._active.values() if (claimed if is_claimed else owner is process)]
+        # A claimed start sees the claimed runs of all nodes. Any other start sees only the runs of its own daemon.
+        if is_claimed:
+            seen = [run for _, run, claimed in self._active.values() if claimed]
+        else:
+            seen = [run for owner, run, _ in self._active.values() if owner is process]
         yield from self._check_pools(job, seen)
         if key.attempt or key.scheduled_at is None or (self._world.elects and not is_claimed and _is_elected(job)):
             return

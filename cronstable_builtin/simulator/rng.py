@@ -16,7 +16,9 @@ class TimedRng(SimRng):
 
     def __init__(self, seed: str, clock: Callable[[], float], root: int | None = None) -> None:
         super().__init__(seed, root)
-        self._root, self._clock, self._seeded_at = self._state, clock, -1.0
+        self._root = self._state
+        self._clock = clock
+        self._seeded_at = -1.0
 
     def fork(self, name: str) -> TimedRng:
         return TimedRng(f"{self._seed}/{name}", self._clock)

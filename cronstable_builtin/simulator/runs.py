@@ -25,6 +25,7 @@ from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.policies import read_retry_policy
+from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable_builtin.simulator.admission import SimAdmissionContext, SimAdmissions
 from cronstable_builtin.simulator.checker import Checker
@@ -114,7 +115,8 @@ class SimScheduler:
     def predict_wakeup(self, at: float, until: float) -> float:
         """Return the first wake-up at or after ``until`` of an idle scheduler whose current sleep ends at ``at``."""
         sleeps = math.ceil((until - at) / MAX_SLEEP) if at < until else 0
-        due, now = self._due_queue.next_at, self._process.now().wall
+        due = self._due_queue.next_at
+        now = self._process.now().wall
         wakeup = at + sleeps * MAX_SLEEP
         return wakeup if due is None else min(wakeup, self._world.engine.at + due - now)
 
@@ -141,9 +143,7 @@ class SimScheduler:
         if self.decisions.add(record) and not provisional and at is not None:
             self._checker.check_decision(self._node, job, at, decision)
             if decision.verdict is Verdict.SKIP and decision.reason is not Reason.CLAIMED_NOT_STARTED:
-                self._admissions.on_recorded(
-                    RunRecord(RunKey("", job.name, at), Outcome.SKIPPED, None, None, now, None)
-                )
+                self._admissions.on_recorded(make_skipped_row(RunKey("", job.name, at), at=now, reason=None))
 
     # -- the scheduler ------------------------------------------------------------------------------------------------
 
@@ -157,7 +157,8 @@ class SimScheduler:
             for due in batch.rounds:
                 for occurrence in due:
                     self._launch_due(occurrence)
-            ahead, self._passed_until = self._due_queue.next_at, now.wall
+            ahead = self._due_queue.next_at
+            self._passed_until = now.wall
             wall = self._process.now().wall
             delay = MAX_SLEEP if ahead is None else min(ahead - wall, MAX_SLEEP)
             yield from pause(self._node, max(0.001, delay), self._node.clock_stepped)
@@ -254,7 +255,14 @@ class SimScheduler:
         is_over = claim is None or claim.release(refusal)
         if refusal is None:
             self._checker.record_result(run.key)
-            row = RunRecord(run.key, self._draw_outcome(run), None, None, self._process.now().wall, None)
+            row = RunRecord(
+                run.key,
+                self._draw_outcome(run),
+                exit_code=None,
+                started_at=None,
+                finished_at=self._process.now().wall,
+                duration=None,
+            )
             self._run_claims.end_run(row)
             self._admissions.on_recorded(row)
             self._on_run_ended(row)
@@ -275,7 +283,8 @@ class SimScheduler:
                 if not run.queued and self._process.now().boot >= end:
                     return Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID)
                 yield from pause(self._node, 0.05 if not run.queued else 1.0, other.changed)
-        run.ahead, run.queued = (), False
+        run.ahead = ()
+        run.queued = False
         return None
 
     def _draw_spawn_time(self) -> float:
@@ -343,7 +352,8 @@ class SimScheduler:
         return math.inf if waiting is None else max(waiting.due, self._reservations.get_hold(name))
 
     def _start_retry(self, name: str, first: RunKey, number: int) -> None:
-        job, on_over = self._world.jobs[name], partial(self._on_retry_over, first)
+        job = self._world.jobs[name]
+        on_over = partial(self._on_retry_over, first)
         answer, decision = self._decide_retry(job)
         attempt = Attempt(job, Cause.RETRY, first.scheduled_at, number, first.run_id, on_over=on_over)
         if answer is GateAnswer.GO and not self._reservations.reserve(attempt, partial(self._on_admission, name)):

@@ -66,7 +66,8 @@ class _Shrinker:
         """Remove faults in ever smaller chunks, until no single fault can be removed."""
         size = max(1, len(self._best.plan) // 2)
         while size >= 1:
-            first, dropped = 0, False
+            first = 0
+            dropped = False
             while first < len(self._best.plan):
                 plan = self._best.plan
                 if self._try_plan((*plan[:first], *plan[first + size :])):

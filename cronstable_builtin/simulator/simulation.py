@@ -48,7 +48,10 @@ class Simulation:
         self._recovery_time = (self.world.flavour.takeover + self._longest_ttl - setup.ttl) * 1.05 + slack
 
     def run(self) -> Result:
-        setup, world, engine, checker = self.setup, self.world, self.engine, self.checker
+        setup = self.setup
+        world = self.world
+        engine = self.engine
+        checker = self.checker
         periods = self._list_fault_periods()
         profile = FaultProfile(setup.kinds, setup.every, setup.spell, setup.nodes, setup.ttl, self._find_next_due)
         plan = draw_plan(world.rng.fork("faults"), profile, periods) if setup.plan is None else setup.plan
@@ -69,7 +72,9 @@ class Simulation:
         return Result(setup, plan, tuple(checker.violations), checker.counts, tuple(world.lines), engine.events)
 
     def _list_fault_periods(self) -> list[tuple[Seconds, Seconds]]:
-        total, periods, at = self.setup.seconds, [], 0.0
+        total = self.setup.seconds
+        periods = []
+        at = 0.0
         while at < total - 1:
             length = min(self.setup.span, total - at)
             recovery = max(RECOVERY_FRACTION * length, min(self._recovery_time + 30.0, 0.6 * length))

@@ -95,7 +95,8 @@ def _shift_grant(grant: Grant, by: Seconds) -> Grant:
 def skip_idle_time(network: Network, daemons: Collection[SimDaemon]) -> float:
     """Jump to shortly before the next event if the cluster is idle. Return the earliest time to try again."""
     world, at = network.world, network.world.engine.at
-    if not all(daemon.runs.is_idle and not daemon.process.stopping for daemon in daemons) or _has_faults(network):
+    are_all_idle = all(daemon.runs.is_idle and not daemon.process.stopping for daemon in daemons)
+    if not are_all_idle or _has_faults(network):
         return at
     if any(daemon.runs.has_missed_step for daemon in daemons):
         return at
@@ -120,7 +121,9 @@ def skip_idle_time(network: Network, daemons: Collection[SimDaemon]) -> float:
 
 
 def _has_faults(network: Network) -> bool:
-    return bool(network.faults) or any(
+    if network.faults:
+        return True
+    return any(
         node.partitions or node.pauses or not node.clock.has_normal_rate or node.clock.measure_error(node.engine.at)
         for node in network.world.nodes
     )
@@ -172,12 +175,14 @@ def _count_skippable(
     network: Network, leader: SimDaemon, followers: list[SimDaemon], period: Seconds, next_event: float
 ) -> int:
     """Return how many renewals can be skipped without changing the cluster's state at ``next_event``."""
-    at, boot = network.world.engine.at, leader.node.now().boot
+    at = network.world.engine.at
+    boot = leader.node.now().boot
     others = [daemon.node for daemon in followers]
     first = at + leader.lease.state.next_at - boot
     most = math.floor((next_event - first) / period)
     for count in range(most, max(0, most - SKIP_CANDIDATES), -1):
-        sent, to = first + count * period, boot + count * period
+        sent = first + count * period
+        to = boot + count * period
         poll = leader.claims.find_last_poll(to)
         if (
             # All nodes see the last skipped renewal before the first real one is sent.
@@ -216,7 +221,8 @@ def _jump(world: World, leader: SimDaemon, daemons: Collection[SimDaemon], by: S
         elif timer.fiber is daemon.lease_fiber:
             moved = at + by
         elif timer.fiber is daemon.claims_fiber:
-            now, due = daemon.node.now(), daemon.claims.next_due
+            now = daemon.node.now()
+            due = daemon.claims.next_due
             poll = to + daemon.claims.find_next_poll(now.boot + by) - (now.boot + by)
             moved = round_up(poll if due is None else min(poll, world.engine.at + due - now.wall))
         elif timer.fiber is daemon.schedule_fiber:

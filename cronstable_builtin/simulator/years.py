@@ -98,7 +98,8 @@ def _simulate_month(setup: Setup) -> Month:
 
 def sum_months(parts: Iterable[Month]) -> tuple[Counts, int]:
     """Return the combined statistics of the months and their total number of faults."""
-    sums, faults = Counts(), 0
+    sums = Counts()
+    faults = 0
     for part in parts:
         counts = part.counts
         faults += part.faults
