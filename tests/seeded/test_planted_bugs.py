@@ -9,7 +9,7 @@ from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.admission.rules import queue as line
 from cronstable.engine.admission.rules.occupancy import Occupancy
 from cronstable.engine.admission.rules.view import View
-from cronstable.engine.claims.rules.waits import Waits
+from cronstable.engine.claims.rules.waits import WaitTracker
 from tests.seeded.draw import Mix, draw_plan
 from tests.seeded.run import run_plan
 
@@ -41,7 +41,7 @@ BUGS = {
     "skip-untrue": ("single", "none", StatusLookups, "is_open", lambda *_: False),
     "alert-per-descendant": ("single", "none", Admission, "skip", lambda why, **_: replace(_SKIP(why), missed=True)),
     "idle-wait": ("single", "none", line.AdmissionQueue, "_mark_head", lambda *_: None),
-    "wait-lost": ("log", "kill", Waits, "_load", lambda *_: None),
+    "wait-lost": ("log", "kill", WaitTracker, "_load", lambda *_: None),
 }
 """By the finding: the set-up, the fault, and what is replaced."""
 

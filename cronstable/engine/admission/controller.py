@@ -16,7 +16,7 @@ from cronstable.engine.admission.logged import LoggedWaits
 from cronstable.engine.admission.rules.elsewhere import Sighting
 from cronstable.engine.admission.rules.occupancy import describe_run
 from cronstable.engine.admission.rules.queue import QUEUE_FULL, REVIEW_INTERVAL, STORE_WAIT, TURN, AdmissionQueue
-from cronstable.engine.admission.rules.statuses import Statuses, read_result
+from cronstable.engine.admission.rules.statuses import ParentStatusTracker, read_result
 from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.admission.stored import StoredWait
 from cronstable.engine.claims.client import NOT_NOW, ClaimLogClient
@@ -57,7 +57,7 @@ class AdmissionController(RunObserver):
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self.statuses = Statuses(self._claims.results)
+        self.statuses = ParentStatusTracker(self._claims.results)
         self.queue = AdmissionQueue(self.statuses, self._find_hold, self._report_error, self._daemon.names)
         self.logged = LoggedWaits(queue=self.queue, statuses=self.statuses, claims=self._claims, daemon=self._daemon)
         self.left_waiting: dict[ActiveAttempt, str] = {}

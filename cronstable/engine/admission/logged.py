@@ -9,7 +9,7 @@ from typing import Final
 
 from cronstable.engine.admission.context import AdmissionContext, get_detail
 from cronstable.engine.admission.rules.queue import AdmissionQueue, explain_overflow
-from cronstable.engine.admission.rules.statuses import Statuses
+from cronstable.engine.admission.rules.statuses import ParentStatusTracker
 from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.claims.client import NOT_NOW, ClaimLogClient
 from cronstable.engine.claims.open_log import AdmissionLog
@@ -29,7 +29,7 @@ class LoggedWaits:
     """Puts the waiting occurrences of the current term into the queue, and the queue's answers into the log."""
 
     def __init__(
-        self, *, queue: AdmissionQueue, statuses: Statuses, claims: ClaimLogClient, daemon: AdmissionContext
+        self, *, queue: AdmissionQueue, statuses: ParentStatusTracker, claims: ClaimLogClient, daemon: AdmissionContext
     ) -> None:
         self._queue = queue
         self._statuses = statuses

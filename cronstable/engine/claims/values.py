@@ -6,7 +6,7 @@ from cronstable.engine.claims.rules.gaps import Gap, GapKind
 from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
 from cronstable.engine.claims.rules.metadata import Loss
 from cronstable.engine.claims.rules.pending import should_start_unclaimed
-from cronstable.engine.claims.rules.results import OccurrenceResult, Results
+from cronstable.engine.claims.rules.results import OccurrenceResult, ResultTracker
 from cronstable.engine.claims.rules.sweep import SHORTEST_WINDOW, CatchUpMode, is_exclusive
 from cronstable.engine.claims.rules.types import Skip, Start
 from cronstable.engine.claims.rules.waits import Wait
@@ -21,7 +21,7 @@ __all__ = [
     "Leftover",
     "Loss",
     "OccurrenceResult",
-    "Results",
+    "ResultTracker",
     "Skip",
     "Start",
     "Wait",

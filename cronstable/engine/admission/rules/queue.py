@@ -14,7 +14,7 @@ from typing import Final
 
 from cronstable.engine.admission.rules.elsewhere import STORE_UNAVAILABLE, RunsElsewhere, Sighting, explain_overlap
 from cronstable.engine.admission.rules.occupancy import Occupancy
-from cronstable.engine.admission.rules.statuses import Statuses
+from cronstable.engine.admission.rules.statuses import ParentStatusTracker
 from cronstable.engine.admission.rules.view import View
 from cronstable.engine.admission.rules.waiter import PoolQueue, Topic, Waiter, match_parents
 from cronstable.engine.claims.values import NOTE_POLL_INTERVAL
@@ -62,7 +62,7 @@ class AdmissionQueue:
 
     def __init__(
         self,
-        statuses: Statuses,
+        statuses: ParentStatusTracker,
         find_hold: Callable[[Waiter], Admission | None],
         on_error: Callable[[str, Job, BaseException], None],
         names: JobNames | None = None,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from cronstable.engine.claims.values import OccurrenceResult, Results
+from cronstable.engine.claims.values import OccurrenceResult, ResultTracker
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.results import find_result, select_rows
@@ -20,10 +20,10 @@ STATUSES: Final[Mapping[Outcome, OccurrenceStatus]] = {
 }
 
 
-class Statuses:
+class ParentStatusTracker:
     """The statuses of parent jobs. A success is final at once. Others need ``conclude``, as a retry may follow."""
 
-    def __init__(self, results: Results) -> None:
+    def __init__(self, results: ResultTracker) -> None:
         self.results = results
         self.wanted: dict[ParentOccurrence, None] = {}
         """The occurrences that a rule has asked for, and that have no final status yet."""

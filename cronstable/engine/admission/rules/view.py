@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from cronstable.engine.admission.rules.occupancy import Occupancy
-from cronstable.engine.admission.rules.statuses import Statuses
+from cronstable.engine.admission.rules.statuses import ParentStatusTracker
 from cronstable.engine.admission.rules.waiter import Topic
 from cronstable.model.admission import (
     ActiveAttempt,
@@ -25,7 +25,7 @@ class QueueState(Protocol):
     """The part of ``AdmissionQueue`` that a view reads."""
 
     occupancy: Occupancy
-    statuses: Statuses
+    statuses: ParentStatusTracker
     jobs: Mapping[str, Job]
 
     def has_attempt(self, job: str, at: EpochSeconds) -> bool: ...

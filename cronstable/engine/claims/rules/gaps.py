@@ -56,7 +56,7 @@ class Gap(Struct, frozen=True):
     until: EpochSeconds
 
 
-class Gaps:
+class GapTracker:
     """The open gaps of one term, and the changes to the backlog that are not logged yet."""
 
     def __init__(self) -> None:

@@ -40,7 +40,7 @@ def describe_slow_clock(lag: Seconds) -> Blocked:
     return Blocked("clock-behind", text, remedy)
 
 
-class Health:
+class LogHealth:
     """Follows the failures of one election's claim log. All times are boot times."""
 
     def __init__(self, ttl: Seconds) -> None:

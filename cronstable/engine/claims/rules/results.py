@@ -41,7 +41,7 @@ class OccurrenceResult(Struct, frozen=True):
         return self.attempt, OUTCOME_ORDER.index(self.outcome), self.is_missed
 
 
-class Results:
+class ResultTracker:
     """The results of the ``parents``. They merge by rank, in any order. This object outlives an election."""
 
     def __init__(self) -> None:

@@ -14,7 +14,7 @@ from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.handover_notes import RunResult
 from cronstable.engine.claims.rules.log import FLUSH_AFTER, collect_own_runs, collect_returned
 from cronstable.engine.claims.rules.metadata import LoggedOutbox, read_forgotten
-from cronstable.engine.claims.rules.results import Results
+from cronstable.engine.claims.rules.results import ResultTracker
 from cronstable.engine.claims.rules.types import ClaimState, Ledger, OpenClaim, RunKind, Start, SweepResult
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.open_run import Fate, OpenRun
@@ -65,7 +65,7 @@ class RunTracker:
         self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to resend the start
         self.cancelled: set[str] = set()  # interrupted runs whose repeat an operator has cancelled
         self.outbox = LoggedOutbox()
-        self.outcomes = Results()
+        self.outcomes = ResultTracker()
         self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
         self.pools: dict[str, tuple[str, ...]] = {}  # by run id: the pools of the local runs that a leader must count
         self._held: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from cronstable.engine.claims.rules import clocks
 from cronstable.engine.claims.rules import log as claim_log
-from cronstable.engine.claims.rules.gaps import Gaps, read_backlog
+from cronstable.engine.claims.rules.gaps import GapTracker, read_backlog
 from cronstable.engine.claims.rules.handover import Handover
-from cronstable.engine.claims.rules.health import Health
+from cronstable.engine.claims.rules.health import LogHealth
 from cronstable.engine.claims.rules.known_jobs import JOB_SNAPSHOT_LIMIT
 from cronstable.engine.claims.rules.reading import find_unseen_loss, remembers_all
 from cronstable.engine.claims.rules.run_tracker import RunTracker, is_from_before_rollback
@@ -45,8 +45,8 @@ from cronstable.engine.claims.rules.types import (
     TermEnded,
     TermPhase,
 )
-from cronstable.engine.claims.rules.waits import Waits
-from cronstable.engine.claims.rules.withdrawn import Withdrawn
+from cronstable.engine.claims.rules.waits import WaitTracker
+from cronstable.engine.claims.rules.withdrawn import WithdrawnJobTracker
 from cronstable.model.admission import WAIT_BYTES
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import ROLLED_BACK, Reason
@@ -98,12 +98,12 @@ class Session:
         self.mode = mode
         self.limit = limit
         self.horizon = DueOccurrences(window)
-        self.gaps = Gaps()
-        self.waits = Waits(wait_bytes)
+        self.gaps = GapTracker()
+        self.waits = WaitTracker(wait_bytes)
         self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
         self.had_pooled_run = False  # a run that the leader counts was active when this process began to stop
-        self.withdrawn = Withdrawn()
-        self.health = Health(handover.ttl)
+        self.withdrawn = WithdrawnJobTracker()
+        self.health = LogHealth(handover.ttl)
         self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
         self.state = ClaimState(node, token, window)
         self.term: HeldTerm | None = None
@@ -172,8 +172,8 @@ class Session:
 
     def _forget_term(self) -> None:
         self._forget_sweep()
-        self.gaps = Gaps()
-        self.waits = Waits(self.waits.capacity)
+        self.gaps = GapTracker()
+        self.waits = WaitTracker(self.waits.capacity)
         self.forced_low = 0
 
     def _resolve_withdrawn(self, now: Instant) -> None:

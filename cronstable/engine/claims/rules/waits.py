@@ -50,7 +50,7 @@ class Wait(Struct, eq=False):
         return [start.at, ends_after] if ends_after else [start.at]
 
 
-class Waits:
+class WaitTracker:
     """The waiting occurrences of one term. Each stays here until its claim or its skip is logged.
 
     ``capacity`` is the bytes that they may take in the log.

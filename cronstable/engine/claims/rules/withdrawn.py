@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from cronstable.engine.claims.rules.gaps import Gap, GapKind, Gaps
+from cronstable.engine.claims.rules.gaps import Gap, GapKind, GapTracker
 from cronstable.engine.claims.rules.known_jobs import to_wall
 from cronstable.engine.claims.rules.types import JobSet, Ledger
 from cronstable.engine.occurrences.ranges import TimeRange
@@ -26,7 +26,7 @@ class Leftover(Struct, frozen=True):
     term: str = ""
 
 
-class Withdrawn:
+class WithdrawnJobTracker:
     """The jobs that reloads have removed, disabled or rescheduled, until a leader has looked at them."""
 
     def __init__(self) -> None:
@@ -51,7 +51,7 @@ class Withdrawn:
         """Forget the reloads before a boot time at which another node has led."""
         self._reloads = [(boot, jobs) for boot, jobs in self._reloads if boot > led_until]
 
-    def resolve(self, ledger: Ledger, gaps: Gaps, now: Instant) -> None:
+    def resolve(self, ledger: Ledger, gaps: GapTracker, now: Instant) -> None:
         """Find the leftovers. The ledger must be that of an open term without an unanswered append."""
         while self._reloads:
             boot, jobs = self._reloads.pop(0)

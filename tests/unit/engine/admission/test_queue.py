@@ -6,9 +6,9 @@ import pytest
 
 from cronstable.api import ActiveAttempt, Admission, AdmissionRequest, RuleScope, Trigger
 from cronstable.engine.admission.rules.queue import AdmissionQueue
-from cronstable.engine.admission.rules.statuses import Statuses
+from cronstable.engine.admission.rules.statuses import ParentStatusTracker
 from cronstable.engine.admission.rules.waiter import Waiter
-from cronstable.engine.claims.values import Results
+from cronstable.engine.claims.values import ResultTracker
 from cronstable.model.admission import MAX_WAITING, AppliedRule
 from cronstable.model.job_rules import JobRules
 from tests.daemons import make_job
@@ -19,7 +19,9 @@ class Bench:
 
     def __init__(self, count, decide, times=(100,)):
         self.calls, self.errors, self.answers, self._decide = 0, [], {}, decide
-        self.queue = AdmissionQueue(Statuses(Results()), lambda waiter: None, lambda *error: self.errors.append(error))
+        self.queue = AdmissionQueue(
+            ParentStatusTracker(ResultTracker()), lambda waiter: None, lambda *error: self.errors.append(error)
+        )
         jobs = {f"job-{number}": make_job(f"job-{number}") for number in range(count)}
         applied = [AppliedRule("test", self, RuleScope(("parent",), "db", 1))]
         self.queue.load(JobRules(dict.fromkeys(jobs, applied)), jobs, {})

@@ -5,9 +5,9 @@ from itertools import permutations
 from cronstable.api import Outcome
 from cronstable.engine.claims.rules import records
 from cronstable.engine.claims.rules.metadata import is_set_aside
-from cronstable.engine.claims.rules.results import OccurrenceResult, Results
+from cronstable.engine.claims.rules.results import OccurrenceResult, ResultTracker
 from cronstable.engine.claims.rules.types import Head, KnownSince, Ledger, Record, RunChanges, Start
-from cronstable.engine.claims.rules.waits import Waits
+from cronstable.engine.claims.rules.waits import WaitTracker
 from cronstable.model.admission import WAIT_BYTES
 
 
@@ -19,7 +19,7 @@ def append(ledger, *, starts=(), metadata=(), floor=0):
 
 
 def test_waits_rule_a_successor_finds_a_wait_below_the_floor_until_it_is_claimed():
-    ledger, waits = append(Ledger()), Waits(WAIT_BYTES)
+    ledger, waits = append(Ledger()), WaitTracker(WAIT_BYTES)
     waits.follow(ledger)
     waits.add(Start("job", 100))
     assert waits.find_oldest_unlogged({}) == 100
@@ -27,19 +27,19 @@ def test_waits_rule_a_successor_finds_a_wait_below_the_floor_until_it_is_claimed
     metadata, _ = waits.plan_changes(ledger)
     assert waits.find_oldest_unlogged(metadata) is None
 
-    ledger, successor = append(ledger, metadata=metadata, floor=400), Waits(WAIT_BYTES)
+    ledger, successor = append(ledger, metadata=metadata, floor=400), WaitTracker(WAIT_BYTES)
     successor.follow(ledger)
     assert [(wait.start, wait.deadline) for wait in successor.take_new()] == [(Start("job", 100), 700)]
     assert is_set_aside(ledger, "job", 100)
 
-    ledger, third = append(ledger, starts=[Start("job", 100)], floor=400), Waits(WAIT_BYTES)
+    ledger, third = append(ledger, starts=[Start("job", 100)], floor=400), WaitTracker(WAIT_BYTES)
     third.follow(ledger)
     assert not is_set_aside(ledger, "job", 100)
     assert third.is_idle
 
 
 def make_results():
-    results = Results()
+    results = ResultTracker()
     results.load({"job"}, {"job"})
     return results
 
