@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import TypeAlias
 
 from cronstable.api import ClusterPolicy, HostSnapshot, Member, PendingRetry, PoolUse, RuleScope, WaitingAttempt
@@ -19,18 +18,26 @@ Retries: TypeAlias = Sequence[tuple[str, PendingRetry]]
 
 def _list_members(snapshot: HostSnapshot, node: str | None) -> list[Member]:
     """Return all nodes, or ``node``, with this one's attempts, pools and retries filled in. The leader is last."""
-    runs, own = snapshot.cluster_runs, Member(snapshot.node_name, "up")
-    members = [each for each in (() if runs is None else runs.list_members()) if each.name != own.name]
-    members.append(replace(own, waiting=snapshot.waiting, pools=snapshot.pools, retries=snapshot.retries))
-    leader = None if snapshot.cluster is None else snapshot.cluster.leader
-    return sorted((each for each in members if node in (None, each.name)), key=lambda each: each.name == leader)
+    known = () if snapshot.cluster_runs is None else snapshot.cluster_runs.list_members()
+    members = [each for each in known if each.name != snapshot.node_name]
+    own = Member(snapshot.node_name, "up", waiting=snapshot.waiting, pools=snapshot.pools, retries=snapshot.retries)
+    members.append(own)
+    if node is not None:
+        members = [each for each in members if each.name == node]
+    leader = _get_leader(snapshot)
+    return sorted(members, key=lambda each: each.name == leader)
+
+
+def _get_leader(snapshot: HostSnapshot) -> str | None:
+    return None if snapshot.cluster is None else snapshot.cluster.leader
 
 
 def _is_per_node(snapshot: HostSnapshot, name: str) -> bool:
+    """Return True if each node runs the job for itself."""
+    if not snapshot.election_configured:
+        return True
     job = snapshot.jobs.get(name)
-    return not snapshot.election_configured or (
-        job is not None and job.options.cluster_policy is ClusterPolicy.EVERY_NODE
-    )
+    return job is not None and job.options.cluster_policy is ClusterPolicy.EVERY_NODE
 
 
 def find_waiting(snapshot: HostSnapshot, node: str | None) -> Mapping[str, Waiting]:
@@ -40,14 +47,16 @@ def find_waiting(snapshot: HostSnapshot, node: str | None) -> Mapping[str, Waiti
         for job, attempts in member.waiting.items():
             place = member.name if _is_per_node(snapshot, job) else None
             for each in attempts:
-                found.setdefault(job, {})[place, each.scheduled_at, each.attempt] = member.name, each
+                identity = (place, each.scheduled_at, each.attempt)
+                found.setdefault(job, {})[identity] = (member.name, each)  # The leader is last, and overwrites.
     return {job: sorted(pairs.values(), key=lambda pair: pair[1].since) for job, pairs in found.items()}
 
 
 def find_retries(snapshot: HostSnapshot, node: str | None) -> Mapping[str, Retries]:
     """Return the pending retries of all nodes, or of ``node``, by job."""
     found: dict[str, list[tuple[str, PendingRetry]]] = {}
-    for member in sorted(_list_members(snapshot, node), key=lambda each: each.name == snapshot.node_name):
+    this_node_last = sorted(_list_members(snapshot, node), key=lambda each: each.name == snapshot.node_name)
+    for member in this_node_last:
         for job, retry in member.retries.items():
             found.setdefault(job, []).append((member.name, retry))
     return found
@@ -74,21 +83,31 @@ def describe_admission(scopes: Sequence[RuleScope], waiting: Waiting) -> JobExtr
     if not scopes and not waiting:
         return {}
     fields: JobExtrasJson = {}
-    if parents := [*dict.fromkeys(parent for scope in scopes for parent in scope.parents)]:
+    if parents := list_parents(scopes):
         fields["parents"] = parents
-    if pools := [*dict.fromkeys(scope.pool for scope in scopes if scope.pool is not None)]:
-        fields["pools"] = pools
+    pools = [scope.pool for scope in scopes if scope.pool is not None]
+    if pools:
+        fields["pools"] = [*dict.fromkeys(pools)]
     if waiting:
         fields["waiting"] = [_describe_attempt(node, each) for node, each in waiting]
     return fields
 
 
+def list_parents(scopes: Sequence[RuleScope]) -> list[str]:
+    """Return the parents that a job's admission rules name, each once."""
+    return [*dict.fromkeys(parent for scope in scopes for parent in scope.parents)]
+
+
 def list_hidden_descendants(snapshot: HostSnapshot, job: str) -> list[str]:
     """Return the jobs that come after ``job``, and that a limited token does not reach."""
-    reached = [job] if snapshot.hidden_jobs else []
-    for parent in reached:
-        children = (name for name, own in snapshot.scopes.items() if any(parent in each.parents for each in own))
-        reached += [name for name in children if name not in reached]
+    if not snapshot.hidden_jobs:
+        return []
+    reached = [job]
+    for parent in reached:  # The list grows while it is read.
+        for name, scopes in snapshot.scopes.items():
+            is_child = any(parent in scope.parents for scope in scopes)
+            if is_child and name not in reached:
+                reached.append(name)
     return [name for name in reached if name in snapshot.hidden_jobs]
 
 
@@ -106,7 +125,8 @@ def _describe_attempt(node: str, waiting: WaitingAttempt) -> WaitingAttemptJson:
 
 def add_admission(summary: SummaryJson, snapshot: HostSnapshot, node: str | None) -> SummaryJson:
     """Return the body of GET /summary with the number of waiting jobs and the pools, if there are any."""
-    waiting, pools = find_waiting(snapshot, node).keys() & snapshot.jobs, _describe_pools(snapshot, node)
+    waiting = find_waiting(snapshot, node).keys() & snapshot.jobs
+    pools = _describe_pools(snapshot, node)
     if waiting:
         summary = {**summary, "jobs": {**summary["jobs"], "waiting": len(waiting)}}
     return {**summary, "pools": pools} if pools else summary
@@ -117,19 +137,38 @@ def _describe_pools(snapshot: HostSnapshot, node: str | None) -> list[PoolUseJso
 
     The leader's entry replaces the others, because it counts their runs. Pools with limits per node keep all entries.
     """
-    scopes = [(job, scope) for job, each in snapshot.scopes.items() for scope in each if scope.pool is not None]
-    limits = {str(scope.pool): scope.limit for _, scope in scopes}
-    per_node = {scope.pool for job, scope in scopes if _is_per_node(snapshot, job)}
-    members, leader = _list_members(snapshot, node), None if snapshot.cluster is None else snapshot.cluster.leader
+    limits: dict[str, int | None] = {}
+    per_node: set[str] = set()
+    for job, scopes in snapshot.scopes.items():
+        for scope in scopes:
+            if scope.pool is not None:
+                limits[scope.pool] = scope.limit
+                if _is_per_node(snapshot, job):
+                    per_node.add(scope.pool)
+
+    members = _list_members(snapshot, node)
+    leader = _get_leader(snapshot)
     entries: list[PoolUseJson] = []
-    for name, limit in sorted(limits.items()):
-        uses: dict[str | None, PoolUse] = {
-            each.name: use for each in members if (use := each.pools.get(name)) and (use.active or use.waiting)
-        }
-        if leader in uses and name not in per_node:
-            uses = {leader: uses[leader]}
-        entries += [
-            {"name": name, "node": where, "limit": use.limit, "active": [*use.active], "waiting": use.waiting}
-            for where, use in sorted((uses or {None: PoolUse(limit)}).items(), key=lambda pair: pair[0] or "")
-        ]
+    for pool, limit in sorted(limits.items()):
+        uses = _find_uses(pool, members)
+        if not uses:
+            entries.append(_describe_use(pool, PoolUse(limit), node=None))
+        elif leader in uses and pool not in per_node:
+            entries.append(_describe_use(pool, uses[leader], leader))
+        else:
+            entries += [_describe_use(pool, uses[name], name) for name in sorted(uses)]
     return entries
+
+
+def _find_uses(pool: str, members: Sequence[Member]) -> dict[str, PoolUse]:
+    """Return the pool's use on each node that has a run or a waiting attempt in it."""
+    uses = {}
+    for member in members:
+        use = member.pools.get(pool)
+        if use is not None and (use.active or use.waiting):
+            uses[member.name] = use
+    return uses
+
+
+def _describe_use(pool: str, use: PoolUse, node: str | None) -> PoolUseJson:
+    return {"name": pool, "node": node, "limit": use.limit, "active": [*use.active], "waiting": use.waiting}

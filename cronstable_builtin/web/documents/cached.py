@@ -63,7 +63,8 @@ class JobsDocument:
 
     async def render(self, snapshot: HostSnapshot, wall: float) -> CachedBody:
         """Return the job list with countdowns from the Unix time ``wall``."""
-        judge, snapshot = make_judge(snapshot, self._node), add_removed(snapshot)
+        judge = make_judge(snapshot, self._node)
+        snapshot = add_removed(snapshot)
         inputs = (
             _get_status_inputs(snapshot),
             _get_run_inputs(snapshot),
@@ -76,37 +77,47 @@ class JobsDocument:
             if snapshot.jobs is not self._jobs or inputs != self._inputs:
                 await self._update_entries(snapshot, judge)
                 self._etag = compute_etag(self._join_entries(snapshot, wall=0))
-                self._jobs, self._inputs, self._cached = snapshot.jobs, inputs, None
-            if self._cached is None or not 0 <= wall - self._rendered_at < MAX_COUNTDOWN_AGE:
+                self._jobs = snapshot.jobs
+                self._inputs = inputs
+                self._cached = None
+            if self._cached is None or _are_countdowns_stale(self._rendered_at, wall):
                 headers = {"Content-Type": JSON, "ETag": self._etag, "Vary": "Accept-Encoding"}
-                self._cached, self._rendered_at = CachedBody(self._join_entries(snapshot, wall), headers), wall
+                self._cached = CachedBody(self._join_entries(snapshot, wall), headers)
+                self._rendered_at = wall
             return self._cached
 
     def _join_entries(self, snapshot: HostSnapshot, wall: float) -> bytes:
+        """Return the JSON array of the cached entries, each with its countdown from ``wall``."""
         pieces: list[bytes] = []
         for name, entry in self._entries.items():
             due = snapshot.next_fires.get(name)
             countdown = b"null" if due is None else b'%r,"next_timestamp":%d' % (round(due - wall, 6), due)
             pieces += (b",", entry.before, countdown, entry.after)
-        return b"[%b]" % b"".join(pieces[1:])
+        return b"[%b]" % b"".join(pieces[1:])  # without the first comma
 
     async def _update_entries(self, snapshot: HostSnapshot, judge: HealthJudge) -> None:
+        """Encode the jobs whose inputs have changed, and drop the entries of the jobs that are gone."""
         entries: dict[str, _CachedJob] = {}
-        encoded, coverage, waiting = 0, get_coverage(snapshot), find_waiting(snapshot, self._node)
-        retries = find_retries(snapshot, self._node)
+        encoded = 0
+        coverage = get_coverage(snapshot)
+        waiting_by_job = find_waiting(snapshot, self._node)
+        retries_by_job = find_retries(snapshot, self._node)
         for name, job in snapshot.jobs.items():
-            runs, retry = get_job_runs(snapshot, job, self._node), retries.get(name, ())
-            admission = snapshot.scopes.get(name, ()), waiting.get(name, ())
-            entry, health = self._entries.get(name), describe_health(judge, job, snapshot.node_name)
-            inputs = _collect_inputs(snapshot, job), runs, coverage, admission, retry, health
+            runs = get_job_runs(snapshot, job, self._node)
+            retries = retries_by_job.get(name, ())
+            scopes = snapshot.scopes.get(name, ())
+            waiting = waiting_by_job.get(name, ())
+            health = describe_health(judge, job, snapshot.node_name)
+            inputs = (_collect_inputs(snapshot, job), runs, coverage, scopes, waiting, retries, health)
+            entry = self._entries.get(name)
             if entry is None or entry.inputs != inputs:
                 encoded += 1
                 if encoded % ENTRIES_PER_TURN == 0:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
                 add_job_runs(after, job, runs, coverage)
-                after |= describe_admission(*admission) | health
-                add_retries(after, retry)
+                after |= describe_admission(scopes, waiting) | health
+                add_retries(after, retries)
                 entry = _encode_job(inputs, before, after)
             entries[name] = entry
         self._entries = entries
@@ -124,37 +135,52 @@ class StatusDocument:
     def render(self, snapshot: HostSnapshot, wall: float) -> bytes:
         """Return the status of all jobs with countdowns from the Unix time ``wall``."""
         inputs = snapshot.jobs, _get_status_inputs(snapshot)
-        if inputs != self._inputs or not 0 <= wall - self._rendered_at < MAX_COUNTDOWN_AGE:
+        if inputs != self._inputs or _are_countdowns_stale(self._rendered_at, wall):
             self._body = self._encode(snapshot, wall)
-            self._inputs, self._rendered_at = inputs, wall
+            self._inputs = inputs
+            self._rendered_at = wall
         return self._body
 
 
+def _are_countdowns_stale(rendered_at: float, wall: float) -> bool:
+    """Return True if a body is too old, or if the clock was set back since it was rendered."""
+    return not 0 <= wall - rendered_at < MAX_COUNTDOWN_AGE
+
+
 def _encode_job(inputs: object, before: JobHeadJson, after: JobTailJson) -> _CachedJob:
+    """Add the job's ``state``, and encode its JSON object as two halves with a gap for the countdown."""
     whole: JobJson = {**before, "scheduled_in": None, **after}
     add_states(whole)  # `whole` shares its `nodes` with `after`.
     after["state"] = whole["state"]
-    return _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
+    head = dumps(before).removesuffix(b"}") + b',"scheduled_in":'
+    tail = b"," + dumps(after).removeprefix(b"{")
+    return _CachedJob(inputs, head, tail)
 
 
 def _get_shared_inputs(snapshot: HostSnapshot) -> object:
+    """Return a value that changes when the other nodes share something new for GET /jobs."""
     coverage = get_coverage(snapshot)
     members = () if coverage.source == "local" else list_members(snapshot)
     states = [(each.name, each.status, each.waiting, each.retries) for each in members]
-    return snapshot.cluster_runs and snapshot.cluster_runs.version, coverage, states
+    version = None if snapshot.cluster_runs is None else snapshot.cluster_runs.version
+    return version, coverage, states
 
 
 def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:
     """Return every value that a job's entry in GET /jobs depends on, except its countdown."""
-    name, view = job.name, snapshot.cluster
+    name = job.name
+    view = snapshot.cluster
     by_job = (snapshot.history, snapshot.last_runs, snapshot.paused, snapshot.late, snapshot.slots)
+    active_runs = [(run, snapshot.resources.get(run.key.run_id)) for run in snapshot.live.get(name, ())]
+    has_schedule_ended = name in snapshot.next_fires and snapshot.next_fires[name] is None
+    placement = None if view is None else (view.distribution, view.owners, view.available_owners)
     return (
         job,
         *[values.get(name) for values in by_job],
-        *[(run, snapshot.resources.get(run.key.run_id)) for run in snapshot.live.get(name, ())],
+        *active_runs,
         name in snapshot.reboot_pending,
         name in snapshot.queued,
-        snapshot.next_fires.get(name, 0) is None,
+        has_schedule_ended,
         snapshot.election_configured,
-        None if view is None else (view.distribution, view.owners, view.available_owners),
+        placement,
     )

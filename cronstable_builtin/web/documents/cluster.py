@@ -34,7 +34,6 @@ def _describe_view(snapshot: HostSnapshot) -> ClusterJson:
             "error": snapshot.cluster_error or describe_stopping(snapshot) or "the cluster backend has not started yet",
             "peers": [],
         }
-    lease = view.lease is not None
     document: ClusterJson = {
         "enabled": True,
         "backend": view.backend,
@@ -54,21 +53,27 @@ def _describe_view(snapshot: HostSnapshot) -> ClusterJson:
         "quorate": view.quorate,
         "leader": None if view.distribution == SPREAD else view.leader,
         "is_leader": view.is_leader and view.distribution != SPREAD,
-        "peers": [] if lease else [_describe_peer(peer) for peer in view.peers],
+        "peers": [],
     }
     if view.lease is not None:
         document["lease"] = _describe_lease(view.lease)
         document["claims"] = _describe_claims(snapshot.tally)
         document["fleet"] = snapshot.fleet is not None
     else:
+        document["peers"] = [_describe_peer(peer) for peer in view.peers]
         document["node_stats"] = _find_own_stats(snapshot.fleet)
     return document
 
 
 def _find_own_stats(fleet: FleetReport | None) -> JsonObject | None:
     """Return the load figures that this node shares with its peers, or None if it shares none."""
-    own = next((node for node in fleet.nodes if node.get("self")), None) if fleet is not None else None
-    return stats if own is not None and isinstance(stats := own.get("node_stats"), dict) else None
+    if fleet is None:
+        return None
+    for node in fleet.nodes:
+        if node.get("self"):
+            stats = node.get("node_stats")
+            return stats if isinstance(stats, dict) else None
+    return None
 
 
 def _describe_claims(counters: Metrics) -> ClaimsJson:
@@ -79,7 +84,8 @@ def _describe_claims(counters: Metrics) -> ClaimsJson:
 
 def describe_fleet(snapshot: HostSnapshot) -> FleetJson:
     """Return the body of GET /fleet."""
-    view, fleet = snapshot.cluster, snapshot.fleet
+    view = snapshot.cluster
+    fleet = snapshot.fleet
     if fleet is None:
         return {"enabled": False, "nodes": []}
     # Nodes exchange their status even if the election backend failed to start.

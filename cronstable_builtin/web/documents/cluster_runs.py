@@ -9,7 +9,7 @@ from typing import Final
 from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, LiveRun, Member, RunRecord
 from cronstable_builtin.answers.cluster import MemberJson, MembersJson
 from cronstable_builtin.answers.jobs import JobTailJson, ProgressJson, RecentRunsJson
-from cronstable_builtin.answers.runs import ActiveRunJson
+from cronstable_builtin.answers.runs import ActiveRunJson, RunJson
 from cronstable_builtin.answers.summary import RunCountsJson, SummaryJson
 from cronstable_builtin.web.documents.cluster import SPREAD
 from cronstable_builtin.web.documents.encoding import format_time
@@ -41,18 +41,16 @@ def get_job_runs(snapshot: HostSnapshot, job: Job, node: str | None = None) -> J
 def list_members(snapshot: HostSnapshot) -> Sequence[Member]:
     """Return the known nodes, including this one."""
     if snapshot.cluster_runs is None:
-        return [Member(snapshot.node_name, "up", None, snapshot.version, snapshot.at)]
+        return [Member(snapshot.node_name, "up", version=snapshot.version, last_contact=snapshot.at)]
     return snapshot.cluster_runs.list_members()
 
 
 def widen(snapshot: HostSnapshot, node: str | None) -> HostSnapshot:
     """Return the snapshot with the finished runs of all nodes, or of ``node``, in place of this node's."""
     runs = {name: get_job_runs(snapshot, job, node) for name, job in snapshot.jobs.items()}
-    return replace(
-        snapshot,
-        history={name: found.history for name, found in runs.items()},
-        last_runs={name: found.last for name, found in runs.items() if found.last is not None},
-    )
+    history = {name: found.history for name, found in runs.items()}
+    last_runs = {name: found.last for name, found in runs.items() if found.last is not None}
+    return replace(snapshot, history=history, last_runs=last_runs)
 
 
 def widen_days(snapshot: HostSnapshot, node: str | None) -> HostSnapshot:
@@ -78,8 +76,11 @@ def _compute_slow_after(usual: float) -> float:
 
 
 def add_job_runs(entry: JobTailJson, job: Job, runs: JobRuns, coverage: Coverage) -> None:
-    """Add the other nodes to a job's entry. A single daemon adds only the optional fields."""
-    entry.update(_describe_progress(runs) if coverage.source == "local" else _describe_state(job, runs))
+    """Add the runs of all nodes to a job's entry. The entry of a single daemon already has its finished runs."""
+    if coverage.source == "local":
+        entry.update(_describe_progress(runs))
+    else:
+        entry.update(_describe_state(job, runs))
     if runs.running and (usual := runs.usual_duration) is not None:
         entry.update({"usual_duration": round(usual, 6), "slow_after": round(_compute_slow_after(usual), 6)})
     if is_stand_in(job):
@@ -102,10 +103,11 @@ def find_shown_run(job: Job, runs: JobRuns) -> RunRecord | None:
 
 def _describe_state(job: Job, runs: JobRuns) -> RecentRunsJson:
     last = find_shown_run(job, runs)
+    last_run: RunJson | None = None
+    if last is not None:
+        last_run = {**describe_run(last), "run_id": last.key.run_id or None, "node": last.node}
     return {
-        "last_run": None
-        if last is None
-        else {**describe_run(last), "run_id": last.key.run_id or None, "node": last.node},
+        "last_run": last_run,
         "failing": job.options.enabled and runs.last is not None and runs.last.failing,
         "history": describe_history(runs.history),
         **_describe_progress(runs),
@@ -114,10 +116,13 @@ def _describe_state(job: Job, runs: JobRuns) -> RecentRunsJson:
 
 def _describe_active(node: str, run: LiveRun) -> ActiveRunJson:
     entry: ActiveRunJson = {"node": node, **describe_key(run.key), "started_at": format_time(run.started_at)}
-    return entry if run.handle is None else entry | {"handle": run.handle}
+    if run.handle is not None:
+        entry["handle"] = run.handle
+    return entry
 
 
 def _describe_progress(runs: JobRuns) -> ProgressJson:
+    """Return the fields about a job's active runs and its failures in a row, where it has any."""
     fields: ProgressJson = {}
     if runs.running:
         fields["running_on"] = [_describe_active(node, run) for node, run in runs.running]
@@ -152,19 +157,23 @@ def describe_members(snapshot: HostSnapshot) -> MembersJson:
 
 
 def _describe_member(snapshot: HostSnapshot, member: Member) -> MemberJson:
+    has_url = member.address is not None and member.address.startswith(("http://", "https://"))
     entry: MemberJson = {
         "node": member.name,
         "self": member.name == snapshot.node_name,
         "status": member.status,
         "role": _find_role(snapshot, member),
-        "address": member.address if (member.address or "").startswith(("http://", "https://")) else None,
+        "address": member.address if has_url else None,
         "version": member.version,
         "last_contact": format_time(member.last_contact),
     }
-    return entry | {"drained": True} if member.drained else entry
+    if member.drained:
+        entry["drained"] = True
+    return entry
 
 
 def _find_role(snapshot: HostSnapshot, member: Member) -> str | None:
+    """Return the member's role, or None if it is not up or this node cannot tell who leads."""
     view = snapshot.cluster
     if view is not None and view.elect_leader and view.leader == member.name:
         return "leader"

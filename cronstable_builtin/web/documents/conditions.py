@@ -18,9 +18,8 @@ NAMED_REPORTS = 3
 LISTED_REPORTS = 100
 
 
-def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJson:
-    """Return the key ``conditions``, or nothing if there is none. ``first`` has further messages by reason."""
-    messages = first
+def describe_conditions(snapshot: HostSnapshot, **messages: str) -> WithConditionsJson:
+    """Return the key ``conditions``, or nothing if there is none. The given ``messages``, by reason, come first."""
     details: dict[str, ConditionDetailsJson] = {}
     if stopping := describe_stopping(snapshot):
         messages["stopping"] = stopping
@@ -59,12 +58,13 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> WithConditionsJ
 
 
 def _describe_stores(snapshot: HostSnapshot) -> dict[str, str]:
-    view, state = snapshot.cluster, snapshot.state
+    view = snapshot.cluster
+    state = snapshot.state
     messages = {}
     if view is not None and view.store_error:
         messages["cluster-store"] = f"the cluster's store fails: {view.store_error}"
-    if state is not None and (error := state.error or state.write_error):
-        messages["state-store"] = f"the state store fails: {error}"
+    if state is not None and (state.error or state.write_error):
+        messages["state-store"] = f"the state store fails: {state.error or state.write_error}"
     if view is not None and view.store_warning:
         messages["cluster-store-warning"] = f"the cluster's store needs attention: {view.store_warning}"
     if state is not None and state.warning:
@@ -75,11 +75,14 @@ def _describe_stores(snapshot: HostSnapshot) -> dict[str, str]:
 
 
 def _describe_unnoticed_restore(snapshot: HostSnapshot) -> str | None:
-    if snapshot.cluster is None or not (cause := snapshot.cluster.restore_warning):
+    """Return a warning if the backend cannot notice that its store was restored, and a job could then run twice."""
+    cause = None if snapshot.cluster is None else snapshot.cluster.restore_warning
+    if not cause:
         return None
-    if (job := next(filter(_starts_stored_work, snapshot.jobs.values()), None)) is None:
-        return None
-    return f"a restored store could go unnoticed and repeat jobs such as {job.name}, because {cause}"
+    for job in snapshot.jobs.values():
+        if _starts_stored_work(job):
+            return f"a restored store could go unnoticed and repeat jobs such as {job.name}, because {cause}"
+    return None
 
 
 def _starts_stored_work(job: Job) -> bool:
@@ -110,7 +113,9 @@ def describe_stopping(snapshot: HostSnapshot) -> str | None:
     if not snapshot.stopping:
         return None
     count = sum(map(len, snapshot.live.values()))
-    return f"stopping, waiting for {count} run{'' if count == 1 else 's'}" if count else "stopping"
+    if not count:
+        return "stopping"
+    return f"stopping, waiting for {count} run{'' if count == 1 else 's'}"
 
 
 def _describe_report(report: UndeliveredReport) -> UndeliveredReportJson:

@@ -18,7 +18,7 @@ def dumps(value: Answer | Sequence[Answer] | str) -> bytes:
 def dumps_with(document: Answer, key: str, items: Iterable[Answer]) -> bytes:
     """Encode ``document`` with ``items`` in its empty list ``key``.
 
-    They are encoded one by one, because a single large ``dumps`` call would block all other threads.
+    The items are encoded one by one, because a single large ``dumps`` call would block all other threads.
     """
     field = b"%b:[" % dumps(key)
     return dumps(document).replace(field, field + b",".join(map(dumps, items)), 1)

@@ -37,7 +37,7 @@ def encode(
     rows = [describe_decision(record) for record in own]
     rows += (_describe_remote(row, other.node) for other in others for row in other.decisions)
     rows.sort(key=_get_sort_key, reverse=True)
-    nodes = [_describe_node(node_name, None, len(own), None, is_self=True)]
+    nodes = [_describe_node(node_name, host=None, count=len(own), problem=None, is_self=True)]
     nodes += (_describe_node(other.node, other.host, len(other.decisions), other.problem) for other in others)
     channel = "none" if fleet is None else fleet.source
     return dumps_with(DecisionsJson(job=job, decisions=[], channel=channel, nodes=nodes), "decisions", rows)

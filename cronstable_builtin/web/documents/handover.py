@@ -6,6 +6,8 @@ import heapq
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec import Struct
+
 from cronstable.api import HostSnapshot, Reason, RunKey, Trigger, is_missed
 from cronstable_builtin.answers.cluster import HandoverItemJson, HandoverJson
 from cronstable_builtin.web.documents.cluster_runs import get_job_runs
@@ -31,33 +33,51 @@ SKIP_REASONS: Final = frozenset(
 )
 
 
+class _Occurrence(Struct, frozen=True, order=True):
+    """A late start, or ``count`` skipped occurrences. They sort by time."""
+
+    scheduled_at: int
+    job: str
+    node: str
+    reason: str
+    count: int
+
+
 def describe_handover(snapshot: HostSnapshot) -> HandoverJson:
     """Return the late starts and the skips among each job's active and latest runs, newest first."""
     found = heapq.nlargest(MAX_OCCURRENCES + 1, _iter_occurrences(snapshot))
     rows: list[HandoverItemJson] = [
         {
-            "job": job,
-            "node": node,
-            "scheduled_at": format_time(at),
-            "reason": reason,
-            "count": count,
-            **describe_miss(missed=is_missed(reason)),
+            "job": each.job,
+            "node": each.node,
+            "scheduled_at": format_time(each.scheduled_at),
+            "reason": each.reason,
+            "count": each.count,
+            **describe_miss(missed=is_missed(each.reason)),
         }
-        for at, job, node, reason, count in found[:MAX_OCCURRENCES]
+        for each in found[:MAX_OCCURRENCES]
     ]
-    return {"occurrences": rows, "truncated": True} if len(found) > MAX_OCCURRENCES else {"occurrences": rows}
+    document: HandoverJson = {"occurrences": rows}
+    if len(found) > MAX_OCCURRENCES:
+        document["truncated"] = True
+    return document
 
 
-def _iter_occurrences(snapshot: HostSnapshot) -> Iterator[tuple[int, str, str, str, int]]:
+def _iter_occurrences(snapshot: HostSnapshot) -> Iterator[_Occurrence]:
     for name, job in snapshot.jobs.items():
         runs = get_job_runs(snapshot, job)
         for node, run in runs.running:
             if _is_late(run.key):
-                yield run.key.scheduled_at or 0, name, node, Reason.CATCH_UP.value, 1
+                yield _Occurrence(run.key.scheduled_at or 0, name, node, Reason.CATCH_UP.value, count=1)
         for row in runs.history:
-            reason = row.skip_reason or Reason.CATCH_UP.value
-            if row.key.scheduled_at is not None and (reason in SKIP_REASONS if row.skip_reason else _is_late(row.key)):
-                yield row.key.scheduled_at, name, row.node or snapshot.node_name, reason, row.occurrences
+            if row.skip_reason:
+                reason = row.skip_reason
+                is_listed = reason in SKIP_REASONS
+            else:
+                reason = Reason.CATCH_UP.value
+                is_listed = _is_late(row.key)
+            if is_listed and row.key.scheduled_at is not None:
+                yield _Occurrence(row.key.scheduled_at, name, row.node or snapshot.node_name, reason, row.occurrences)
 
 
 def _is_late(key: RunKey) -> bool:

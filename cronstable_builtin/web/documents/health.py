@@ -38,15 +38,20 @@ def describe_health(judge: HealthJudge, job: Job, own_node: str) -> JobExtrasJso
     if health.note:
         fields["health_note"] = health.note
     if health.undone:
-        items = [describe_undone(judge.advise(job, *each), own_node) for each in health.undone[:LISTED_SERIES]]
+        entries = (judge.advise(job, node, series) for node, series in health.undone[:LISTED_SERIES])
+        items = [describe_undone(each, own_node) for each in entries]
         fields["undone"] = {"count": sum(series.count for _, series in health.undone), "series": items}
     if health.to_repair:
         fields |= _count_repairs(health)
         if (entry := judge.advise_next(job)) is not None:
             fields["next_repair"] = describe_undone(entry, own_node)
     if (run := health.incident) is not None:
-        run_id, at = run.key.run_id or None, format_time(run.key.nominal_time)
-        fields["incident"] = {**describe_run(run), "run_id": run_id, "scheduled_at": at, "node": run.node}
+        fields["incident"] = {
+            **describe_run(run),
+            "run_id": run.key.run_id or None,
+            "scheduled_at": format_time(run.key.nominal_time),
+            "node": run.node,
+        }
     return fields
 
 
@@ -59,45 +64,68 @@ def _count_repairs(health: JobHealth) -> JobExtrasJson:
 
 def summarize_health(snapshot: HostSnapshot, node: str | None) -> SummaryExtrasJson:
     """Return the fields ``health``, ``to_repair`` and ``may_have_run`` of GET /summary."""
-    found = [*map(make_judge(snapshot, node).judge, add_removed(snapshot).jobs.values())]
-    fields: SummaryExtrasJson = {"health": dict(Counter[str](each.name for each in found))}
-    if listed := [each for each in found if each.to_repair]:
-        fields["to_repair"] = sum(each.to_repair for each in listed)
-    if doubtful := [each.name for each in listed if is_all_in_doubt(_count_repairs(each))]:
-        fields["may_have_run"] = dict(Counter[str](doubtful))
+    judge = make_judge(snapshot, node)
+    healths = [judge.judge(job) for job in add_removed(snapshot).jobs.values()]
+    with_repairs = [health for health in healths if health.to_repair]
+    in_doubt = [health for health in with_repairs if is_all_in_doubt(_count_repairs(health))]
+    fields: SummaryExtrasJson = {"health": _count_jobs_by_health(healths)}
+    if with_repairs:
+        fields["to_repair"] = sum(health.to_repair for health in with_repairs)
+    if in_doubt:
+        fields["may_have_run"] = _count_jobs_by_health(in_doubt)
     return fields
+
+
+def _count_jobs_by_health(healths: list[JobHealth]) -> dict[str, int]:
+    return dict(Counter[str](health.name for health in healths))
 
 
 def add_delay(summary: SummaryJson, snapshot: HostSnapshot, wall: float) -> SummaryJson:
     """Add the condition ``behind`` to a summary if many runs have started late with nothing to wait for."""
-    delays = []
-    for job in snapshot.jobs.values():
-        if job.name in snapshot.scopes or job.options.concurrency_policy is ConcurrencyPolicy.QUEUE:
-            continue
-        run = last.run if (last := get_job_runs(snapshot, job).last) is not None else None
-        if run is None or run.key.trigger is not Trigger.SCHEDULE or run.key.scheduled_at is None:
-            continue
-        if run.started_at is not None and run.started_at > wall - RECENT:
-            delays.append(run.started_at - run.key.scheduled_at)
-    if len(delays) < MIN_LATE_JOBS or (delay := sorted(delays)[len(delays) // 2]) < MAX_DELAY:
+    delays = _list_start_delays(snapshot, since=wall - RECENT)
+    if len(delays) < MIN_LATE_JOBS:
+        return summary
+    median = sorted(delays)[len(delays) // 2]
+    if median < MAX_DELAY:
         return summary
     message = (
-        f"{'the leader' if snapshot.election_configured else 'this node'} is behind: runs start {delay:.0f} s late, "
+        f"{'the leader' if snapshot.election_configured else 'this node'} is behind: runs start {median:.0f} s late, "
         "because more are due than it can start; spread the schedules, or run fewer jobs"
     )
     return {**summary, "conditions": [*summary.get("conditions", ()), {"reason": "behind", "message": message}]}
 
 
+def _list_start_delays(snapshot: HostSnapshot, since: float) -> list[float]:
+    """Return how late each job's last run began, if the schedule started it after ``since``."""
+    delays = []
+    for job in snapshot.jobs.values():
+        may_wait = job.name in snapshot.scopes or job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
+        if may_wait:
+            continue
+        last = get_job_runs(snapshot, job).last
+        if last is None or last.run.key.trigger is not Trigger.SCHEDULE:
+            continue
+        run = last.run
+        if run.key.scheduled_at is not None and run.started_at is not None and run.started_at > since:
+            delays.append(run.started_at - run.key.scheduled_at)
+    return delays
+
+
 def list_problems(snapshot: HostSnapshot) -> list[str]:
     """Return what keeps a ready node from doing all its work. The texts are public, so they hold no details."""
-    streams = (name for name in ("stdout", "stderr") if name in snapshot.output_faults)
-    outputs = [f"the daemon's {name} takes no output" for name in streams]
-    outputs += ["logs are not being saved"] if "log-store" in snapshot.output_faults else []
-    return [*_list_cluster_and_store_problems(snapshot), *outputs]
+    problems = _list_cluster_and_store_problems(snapshot)
+    for stream in ("stdout", "stderr"):
+        if stream in snapshot.output_faults:
+            problems.append(f"the daemon's {stream} takes no output")
+    if "log-store" in snapshot.output_faults:
+        problems.append("logs are not being saved")
+    return problems
 
 
 def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[str]:
-    view, state, problems = snapshot.cluster, snapshot.state, list[str]()
+    view = snapshot.cluster
+    state = snapshot.state
+    problems = []
     if view is not None and view.lease is not None and (view.store_error or not view.quorate):
         problems.append(f"no contact with the cluster's store ({view.backend})")
     elif view is not None and view.elect_leader and not view.quorate:
@@ -122,16 +150,21 @@ def count_nodes(snapshot: HostSnapshot) -> SummaryExtrasJson:
 
     A stopped node is missing only if ``notify.minNodes`` or the list of peers asks for it.
     """
-    members, view = [each for each in list_members(snapshot) if each.status != "stopped"], snapshot.cluster
-    if get_coverage(snapshot).source in ("local", "none") or (len(members) < 2 and not snapshot.cluster_configured):
+    members = [each for each in list_members(snapshot) if each.status != "stopped"]
+    is_alone = len(members) < 2 and not snapshot.cluster_configured
+    if get_coverage(snapshot).source in ("local", "none") or is_alone:
         return {}
+    total = max(len(members), snapshot.min_nodes)
+    view = snapshot.cluster
+    if view is not None and view.lease is None:  # Only a backend without a lease has a list of peers.
+        total = max(total, view.cluster_size)
+    up = [each for each in members if each.status == "up"]
     silent = [each for each in members if each.status != "up"]
+    drained = [each.name for each in up if each.drained]
     nodes: NodeCountsJson = {
-        "up": len(members) - len(silent),
-        "total": max(
-            len(members), snapshot.min_nodes, view.cluster_size if view is not None and view.lease is None else 0
-        ),
+        "up": len(up),
+        "total": total,
         "silent": [{"node": each.name, "since": format_time(each.last_contact)} for each in silent],
-        "drained": [each.name for each in members if each.drained and each.status == "up"],
+        "drained": drained,
     }
     return {"nodes": nodes}

@@ -4,31 +4,32 @@ from __future__ import annotations
 
 import hashlib
 import heapq
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
 from cronstable.api import Job, Outcome, RunRecord, describe
-from cronstable_builtin.web.documents.planning import get_zone_name
+from cronstable_builtin.web.documents.planning import get_zone_name, is_scheduled
 
 MAX_EVENTS: Final = 5_000
 MAX_LINE_BYTES: Final = 75
 MIN_EVENT_SECONDS: Final = 60
 """Minimum length of a calendar event in seconds. Calendar programs do not show shorter events."""
+_CONTROL_CHARACTERS: Final = re.compile(r"[\x00-\x1f\x7f]")
 
 
 def render_calendar(
     title: str, jobs: Iterable[Job], history: Mapping[str, Sequence[RunRecord]], span: tuple[int, int], limit: int
 ) -> bytes:
     """Return the calendar of ``span``, whose start is exclusive, with at most ``limit`` events per job."""
-    scheduled = [job for job in jobs if job.options.enabled and job.schedule.timed]
+    scheduled = [job for job in jobs if is_scheduled(job)]
     times, notice = _select_times(scheduled, span, limit)
-    events = (
-        event
-        for job, due in zip(scheduled, times, strict=True)
-        if due
-        for event in _build_events(job, history.get(job.name, ()), span[0], due)
-    )
+    now, _ = span
+    events: list[list[str]] = []
+    for job, due in zip(scheduled, times, strict=True):
+        if due:
+            events += _build_events(job, history.get(job.name, ()), now, due)
     return _encode_calendar(title, events, notice)
 
 
@@ -37,12 +38,13 @@ def _select_times(jobs: Sequence[Job], span: tuple[int, int], limit: int) -> tup
 
     Every job gets its next occurrence, even beyond ``MAX_EVENTS``. The earliest of the others fill the calendar.
     """
-    times = [list(job.schedule.fires(*span, 1)) for job in jobs]
-    upcoming: list[tuple[int, int]] = []
+    start, end = span
+    times = [list(job.schedule.fires(start, end, 1)) for job in jobs]
+    upcoming: list[tuple[int, int]] = []  # a heap with each job's next time and its index
     limited: set[int] = set()
 
     def queue_next(index: int) -> None:
-        for t in jobs[index].schedule.fires(times[index][-1], span[1], 1):
+        for t in jobs[index].schedule.fires(times[index][-1], end, 1):
             if len(times[index]) < limit:
                 heapq.heappush(upcoming, (t, index))
             else:
@@ -85,8 +87,10 @@ def _build_events(job: Job, history: Sequence[RunRecord], now: int, times: Itera
 
     An event lasts as long as the average successful run, so that the calendar shows overlaps.
     """
-    durations = [r.duration for r in history if r.outcome is Outcome.SUCCESS and r.duration is not None]
-    seconds = max(MIN_EVENT_SECONDS, round(sum(durations) / len(durations)) if durations else 0)
+    successes = (row for row in history if row.outcome is Outcome.SUCCESS)
+    durations = [row.duration for row in successes if row.duration is not None]
+    average = sum(durations) / len(durations) if durations else 0
+    seconds = max(MIN_EVENT_SECONDS, round(average))
     description = f"{job.schedule.text} ({get_zone_name(job.schedule)}): {describe(job.schedule)}"
     for t in times:
         identity = hashlib.sha256(f"{job.name}\0{t}".encode("utf-8", "surrogatepass")).hexdigest()[:32]
@@ -110,16 +114,19 @@ def escape_text(value: str) -> str:
     """Escape an iCalendar TEXT value and remove its control characters (RFC 5545 3.3.11)."""
     escaped = value.replace("\\", "\\\\").replace(";", "\\;").replace(",", "\\,")
     escaped = escaped.replace("\r\n", "\n").replace("\r", "\n").replace("\n", "\\n")
-    return "".join(char for char in escaped if char >= " " and char != "\x7f")
+    return _CONTROL_CHARACTERS.sub("", escaped)
 
 
 def fold_line(line: str) -> bytes:
     """Fold a content line into pieces of at most 75 bytes without splitting a character (RFC 5545 3.1)."""
-    rest, pieces, room = line.encode("utf-8", "replace"), [], MAX_LINE_BYTES
+    rest = line.encode("utf-8", "replace")
+    pieces = []
+    room = MAX_LINE_BYTES
     while len(rest) > room:
         cut = room
-        while rest[cut] & 0xC0 == 0x80:
+        while rest[cut] & 0xC0 == 0x80:  # a byte inside a UTF-8 character
             cut -= 1
         pieces.append(rest[:cut])
-        rest, room = rest[cut:], MAX_LINE_BYTES - 1  # a continuation line starts with a space
+        rest = rest[cut:]
+        room = MAX_LINE_BYTES - 1  # a continuation line starts with a space
     return b"\r\n ".join([*pieces, rest]) + b"\r\n"

@@ -74,10 +74,11 @@ def describe_job_parts(snapshot: HostSnapshot, job: Job, *, words: bool = True) 
     }
     if words:
         before["schedule_words"] = describe_job_schedule(snapshot, job)
+    last = find_last_row(job, history)
     after: JobTailJson = {
         "never_fires": has_no_future_run(snapshot, job),
         "schedule_findings": [{"message": text} for text in job.schedule.findings()],
-        "last_run": None if (last := find_last_row(job, history)) is None else {**describe_run(last)},
+        "last_run": None if last is None else {**describe_run(last)},
         "failing": is_failing(snapshot, job),
         "history": describe_history(history),
         "paused": None if paused is None else describe_pause(paused),
@@ -113,12 +114,19 @@ def name_zone(job: Job) -> str | None:
 
 
 def find_last_row(job: Job, rows: Sequence[RunRecord]) -> RunRecord | None:
-    """Return a job's newest row. A dismissal counts only if it is about the row before it."""
+    """Return a job's newest row. A dismissal counts only if it is about the last run or skip."""
+    if not rows:
+        return None
+    if rows[-1].kind is not RowKind.DISMISSAL:
+        return rows[-1]
+    dismissal = rows[-1]
     last = next((row for row in reversed(rows) if row.kind is not RowKind.DISMISSAL), None)
-    if last is None or last is rows[-1]:
-        return rows[-1] if rows else None
-    is_untimed = last.outcome is not Outcome.SUCCESS and None in (last.key.scheduled_at, rows[-1].key.scheduled_at)
-    return rows[-1] if is_untimed or JobHistory(job, rows).is_dismissed(last) else last
+    if last is None:
+        return dismissal
+    lacks_time_to_compare = last.key.scheduled_at is None or dismissal.key.scheduled_at is None
+    if lacks_time_to_compare and last.outcome is not Outcome.SUCCESS:
+        return dismissal
+    return dismissal if JobHistory(job, rows).is_dismissed(last) else last
 
 
 def describe_history(records: Sequence[RunRecord]) -> list[PastOutcomeJson]:
@@ -140,7 +148,7 @@ def join_names(caller: str, alias: str) -> str:
 
 
 def describe_pause(pause: Pause) -> PauseStateJson:
-    """Return the JSON object for a job's pause."""
+    """Return the JSON object for a job's pause. This splits the two names that ``join_names`` has joined."""
     escaped, separator, alias = pause.by.partition(" (as ")
     caller = re.sub(r" \( (?= *as )", " (", escaped)
     state: PauseStateJson = {
@@ -152,7 +160,10 @@ def describe_pause(pause: Pause) -> PauseStateJson:
     }
     if pause.protected_until:
         state["protected_until"] = format_time(pause.protected_until)
-    return state | {"by": alias[:-1], "caller": caller} if alias.endswith(")") else state
+    if alias.endswith(")"):
+        state["by"] = alias.removesuffix(")")
+        state["caller"] = caller
+    return state
 
 
 def describe_job_schedule(snapshot: HostSnapshot, job: Job) -> str:
@@ -161,7 +172,9 @@ def describe_job_schedule(snapshot: HostSnapshot, job: Job) -> str:
         return "removed"
     if snapshot.election_configured and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
         return describe(job.schedule, once_per="job set")
-    return describe(job.schedule, once_per="start" if snapshot.state is None or job.options.at_each_start else "boot")
+    if snapshot.state is None or job.options.at_each_start:
+        return describe(job.schedule, once_per="start")
+    return describe(job.schedule, once_per="boot")
 
 
 def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> JobExtrasJson:
@@ -171,13 +184,15 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> JobExtrasJson
     schedule = job.schedule
     if schedule.resolved != schedule.text and not schedule.text.startswith("@"):
         entry["schedule_resolved"] = schedule.resolved
-    if running := [snapshot.resources[run.key.run_id] for run in live if run.key.run_id in snapshot.resources]:
-        entry["running_resources"] = {**sum_resources(running), "instances": len(running)}
+    sampled = [snapshot.resources[run.key.run_id] for run in live if run.key.run_id in snapshot.resources]
+    if sampled:
+        entry["running_resources"] = {**sum_resources(sampled), "instances": len(sampled)}
     if job.name in snapshot.reboot_pending:
         entry["rebootPending"] = True
     if job.name in snapshot.queued:
         entry["queued"] = True
-    if isinstance(limits := options.raw.get("sla"), dict):
+    limits = options.raw.get("sla")
+    if isinstance(limits, dict):
         entry["sla"] = _describe_sla(limits, snapshot.late.get(job.name, ()))
     if options.on_nodes:
         entry["onNodes"] = [*options.on_nodes]
@@ -220,7 +235,8 @@ def _describe_placement(snapshot: HostSnapshot, job: Job) -> JobExtrasJson:
     """Return the job's policy in a cluster, and its owner if the cluster spreads the jobs."""
     if not snapshot.election_configured:
         return {}
-    policy, view = job.options.cluster_policy, snapshot.cluster
+    policy = job.options.cluster_policy
+    view = snapshot.cluster
     entry: JobExtrasJson = {"clusterPolicy": policy.value}
     if view is not None and view.distribution == SPREAD and policy is not ClusterPolicy.EVERY_NODE:
         owners = view.available_owners if policy is ClusterPolicy.PREFER_LEADER else view.owners

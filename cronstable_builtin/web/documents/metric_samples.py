@@ -50,18 +50,23 @@ _RUN_REASONS: Final = frozenset(
     {Reason.NO_ELECTION, Reason.EVERY_NODE, Reason.LEADER, Reason.OWNER, Reason.AVAILABLE}
     | {Reason.MANUAL, Reason.CATCH_UP, Reason.STARTED_UNCLAIMED}
 )
-_DECISIONS: Final = (
-    *(("run", reason.value, True) for reason in (*_RUN_REASONS, Reason.MANAGER_ABSENT)),
-    *(
-        (verdict, reason.value, final)
-        for reason in set(Reason) - _RUN_REASONS
-        for verdict, final in (("skip", True), ("skip", False), ("defer", False))
-    ),
-)
+
+
+def _iter_decision_labels() -> Iterator[tuple[str, str, bool]]:
+    """Yield each verdict and reason that a decision can have, and whether that decision is final."""
+    for reason in (*_RUN_REASONS, Reason.MANAGER_ABSENT):
+        yield "run", reason.value, True
+    for reason in set(Reason) - _RUN_REASONS:
+        yield "skip", reason.value, True
+        yield "skip", reason.value, False
+        yield "defer", reason.value, False
+
+
+_DECISIONS: Final = tuple(_iter_decision_labels())
 
 
 class SampleInputs(Struct, frozen=True):
-    """The inputs of one job's samples. Equal facts produce equal samples."""
+    """The inputs of one job's samples. Equal inputs produce equal samples."""
 
     job: Job
     counters: JobMetrics | None
@@ -83,23 +88,24 @@ def collect_job_facts(
     for name, job in snapshot.jobs.items():
         last = snapshot.last_runs.get(name)
         yield SampleInputs(
-            job,
-            snapshot.tally.jobs.get(name),
-            len(snapshot.live.get(name, ())),
-            name in snapshot.paused,
-            snapshot.next_fires.get(name),
-            None if last is None else last.run,
-            snapshot.late.get(name, ()),
-            snapshot.tally.bounds,
-            name in slow,
-            health[name].name,
-            health[name].to_repair,
+            job=job,
+            counters=snapshot.tally.jobs.get(name),
+            running=len(snapshot.live.get(name, ())),
+            paused=name in snapshot.paused,
+            due=snapshot.next_fires.get(name),
+            last=None if last is None else last.run,
+            late=snapshot.late.get(name, ()),
+            bounds=snapshot.tally.bounds,
+            slow=name in slow,
+            health=health[name].name,
+            to_repair=health[name].to_repair,
         )
 
 
 def collect_job(facts: SampleInputs) -> Iterator[Sample]:
     """Yield the metric samples of one job."""
-    job, name = facts.job, (facts.job.name,)
+    job = facts.job
+    name = (job.name,)
     if is_stand_in(job):
         if facts.to_repair:
             yield f.TO_REPAIR, name, facts.to_repair
@@ -148,7 +154,8 @@ def _list_sla_checks(job: Job) -> list[str]:
 
 
 def _collect_last_run(facts: SampleInputs) -> Iterator[Sample]:
-    last, name = facts.last, (facts.job.name,)
+    last = facts.last
+    name = (facts.job.name,)
     if last is None:
         return
     yield f.LAST_RUN, name, last.finished_at
@@ -178,23 +185,22 @@ def collect_daemon(snapshot: HostSnapshot) -> Iterator[Sample]:
 def collect_work(snapshot: HostSnapshot) -> Iterator[Sample]:
     """Yield the samples about decisions, claims, notifications and event loop lag."""
     counters = snapshot.tally
-    for (verdict, reason, final), count in sorted({**dict.fromkeys(_DECISIONS, 0), **counters.decisions}.items()):
+    decisions = {**dict.fromkeys(_DECISIONS, 0), **counters.decisions}
+    for (verdict, reason, final), count in sorted(decisions.items()):
         yield f.DECISIONS, (verdict, reason, "true" if final else "false"), count
     yield f.DECISION_DELAY, (), counters.decision_delay
     yield f.UNREAD, (), len(snapshot.unread_jobs)
     yield f.CATCH_UPS, (), counters.catch_ups
-    for answer, count in sorted({**dict.fromkeys(_CLAIM_ANSWERS, 0), **counters.claims}.items()):
+    claims = {**dict.fromkeys(_CLAIM_ANSWERS, 0), **counters.claims}
+    for answer, count in sorted(claims.items()):
         yield f.CLAIMS, (answer,), count
     yield f.CLAIM_DELAY, (), counters.claim_delay
     yield f.LOOP_LAG, (), counters.loop_lag[0]
     yield f.LOOP_LAG_MAX, (), counters.loop_lag[1]
     for notifier, deliveries in sorted(counters.notifiers.items()):
-        for result, count in (
-            ("sent", deliveries.sent),
-            ("failed", deliveries.failed),
-            ("dropped", deliveries.dropped),
-        ):
-            yield f.MESSAGES, (notifier, result), count
+        yield f.MESSAGES, (notifier, "sent"), deliveries.sent
+        yield f.MESSAGES, (notifier, "failed"), deliveries.failed
+        yield f.MESSAGES, (notifier, "dropped"), deliveries.dropped
 
 
 def collect_admission(snapshot: HostSnapshot) -> Iterator[Sample]:
@@ -224,7 +230,8 @@ def collect_state(snapshot: HostSnapshot) -> Iterator[Sample]:
         return
     yield f.STATE_INFO, (state.backend, state.info.topology.value if state.info is not None else "unknown"), 1
     yield f.STATE_AVAILABLE, (), state.info is not None and not (state.error or state.write_error)
-    for op, totals in sorted({**dict.fromkeys(_STATE_OPERATIONS, OpCount(0, 0, 0.0)), **state.operations}.items()):
+    operations = {**dict.fromkeys(_STATE_OPERATIONS, OpCount(count=0, errors=0, seconds=0.0)), **state.operations}
+    for op, totals in sorted(operations.items()):
         yield f.STATE_OPS, (op,), totals.count
         yield f.STATE_ERRORS, (op,), totals.errors
         yield f.STATE_SECONDS, (op,), totals.seconds

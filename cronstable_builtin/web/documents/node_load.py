@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, TypeVar
 
 import anyio
@@ -25,6 +25,7 @@ _MAX_FILE_BYTES: Final = 65536
 _BUSY_TICKS: Final = re.compile(r"cpu +(\d+) (\d+) (\d+) \d+ \d+ (\d+) (\d+) (\d+)")  # all except idle and iowait
 _AVAILABLE_KB: Final = re.compile(r"MemAvailable: +(\d+) kB")
 _T = TypeVar("_T")
+_Limit = TypeVar("_Limit", int, float)
 
 
 class LoadSample(Struct, frozen=True):
@@ -101,7 +102,8 @@ class NodeLoad:
         usage = measure_quickly(self._host, self._last) or await self._read(lambda: _measure(self._host))
         if usage is None:
             return
-        percent, self._last = compute_cpu_percent(self._last, usage), usage
+        percent = compute_cpu_percent(self._last, usage)
+        self._last = usage
         if percent is not None:
             self._cpu_percent = percent
         self._points.append([round(usage.at.wall, 3), percent, usage.memory_percent])
@@ -142,13 +144,16 @@ def _describe_usage(usage: LoadSample, cpu_percent: float | None) -> NodeUseJson
 
 
 def _measure(host: Host) -> LoadSample:
-    now, memory, cores = host.clock.now(), psutil.virtual_memory(), float(os.cpu_count() or 1)
+    """Measure the cgroup if it has a limit, and otherwise the machine. This may block."""
+    now = host.clock.now()
+    memory = psutil.virtual_memory()
+    cores = float(os.cpu_count() or 1)
     group = read_cgroup(host.fs)
-    if (group.cpu_limit or group.memory_limit) and group.cpu_used is not None and group.memory_used is not None:
-        total = min(memory.total, group.memory_limit or memory.total)
-        return LoadSample(
-            now, "cgroup-v2", group.cpu_used, min(cores, group.cpu_limit or cores), group.memory_used, total
-        )
+    has_limit = bool(group.cpu_limit or group.memory_limit)
+    if has_limit and group.cpu_used is not None and group.memory_used is not None:
+        usable_cores = min(cores, group.cpu_limit or cores)
+        usable_memory = min(memory.total, group.memory_limit or memory.total)
+        return LoadSample(now, "cgroup-v2", group.cpu_used, usable_cores, group.memory_used, usable_memory)
     times = psutil.cpu_times()
     # Guest time is already included in user time.
     busy = sum(times) - sum(getattr(times, name, 0.0) for name in ("idle", "iowait", "guest", "guest_nice"))
@@ -181,22 +186,27 @@ def read_cgroup(fs: FileSystem) -> Cgroup:
     Inactive file pages do not count as used memory, because the kernel can reclaim them at once.
     """
     membership = _read_file(fs, "/proc/self/cgroup")
-    path = next((line[3:] for line in membership.splitlines() if line.startswith("0::/")), None)
+    path = next((line.removeprefix("0::") for line in membership.splitlines() if line.startswith("0::/")), None)
     if path is None or ".." in path:
         return Cgroup()
     parts = [part for part in path.split("/") if part]
     levels = ["/".join([CGROUP_MOUNT, *parts[:depth]]) for depth in range(len(parts), -1, -1)]
-    quotas = [limit for level in levels if (limit := _parse_cores(_read_file(fs, f"{level}/cpu.max"))) is not None]
-    maxima = [limit for level in levels if (limit := _parse_int(_read_file(fs, f"{level}/memory.max"))) is not None]
+    cpu_limit = _find_tightest(_parse_cores(_read_file(fs, f"{level}/cpu.max")) for level in levels)
+    memory_limit = _find_tightest(_parse_int(_read_file(fs, f"{level}/memory.max")) for level in levels)
     own = levels[0]
-    used, stat = _parse_int(_read_file(fs, f"{own}/memory.current")), _parse_stat(_read_file(fs, f"{own}/memory.stat"))
-    spent = _parse_stat(_read_file(fs, f"{own}/cpu.stat")).get("usage_usec")
+    used = _parse_int(_read_file(fs, f"{own}/memory.current"))
+    reclaimable = _parse_stat(_read_file(fs, f"{own}/memory.stat")).get("inactive_file", 0)
+    microseconds = _parse_stat(_read_file(fs, f"{own}/cpu.stat")).get("usage_usec")
     return Cgroup(
-        cpu_used=None if spent is None else spent / 1e6,
-        cpu_limit=min(quotas, default=None),
-        memory_used=None if used is None else max(0, used - stat.get("inactive_file", 0)),
-        memory_limit=min(maxima, default=None),
+        cpu_used=None if microseconds is None else microseconds / 1e6,
+        cpu_limit=cpu_limit,
+        memory_used=None if used is None else max(0, used - reclaimable),
+        memory_limit=memory_limit,
     )
+
+
+def _find_tightest(limits: Iterable[_Limit | None]) -> _Limit | None:
+    return min((limit for limit in limits if limit is not None), default=None)
 
 
 def _read_file(fs: FileSystem, path: str) -> str:

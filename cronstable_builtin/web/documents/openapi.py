@@ -28,19 +28,22 @@ def build_schemas(kinds: Sequence[type]) -> dict[str, Json]:
     roots, schemas = msgspec.json.schema_components(kinds, ref_template=_SCHEMAS + "{name}")
     for name, schema in schemas.items():
         del schema["title"]
-        if getattr(requests, name, None) not in (None, *requests.LENIENT_BODIES):
+        request_type = getattr(requests, name, None)
+        if request_type is not None and request_type not in requests.LENIENT_BODIES:
             schema["additionalProperties"] = False
     # msgspec gives a list no name.
     schemas |= {kind.__name__: root for kind, root in zip(kinds, roots, strict=True) if "$ref" not in root}
-    return dict(json.loads(re.sub(r'\BJson"', '"', json.dumps(schemas))))
+    renamed = re.sub(r'\BJson"', '"', json.dumps(schemas))  # in the names, and in the references to them
+    return dict(json.loads(renamed))
 
 
 def build_document(routes: Sequence[Route], version: str, *, tokens: bool) -> OpenApiJson:
     """Return the OpenAPI document. ``tokens`` is True if the service requires bearer tokens."""
     paths: dict[str, dict[str, Json]] = {}
+    kinds: list[type] = []
     for route in routes:
         paths.setdefault(route.path, {})[route.method.lower()] = _describe_operation(route)
-    kinds = [kind for route in routes for kind in (route.response, route.body) if kind is not None]
+        kinds += [kind for kind in (route.response, route.body) if kind is not None]
     security: list[JsonObject] = [{"token": []}] if tokens else [{}]
     return {
         "openapi": "3.1.0",

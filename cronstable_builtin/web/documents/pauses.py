@@ -31,7 +31,8 @@ def describe_effects(snapshot: HostSnapshot, done: Done, until: float | None, by
         effects["shortens"] = shortened
     if warnings:
         effects["warning"] = "; ".join(warnings)
-    if visible := [name for name in done.blocked if name in snapshot.jobs]:
+    visible = [name for name in done.blocked if name in snapshot.jobs]
+    if visible:
         effects["blocks"] = visible
     if hidden := len(done.blocked) - len(visible):
         effects["hidden_blocks"] = hidden
@@ -40,8 +41,9 @@ def describe_effects(snapshot: HostSnapshot, done: Done, until: float | None, by
 
 def list_paused_ancestors(snapshot: HostSnapshot, job: str) -> list[JobsPauseJson]:
     """Return the pauses of the ancestors that must succeed for the job to run."""
-    reached, seen = [job], {job}
-    for name in reached:
+    reached = [job]
+    seen = {job}
+    for name in reached:  # The list grows while it is read.
         required = {parent for scope in snapshot.scopes.get(name, ()) for parent in scope.required}
         reached += sorted(required - seen)
         seen |= required

@@ -34,6 +34,7 @@ MAX_NAMES_PER_MINUTE: Final = 10
 MAX_EXCLUDED: Final = 10
 """Maximum excluded times in a preview, and calendar entries that are named for one time."""
 _COLUMNS: Final = ("second", "minute", "hour", "dayOfMonth", "month", "dayOfWeek", "year")
+_DAY_OF_WEEK: Final = _COLUMNS.index("dayOfWeek")
 
 
 class Pressure(Struct, frozen=True):
@@ -54,13 +55,26 @@ _ScheduleKey: TypeAlias = tuple[str, str, str]
 
 def get_zone_name(schedule: Schedule) -> str:
     """Return the name of the schedule's time zone, such as ``Europe/Berlin``."""
-    return str(getattr(schedule.zone, "key", None) or schedule.zone)
+    return _name_zone(schedule.zone)
+
+
+def _name_zone(zone: tzinfo) -> str:
+    return str(getattr(zone, "key", None) or zone)
+
+
+def is_scheduled(job: Job) -> bool:
+    """Return True for an enabled job that the clock starts."""
+    return job.options.enabled and job.schedule.timed
+
+
+def is_due_at(schedule: Schedule, t: int) -> bool:
+    """Return True if ``t`` is one of the schedule's times."""
+    return schedule.next_after(t - 1) == t
 
 
 def preview(schedule: Schedule, after: int, count: int) -> PreviewJson:
     """Return the body of GET /schedule/preview: a description, lint findings and the next occurrences."""
     times = list(_list_next(schedule, after, count))
-    excluded = _list_excluded(schedule, after, times[-1] if len(times) == count else None)
     document: PreviewJson = {
         "expression": schedule.text,
         "resolved": schedule.resolved,
@@ -73,6 +87,8 @@ def preview(schedule: Schedule, after: int, count: int) -> PreviewJson:
         "next": [_describe_occurrence(schedule, t) for t in times],
     }
     if schedule.calendars:
+        is_full = len(times) == count
+        excluded = _list_excluded(schedule, after, before=times[-1] if is_full else None)
         found = (_describe_excluded(schedule, t) for t in islice(excluded, MAX_EXCLUDED))
         document["excluded"] = [*filter(None, found)]
     return document
@@ -85,7 +101,8 @@ def _list_excluded(schedule: Schedule, after: int, before: int | None) -> Iterat
     while t is not None and (before is None or t < before):
         if found := schedule.find_exclusions(t):
             yield t
-            t = max(t, min(_find_end(exclusion, schedule.zone) for _, exclusion in found) - 1)
+            first_end = min(_find_end(exclusion, schedule.zone) for _, exclusion in found)
+            t = max(t, first_end - 1)
         elif before is None and schedule.next_after(t - 1) is None:
             return
         t = plain.next_after(t)
@@ -93,12 +110,17 @@ def _list_excluded(schedule: Schedule, after: int, before: int | None) -> Iterat
 
 def _find_end(exclusion: Exclusion, zone: tzinfo) -> int:
     end = exclusion.end if isinstance(exclusion.end, datetime) else datetime.combine(exclusion.end, time())
-    return int((end if end.tzinfo else end.replace(tzinfo=zone)).timestamp())
+    if end.tzinfo is None:
+        end = end.replace(tzinfo=zone)
+    return int(end.timestamp())
 
 
 def _describe_excluded(schedule: Schedule, t: int | None) -> ExcludedJson | None:
     """Return a time with the calendar entries that exclude it, or None if there are none."""
-    if t is None or not (found := schedule.find_exclusions(t)[:MAX_EXCLUDED]):
+    if t is None:
+        return None
+    found = schedule.find_exclusions(t)[:MAX_EXCLUDED]
+    if not found:
         return None
     return {
         "at": format_time(t),
@@ -122,11 +144,13 @@ def compute_pressure(jobs: Iterable[Job], now: int) -> Pressure:
     schedules: dict[_ScheduleKey, Schedule] = {}
     for job in jobs:
         schedule = job.schedule
-        if job.options.enabled and schedule.timed:
+        if is_scheduled(job):
             key = _identify_schedule(schedule)
             names.setdefault(key, []).append(job.name)
             schedules.setdefault(key, schedule)
-    counts, jobs_by_minute, counted = [0] * MINUTES_PER_DAY, dict[int, list[str]](), 0
+    counts = [0] * MINUTES_PER_DAY
+    jobs_by_minute: dict[int, list[str]] = {}
+    counted = 0
     for key, schedule in schedules.items():
         if counted >= MAX_OCCURRENCES:
             return Pressure(start, counts, jobs_by_minute, whole=False)
@@ -141,9 +165,8 @@ def compute_pressure(jobs: Iterable[Job], now: int) -> Pressure:
 def describe_pressure(jobs: Iterable[Job], now: int, busiest: int) -> PressureJson:
     """Return the body of GET /schedule/pressure, with job names for the ``busiest`` minutes."""
     pressure = compute_pressure(jobs, now)
-    full = sorted((m for m in range(MINUTES_PER_DAY) if pressure.counts[m]), key=lambda m: (-pressure.counts[m], m))[
-        :busiest
-    ]
+    busy_minutes = [minute for minute in range(MINUTES_PER_DAY) if pressure.counts[minute]]
+    busy_minutes.sort(key=lambda minute: (-pressure.counts[minute], minute))
     return {
         "from": format_time(pressure.start),
         "until": format_time(pressure.start + DAY),
@@ -151,29 +174,32 @@ def describe_pressure(jobs: Iterable[Job], now: int, busiest: int) -> PressureJs
         "minutes": [*pressure.counts],
         "busiest": [
             {"at": format_time(pressure.start + 60 * m), "count": pressure.counts[m], "jobs": [*pressure.jobs[m]]}
-            for m in full
+            for m in busy_minutes[:busiest]
         ],
     }
 
 
 def list_starts(jobs: Iterable[Job], start: int, end: int, limit: int) -> StartsJson:
     """Return the body of GET /schedule/starts: the jobs that are due from ``start`` to before ``end``."""
-    scheduled = (job for job in jobs if job.options.enabled and job.schedule.timed)
-    firsts = ((job.schedule.next_after(start - 1), job.name) for job in scheduled)
-    due = sorted((at, name) for at, name in firsts if at is not None and at < end)
+    due = []
+    for job in filter(is_scheduled, jobs):
+        first = job.schedule.next_after(start - 1)
+        if first is not None and first < end:
+            due.append((first, job.name))
+    due.sort()
     return {"total": len(due), "jobs": [{"name": name, "at": format_time(at)} for at, name in due[:limit]]}
 
 
 def suggest_slots(jobs: Iterable[Job], now: int, every: str, zone: tzinfo, count: int) -> SuggestionsJson:
     """Return the body of GET /schedule/suggest: the least busy times for an hourly or daily job."""
     pressure = compute_pressure(jobs, now)
-    offset = int((datetime.fromtimestamp(pressure.start, zone).utcoffset() or timedelta()).total_seconds()) // 60
-    first = pressure.start // 60 + offset
-    load: dict[int, int] = {}
+    utc_offset = datetime.fromtimestamp(pressure.start, zone).utcoffset() or timedelta()
+    first_local_minute = pressure.start // 60 + int(utc_offset.total_seconds()) // 60
+    load: dict[int, int] = {}  # by slot: a minute of the local hour or day
     period = 60 if every == "hour" else MINUTES_PER_DAY
-    for m, number in enumerate(pressure.counts):
-        slot = (first + m) % period
-        load[slot] = load.get(slot, 0) + number
+    for minute, starts in enumerate(pressure.counts):
+        slot = (first_local_minute + minute) % period
+        load[slot] = load.get(slot, 0) + starts
 
     def rank(slot: int) -> tuple[int, int, int]:
         near = sum(load[(slot + d) % period] for d in (-2, -1, 1, 2))
@@ -183,8 +209,7 @@ def suggest_slots(jobs: Iterable[Job], now: int, every: str, zone: tzinfo, count
     for slot in sorted(load, key=rank)[:count]:
         text = f"{slot} * * * *" if every == "hour" else f"{slot % 60} {slot // 60} * * *"
         best.append({"schedule": text, "load": load[slot]})
-    name = str(getattr(zone, "key", None) or zone)
-    return {"every": every, "timezone": name, "whole": pressure.whole, "suggestions": best}
+    return {"every": every, "timezone": _name_zone(zone), "whole": pressure.whole, "suggestions": best}
 
 
 def find_duplicates(jobs: Iterable[Job]) -> DuplicatesJson:
@@ -210,7 +235,10 @@ def _identify_work(job: Job) -> str | tuple[str, ...]:
 def explain_time(job: Job, t: int, decision: DecisionJson | None = None) -> WhyJson:
     """Return the body of GET /schedule/why: which schedule fields match ``t``, and the nearest occurrences."""
     schedule = job.schedule
-    before, plain = schedule.prev_before(t), schedule.without_calendars
+    plain = schedule.without_calendars
+    before = schedule.prev_before(t)
+    after = schedule.next_after(t)
+    fires = is_due_at(schedule, t)
     return {
         "job": job.name,
         "schedule": schedule.text,
@@ -218,11 +246,11 @@ def explain_time(job: Job, t: int, decision: DecisionJson | None = None) -> WhyJ
         "timezone": get_zone_name(schedule),
         "at": format_time(t),
         "local": _format_local(t, schedule.zone),
-        "fires": schedule.next_after(t - 1) == t,
-        "mark": schedule.mark_at(t).value if schedule.next_after(t - 1) == t else "none",
+        "fires": fires,
+        "mark": schedule.mark_at(t).value if fires else "none",
         "columns": dict(_match_columns(schedule, t)),
         "previous": None if before is None else _describe_occurrence(schedule, before),
-        "next": next((_describe_occurrence(schedule, n) for n in _list_next(schedule, t, 1)), None),
+        "next": None if after is None else _describe_occurrence(schedule, after),
         "excluded": _describe_excluded(schedule, plain.next_after(t - 1)),
         "previous_excluded": _describe_excluded(schedule, plain.prev_before(t)),
         "decision": decision,
@@ -241,13 +269,13 @@ def _match_columns(schedule: Schedule, t: int) -> Iterator[tuple[str, bool]]:
     for i, name in enumerate(_COLUMNS):
         if name == "dayOfWeek":
             continue
-        fields = ["*"] * 7
+        fields = ["*"] * len(_COLUMNS)
         fields[i] = columns[i]
         if name == "dayOfMonth":
-            fields[5] = columns[5]
+            fields[_DAY_OF_WEEK] = columns[_DAY_OF_WEEK]
             name = "day"
         single = Schedule.parse(" ".join(fields), job_name="", zone=schedule.zone, day_match=schedule.day_match)
-        yield name, single.next_after(t - 1) == t
+        yield name, is_due_at(single, t)
 
 
 def _list_due_minutes(schedule: Schedule, start: int) -> Iterator[int]:

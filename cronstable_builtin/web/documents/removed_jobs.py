@@ -32,23 +32,32 @@ def list_removed(snapshot: HostSnapshot) -> Iterable[str]:
 
 
 def add_removed(snapshot: HostSnapshot, *, own_only: bool = False) -> HostSnapshot:
-    """Return the snapshot with a stand-in for each removed job that is running, on any node or on this one."""
-    added = {name: make_stand_in(name) for name in list_removed(snapshot) if name in snapshot.live or not own_only}
-    if (runs := snapshot.cluster_runs) is not None and not own_only:
-        added |= {name: make_stand_in(name) for name in snapshot.undone if name not in snapshot.jobs}
+    """Return the snapshot with all stand-ins. ``own_only`` adds only the removed jobs that are running on this node."""
+    running = list_removed(snapshot)
+    if own_only:
+        running = [name for name in running if name in snapshot.live]
+    stand_ins = {name: make_stand_in(name) for name in running}
+    runs = snapshot.cluster_runs
+    if runs is not None and not own_only:
+        stand_ins |= {name: make_stand_in(name) for name in snapshot.undone if name not in snapshot.jobs}
         for name in _list_only_elsewhere(snapshot, runs):
             job = make_stand_in(name)
-            if (last := runs.get_job(job).last) is not None and (last.failing or last.run.interrupted):
-                added[name] = job
-    return replace(snapshot, jobs={**snapshot.jobs, **added}) if added else snapshot
+            last = runs.get_job(job).last
+            if last is not None and (last.failing or last.run.interrupted):
+                stand_ins[name] = job
+    if not stand_ins:
+        return snapshot
+    return replace(snapshot, jobs={**snapshot.jobs, **stand_ins})
 
 
 def _list_only_elsewhere(snapshot: HostSnapshot, runs: ClusterRuns) -> Iterable[str]:
     """Yield the jobs that only another node has, unless this node shows their runs under another name."""
-    for each in snapshot.different_jobs:
-        own = filter(None, map(snapshot.jobs.get, each.only_here))
-        shown = {row.former_name for job in own for row in runs.get_job(job).history}
-        yield from (name for name in each.only_there if name not in snapshot.jobs and name not in shown)
+    for difference in snapshot.different_jobs:
+        only_here = filter(None, map(snapshot.jobs.get, difference.only_here))
+        former_names = {row.former_name for job in only_here for row in runs.get_job(job).history}
+        for name in difference.only_there:
+            if name not in snapshot.jobs and name not in former_names:
+                yield name
 
 
 def is_stand_in(job: Job) -> bool:

@@ -20,22 +20,25 @@ def describe_resources(snapshot: HostSnapshot, job: Job, records: Sequence[RunRe
     detailed = setting if isinstance(setting, dict) else {}
     monitored = job.runner is None and bool(setting) and detailed.get("enabled", True) is True
     interval = detailed.get("interval", _DEFAULT_SAMPLE_INTERVAL)
-    return {
+    finished = [_describe_sampled_run(record) for record in reversed(records) if record.resources is not None]
+    document: ResourcesJson = {
         "name": job.name,
         "monitored": monitored,
         "interval": interval if monitored and isinstance(interval, int | float) else None,
-        "live": [
-            {
-                "started_at": format_time(run.started_at),
-                "pid": run.pid,
-                "current": sum_resources([used]),
-                "series": _list_samples(used),
-            }
-            for run in snapshot.live.get(job.name, ())
-            if (used := snapshot.resources.get(run.key.run_id)) is not None
-        ],
-        "runs": [_describe_sampled_run(record) for record in reversed(records) if record.resources is not None],
+        "live": [],
+        "runs": finished,
     }
+    for run in snapshot.live.get(job.name, ()):
+        if (used := snapshot.resources.get(run.key.run_id)) is not None:
+            document["live"].append(
+                {
+                    "started_at": format_time(run.started_at),
+                    "pid": run.pid,
+                    "current": sum_resources([used]),
+                    "series": _list_samples(used),
+                }
+            )
+    return document
 
 
 def _list_samples(used: Resources) -> list[list[float]]:

@@ -34,9 +34,20 @@ def _iter_times(
     """
     times = sorted((row.finished_at for row in rows if is_wanted(row)), reverse=True)
     yield from (at for at in times if at < until)
-    if times and len(rows) >= ROWS_IN_MEMORY and (length := rows[-1].order - rows[0].order) > 0:
-        interval = length / (len(rows) - 1)
-        step, oldest = interval * len(rows) / len(times), rows[-1].order - interval * kept
-        at = min(rows[0].order, until)
-        while (at := min(at - step, math.nextafter(at, -math.inf))) > oldest:
-            yield at
+    if not times or len(rows) < ROWS_IN_MEMORY:
+        return
+    seconds_in_memory = rows[-1].order - rows[0].order
+    if seconds_in_memory <= 0:
+        return
+    row_interval = seconds_in_memory / (len(rows) - 1)
+    wanted_interval = row_interval * len(rows) / len(times)
+    oldest_kept = rows[-1].order - row_interval * kept
+    at = _step_back(min(rows[0].order, until), wanted_interval)
+    while at > oldest_kept:
+        yield at
+        at = _step_back(at, wanted_interval)
+
+
+def _step_back(at: float, seconds: float) -> float:
+    """Return an earlier time, even if ``seconds`` is so small that rounding would swallow it."""
+    return min(at - seconds, math.nextafter(at, -math.inf))

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 
 from cronstable.api import (
     DecisionRecord,
+    Json,
     Outcome,
     Resources,
     RunKey,
@@ -74,8 +76,13 @@ def describe_miss(*, missed: bool) -> MissedJson:
 
 
 def _describe_request(key: RunKey) -> ManualStartJson:
-    fields: ManualStartJson = {"params": dict(key.params)} if key.params else {}
-    return fields if key.started_by is None else fields | {"started_by": key.started_by}
+    """Return the fields that only a manual start has."""
+    fields: ManualStartJson = {}
+    if key.params:
+        fields["params"] = dict(key.params)
+    if key.started_by is not None:
+        fields["started_by"] = key.started_by
+    return fields
 
 
 def _describe_usage(used: Resources | None) -> ResourceUseJson | None:
@@ -135,7 +142,7 @@ def describe_key(key: RunKey) -> RunKeyJson:
 def compute_stats(records: Sequence[RunRecord]) -> StatsJson:
     """Return run statistics. Skips are ignored, and cancelled runs do not count towards the success rate."""
     runs = [r for r in records if r.outcome is not Outcome.SKIPPED]
-    count = {outcome: sum(1 for r in runs if r.outcome is outcome) for outcome in Outcome}
+    count = Counter(r.outcome for r in runs)
     durations = [r.duration for r in runs if r.duration is not None]
     cpu = [r.resources.cpu for r in runs if r.resources is not None]
     rss = [r.resources.max_rss for r in runs if r.resources is not None]
@@ -172,17 +179,19 @@ def encode_decisions(name: str, records: Sequence[DecisionRecord]) -> bytes:
 def describe_decision(record: DecisionRecord) -> DecisionJson:
     """Return the JSON object for a decision. Infinity and NaN become strings, because JSON lacks them."""
     decision = record.decision
+    is_miss = decision.verdict is Verdict.SKIP and is_missed(decision.reason)
+    evidence: dict[str, Json] = {}
+    for name, fact in decision.evidence.items():
+        needs_text = isinstance(fact, float) and not math.isfinite(fact)
+        evidence[name] = str(fact) if needs_text else fact
     return {
         "node": record.node,
         "scheduled_at": format_time(record.scheduled_at),
         "decided_at": format_time(record.decided_at),
         "verdict": decision.verdict.value,
         "reason": decision.reason.value,
-        **describe_miss(missed=decision.verdict is Verdict.SKIP and is_missed(decision.reason)),
-        "evidence": {
-            name: str(fact) if isinstance(fact, float) and not math.isfinite(fact) else fact
-            for name, fact in decision.evidence.items()
-        },
+        **describe_miss(missed=is_miss),
+        "evidence": evidence,
         "run_id": record.run_id,
         "provisional": record.provisional,
     }

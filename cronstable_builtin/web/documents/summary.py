@@ -7,7 +7,13 @@ from collections.abc import Iterable
 from cronstable.api import (
     HostSnapshot,
 )
-from cronstable_builtin.answers.summary import ClusterSummaryJson, RunningCountsJson, SummaryJson
+from cronstable_builtin.answers.summary import (
+    ClusterSummaryJson,
+    JobCountsJson,
+    NextFireJson,
+    RunningCountsJson,
+    SummaryJson,
+)
 from cronstable_builtin.web.documents.cluster import SPREAD
 from cronstable_builtin.web.documents.conditions import describe_conditions
 from cronstable_builtin.web.documents.encoding import format_time
@@ -20,28 +26,12 @@ from cronstable_builtin.web.documents.peer_conditions import describe_peers
 
 def summarize(snapshot: HostSnapshot, wall: float) -> SummaryJson:
     """Return the body of GET /summary."""
-    jobs = snapshot.jobs.values()
-    enabled = [job for job in jobs if job.options.enabled]
-    due = [(t, job.name) for job in enabled if (t := snapshot.next_fires.get(job.name)) is not None]
-    lasts = filter(None, (snapshot.last_runs.get(job.name) for job in enabled))
-    interrupted = sum(last.run.interrupted and not last.failing for last in lasts)
-    soonest = min(due, default=None, key=lambda pair: pair[0])
-    summary: SummaryJson = {
+    return {
         "version": snapshot.version,
         "node_name": snapshot.node_name,
         "generated_at": format_time(wall),
-        "jobs": {
-            "total": len(jobs),
-            "enabled": len(enabled),
-            "disabled": len(jobs) - len(enabled),
-            **count_running(map(len, snapshot.live.values())),
-            "paused": sum(1 for job in jobs if job.name in snapshot.paused),
-            "failing": sum(1 for job in enabled if is_failing(snapshot, job)),
-            "never_fires": sum(1 for job in enabled if has_no_future_run(snapshot, job)),
-        },
-        "next_fire": None
-        if soonest is None
-        else {"job": soonest[1], "in": round(soonest[0] - wall, 6), "at": format_time(soonest[0])},
+        "jobs": _count_jobs(snapshot),
+        "next_fire": _describe_next_fire(snapshot, wall),
         "reload": {
             "ok": snapshot.reload.ok,
             "at": format_time(snapshot.reload.at),
@@ -51,15 +41,50 @@ def summarize(snapshot: HostSnapshot, wall: float) -> SummaryJson:
         "cluster": _summarize_cluster(snapshot),
         **describe_conditions(snapshot, **describe_peers(snapshot)),
     }
+
+
+def _count_jobs(snapshot: HostSnapshot) -> JobCountsJson:
+    jobs = snapshot.jobs.values()
+    enabled = [job for job in jobs if job.options.enabled]
+    counts: JobCountsJson = {
+        "total": len(jobs),
+        "enabled": len(enabled),
+        "disabled": len(jobs) - len(enabled),
+        **count_running(map(len, snapshot.live.values())),
+        "paused": sum(1 for job in jobs if job.name in snapshot.paused),
+        "failing": sum(1 for job in enabled if is_failing(snapshot, job)),
+        "never_fires": sum(1 for job in enabled if has_no_future_run(snapshot, job)),
+    }
+    interrupted = 0
+    for job in enabled:
+        last = snapshot.last_runs.get(job.name)
+        if last is not None and last.run.interrupted and not last.failing:
+            interrupted += 1
     if interrupted:
-        summary["jobs"]["interrupted"] = interrupted
-    return summary
+        counts["interrupted"] = interrupted
+    return counts
+
+
+def _describe_next_fire(snapshot: HostSnapshot, wall: float) -> NextFireJson | None:
+    """Return the enabled job that is due next. In a tie, the first job of the configuration counts."""
+    due = {}
+    for job in snapshot.jobs.values():
+        at = snapshot.next_fires.get(job.name)
+        if job.options.enabled and at is not None:
+            due[job.name] = at
+    if not due:
+        return None
+    soonest = min(due, key=lambda name: due[name])
+    return {"job": soonest, "in": round(due[soonest] - wall, 6), "at": format_time(due[soonest])}
 
 
 def count_running(counts: Iterable[int]) -> RunningCountsJson:
     """Sum up each job's number of active runs. ``active_runs`` is left out if it equals the ``running`` jobs."""
     runs = [count for count in counts if count]
-    return {"running": len(runs), "active_runs": sum(runs)} if sum(runs) > len(runs) else {"running": len(runs)}
+    fields: RunningCountsJson = {"running": len(runs)}
+    if sum(runs) > len(runs):
+        fields["active_runs"] = sum(runs)
+    return fields
 
 
 def _summarize_cluster(snapshot: HostSnapshot) -> ClusterSummaryJson:
@@ -76,7 +101,9 @@ def _summarize_cluster(snapshot: HostSnapshot) -> ClusterSummaryJson:
         "is_leader": view.is_leader and not spread,
         "leader": None if spread else view.leader,
     }
-    return summary if view.elect_leader else summary | {"elect_leader": False}
+    if not view.elect_leader:
+        summary["elect_leader"] = False
+    return summary
 
 
 def explain_not_ready(snapshot: HostSnapshot) -> str | None:

@@ -23,13 +23,14 @@ def describe_trends(name: str, snapshot: HostSnapshot, records: Sequence[RunReco
 
     whole = compute_stats(records[::-1])
     state = snapshot.state
-    source = "durable" if state is not None and state.info is not None and state.error is None else "memory"
+    is_store_open = state is not None and state.info is not None and state.error is None
     oldest = records[-1].order if records else wall
+    partial_windows = [label for label, length in WINDOWS.items() if oldest > wall - length]
     return {
         "name": name,
-        "source": source,
+        "source": "durable" if is_store_open else "memory",
         "generated_at": format_time(wall),
         "since": format_time(oldest) if records else None,
-        "partial": [label for label, length in WINDOWS.items() if oldest > wall - length],
+        "partial": partial_windows,
         "windows": {"1h": within("1h"), "24h": within("24h"), "7d": within("7d"), "30d": within("30d"), "all": whole},
     }

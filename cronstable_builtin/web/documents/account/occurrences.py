@@ -9,6 +9,7 @@ from cronstable.api import JobHistory, Series, Standing
 from cronstable_builtin.answers.audit import AuditOccurrenceJson
 from cronstable_builtin.answers.other_schedules import explain_moved, may_have_been_due
 from cronstable_builtin.web.documents.encoding import format_time
+from cronstable_builtin.web.documents.planning import is_due_at
 
 
 def describe_occurrences(history: JobHistory, first: int, last: int, limit: int) -> list[AuditOccurrenceJson]:
@@ -40,20 +41,28 @@ def _describe(history: JobHistory, series: Series) -> AuditOccurrenceJson:
 
 def explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[int, AuditOccurrenceJson]]:
     """Say why each of these times of the present schedule was no occurrence."""
+    if not times:
+        return
     schedule = history.job.schedule
-    scheduled = [at for row in history.rows if (at := row.key.scheduled_at) is not None] if times else []
-    beginning, has_moved = min(scheduled, default=0), any(schedule.next_after(at - 1) != at for at in scheduled)
+    recorded = [row.key.scheduled_at for row in history.rows if row.key.scheduled_at is not None]
+    beginning = min(recorded, default=0)
+    had_other_schedule = not all(is_due_at(schedule, at) for at in recorded)
     for at in times:
         if moved := explain_moved(history, at):
-            cause, text = "other-schedule", moved
+            cause = "other-schedule"
+            text = moved
         elif may_have_been_due(history, at):
-            cause, text = "member-left", "a removed or reinstalled node may have had the job then"
+            cause = "member-left"
+            text = "a removed or reinstalled node may have had the job then"
         elif at < beginning:
-            cause, text = "no-history", "the history does not reach back that far"
-        elif has_moved and at <= history.due_after:
-            cause, text = "other-schedule", "the job had an earlier schedule or zone then"
+            cause = "no-history"
+            text = "the history does not reach back that far"
+        elif had_other_schedule and at <= history.due_after:
+            cause = "other-schedule"
+            text = "the job had an earlier schedule or zone then"
         else:
-            cause, text = "not-due", "no run yet"
+            cause = "not-due"
+            text = "no run yet"
         entry: AuditOccurrenceJson = {
             "scheduled_at": format_time(at),
             "standing": None,

@@ -34,7 +34,7 @@ class _Check(Struct):
     result: _Result = _Result(0)
 
     def consider(self, found: _Result) -> None:
-        """The newest time counts. If several nodes have run it, the best standing counts."""
+        """Base the verdict on ``found`` if it is newer. If several nodes have run one time, the best result counts."""
         if found.at < self.result.at:
             return
         if found.at == self.result.at and _RANKS[found.standing] >= _RANKS[self.result.standing]:
@@ -55,10 +55,13 @@ class ParentChecker:
             after = None if job is None else job.options.raw.get("after")
             conditions = list_conditions(entry["parents"], after)
             for occurrence in entry.get("occurrences", ()):
-                occurrence["parents"] = [self._open_check(occurrence, *each) for each in conditions.items()]
+                occurrence["parents"] = [
+                    self._open_check(occurrence, parent, when) for parent, when in conditions.items()
+                ]
         self.to_read = [*self._checks]
 
     def _open_check(self, occurrence: AuditOccurrenceJson, parent: str, when: str) -> ParentCheckJson:
+        """Return the answer about one parent. It says ``UNMET`` until ``add`` changes it in place."""
         answer: ParentCheckJson = {"job": parent, "when": when, "scheduled_at": None, "verdict": UNMET}
         if parent not in self._jobs:
             return answer | {"verdict": HIDDEN}
@@ -70,21 +73,25 @@ class ParentChecker:
         """Judge the whole histories of some parents."""
         for history in histories:
             checks = self._checks[history.job.name]
-            results = sorted(_iter_results(history, [each.child_time for each in checks]), key=lambda each: each.at)
+            child_times = [check.child_time for check in checks]
+            results = sorted(_iter_results(history, child_times), key=lambda each: each.at)
             for check in checks:
-                if count := bisect_right(results, check.child_time, key=lambda each: each.at):
-                    check.consider(results[count - 1])
+                count_until_child = bisect_right(results, check.child_time, key=lambda each: each.at)
+                if count_until_child:
+                    check.consider(results[count_until_child - 1])
 
 
 def _iter_results(history: JobHistory, child_times: Sequence[int]) -> Iterator[_Result]:
     """Yield results of a parent, among them the newest one at or before each time of the child."""
     schedule = history.job.schedule
-    scheduled = {at for each in child_times if (at := schedule.prev_before(each + 1))}
-    oldest = min([*scheduled, *child_times])
+    parent_times = (schedule.prev_before(at + 1) for at in child_times)
+    unjudged = {at for at in parent_times if at}
+    oldest = min([*unjudged, *child_times])
     first = schedule.prev_before(oldest) or oldest  # Under an earlier schedule, the parent's time may be older.
-    for series in history.judge(first, max(child_times), [at + 1 for at in child_times]):
-        scheduled.discard(series.last)
+    cuts = [at + 1 for at in child_times]  # No series may reach across a time of the child.
+    for series in history.judge(first, max(child_times), cuts):
+        unjudged.discard(series.last)
         yield _Result(series.last, series.standing, series.cause)
-    for at, other in explain_others(history, [*scheduled]):
+    for at, other in explain_others(history, [*unjudged]):
         if other["cause"] != "other-schedule":
             yield _Result(at)

@@ -24,12 +24,14 @@ from cronstable_builtin.answers.audit import (
 from cronstable_builtin.web.documents.account.occurrences import describe_occurrences
 from cronstable_builtin.web.documents.account.undone import (
     SERIES_PER_JOB,
-    UndoneSeries,
+    UndoneWorkDocument,
     describe_cause,
     describe_span,
 )
+from cronstable_builtin.web.documents.admission import list_parents
 from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.documents.jobs import name_zone
+from cronstable_builtin.web.documents.planning import is_due_at
 
 _CellCount: TypeAlias = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired"]
 _CELL_COUNTS: Final[tuple[_CellCount, ...]] = get_args(_CellCount)
@@ -67,9 +69,9 @@ class AuditDocument:
         self._jobs: list[AuditJobJson] = []
         self._left_out: list[OmittedJson] = []
         self._older: list[Series] = []
-        self._list = RepairList(make_judge(snapshot))
+        self._repairs = RepairList(make_judge(snapshot))
         self.problems: dict[str, None] = {}
-        self.undone = UndoneSeries(snapshot)
+        self.undone = UndoneWorkDocument(snapshot)
         self.needing_each: dict[str, None] = {}
         """The jobs whose older occurrences count too."""
 
@@ -83,7 +85,8 @@ class AuditDocument:
             if found or not history.is_removed:
                 self._counts += _count(found)
                 undone = [each for each in found if each.standing is Standing.NOT_DONE]
-                self._list.add(history, self.undone.add(history, undone))
+                shown = self.undone.add(history, undone)
+                self._repairs.add(history, shown)
                 self._left_out += _describe_left_out(history, found)
                 self._jobs.append(self._describe_job(history, found))
 
@@ -93,13 +96,13 @@ class AuditDocument:
             self._older += history.list_needed(since, self._request.first - 1, self._request.last)
 
     def _describe_job(self, history: JobHistory, found: Sequence[Series]) -> AuditJobJson:
-        job, request = history.job, self._request
-        scopes = self._snapshot.scopes.get(job.name, ())
+        job = history.job
+        request = self._request
         entry: AuditJobJson = {
             "name": job.name,
             "node": history.node,
             "timezone": name_zone(job),
-            "parents": [*dict.fromkeys(parent for scope in scopes for parent in scope.parents)],
+            "parents": list_parents(self._snapshot.scopes.get(job.name, ())),
             **_describe_counts(_count(found)),
             "history": describe_beginning(self._snapshot, history, found, request.first, request.last),
         }
@@ -123,7 +126,7 @@ class AuditDocument:
             "to": format_time(self._request.last),
             "generated_at": format_time(self._snapshot.at),
             "problems": [*self.problems],
-            **self.undone.describe(self._list.list_entries()),
+            **self.undone.describe(self._repairs.list_entries()),
             "omitted": sorted(self._left_out, key=lambda each: each["first"]),
             "jobs": self._jobs,
         }
@@ -135,35 +138,66 @@ class AuditDocument:
 
 def list_differences(snapshot: HostSnapshot, patterns: Sequence[str]) -> Iterable[str]:
     """Name each node that may define one of the selected jobs otherwise, because this node may lack an edit."""
-    for each in snapshot.different_jobs if snapshot.election_configured else ():
-        pairs = product((*each.only_here, *each.only_there, *each.different), patterns)
-        if not each.is_complete or any(name == pattern or fnmatchcase(name, pattern) for name, pattern in pairs):
-            text = each.describe(snapshot.node_name)
-            yield f"{text}; give them the same before a repair"
+    if not snapshot.election_configured:
+        return
+    for difference in snapshot.different_jobs:
+        names = (*difference.only_here, *difference.only_there, *difference.different)
+        is_selected = any(name == pattern or fnmatchcase(name, pattern) for name, pattern in product(names, patterns))
+        if is_selected or not difference.is_complete:
+            yield f"{difference.describe(snapshot.node_name)}; give them the same before a repair"
 
 
 def describe_beginning(
     snapshot: HostSnapshot, history: JobHistory, found: Sequence[Series], first: int, last: int
 ) -> BeginningJson | None:
-    """Return where the history begins, if the period has earlier times of the schedule."""
+    """Return where and why the history begins, if the period has earlier times of the schedule.
+
+    ``found`` has the judged series of the period from ``first`` to ``last``.
+    """
     unknown = [each for each in found if each.standing is Standing.UNKNOWN]
-    schedule, text = history.job.schedule, None
-    due = schedule.next_after(first - 1)
-    if (lost := [each for each in unknown if each.row is None]) and not history.problems:
-        reason, begins = _name_loss(snapshot, history, lost[-1].last), schedule.next_after(lost[-1].last)
+    return _explain_unknown(snapshot, history, unknown) or _explain_not_due(history, first, last)
+
+
+def _explain_unknown(snapshot: HostSnapshot, history: JobHistory, unknown: Sequence[Series]) -> BeginningJson | None:
+    """Return the beginning after the occurrences whose result is unknown, or None if no beginning explains them."""
+    if not unknown:
+        return None
+    schedule = history.job.schedule
+
+    without_row = [each for each in unknown if each.row is None]
+    if without_row and not history.problems:  # After a failed read, the rows may still exist.
+        last_lost = without_row[-1].last
+        reason = _name_loss(snapshot, history, last_lost)
+        begins = schedule.next_after(last_lost)
         if reason == "member-left" and begins is not None:
             begins = min(begins, history.lost_until + 1)  # A rare job's next time may be in the future.
-    elif early := [each for each in unknown if each.cause == Reason.FATE_UNKNOWN]:
-        reason, begins = "new-cluster", early[-1].last + 1
-    elif unknown and any(unknown[-1].last < parent.due_after < math.inf for parent in history.parents):
-        reason, begins = "edited", schedule.next_after(unknown[-1].last)
-    elif due is None or due > min(last, history.due_after) or history.is_removed:
+        return _make_beginning(reason, begins)
+
+    before_cluster = [each for each in unknown if each.cause == Reason.FATE_UNKNOWN]
+    if before_cluster:
+        return _make_beginning("new-cluster", before_cluster[-1].last + 1)
+
+    last_unknown = unknown[-1].last
+    parent_begins_later = any(last_unknown < parent.due_after < math.inf for parent in history.parents)
+    if parent_begins_later:
+        return _make_beginning("edited", schedule.next_after(last_unknown))
+    return None
+
+
+def _explain_not_due(history: JobHistory, first: int, last: int) -> BeginningJson | None:
+    """Return the beginning of a job that was not due yet at the first time that its schedule has in the period."""
+    first_time = history.job.schedule.next_after(first - 1)
+    if first_time is None or first_time > min(last, history.due_after) or history.is_removed:
         return None
-    elif math.isfinite(history.due_after) or history.origin == "disabled":
-        reason, begins = history.origin, int(history.due_after) if math.isfinite(history.due_after) else None
-        text = _name_edit(history) if reason == "new" else None
-    else:
-        return None
+    if math.isfinite(history.due_after):
+        text = _name_edit(history) if history.origin == "new" else None
+        return _make_beginning(history.origin, int(history.due_after), text)
+    if history.origin == "disabled":
+        return _make_beginning("disabled", begins=None)
+    return None
+
+
+def _make_beginning(reason: str, begins: int | None, text: str | None = None) -> BeginningJson:
     return {"begins": format_time(begins), "reason": reason, "text": text or _BEGINNINGS[reason]}
 
 
@@ -175,20 +209,29 @@ def _name_loss(snapshot: HostSnapshot, history: JobHistory, at: int) -> str:
 
 
 def _is_lost_by_edit(snapshot: HostSnapshot, history: JobHistory, at: int) -> bool:
-    """Return True if the row for a time was stored under a name that is no longer in use. No limit keeps such rows."""
-    until = history.get_version(at).in_force_until
-    if snapshot.state is None or until == math.inf:
-        return until < math.inf
-    own = [row.order for row in history.rows if row.former_name is None]
-    return until < min(own, default=math.inf) and len(own) < (snapshot.state.max_runs_per_job or math.inf)
+    """Return True if the row for a time was stored under a name that is no longer in use.
+
+    A higher ``maxRunsPerJob`` would not have kept such a row, so it must not be called trimmed.
+    """
+    edited_at = history.get_version(at).in_force_until
+    if edited_at == math.inf:
+        return False
+    if snapshot.state is None:
+        return True
+    times_under_present_name = [row.order for row in history.rows if row.former_name is None]
+    begins_after_edit = edited_at < min(times_under_present_name, default=math.inf)
+    has_room = len(times_under_present_name) < (snapshot.state.max_runs_per_job or math.inf)
+    return begins_after_edit and has_room
 
 
 def _describe_left_out(history: JobHistory, found: Sequence[Series]) -> list[OmittedJson]:
     """Return one entry for each reason for which the job's occurrences were left out."""
-    groups: dict[tuple[str, str | None], list[Series]] = {}
-    for each in (each for each in found if each.standing is Standing.LEFT_OUT):
-        root = each.left_out_with
-        groups.setdefault(((root or each).text, None if root is None else root.job), []).append(each)
+    groups: dict[tuple[str, str | None], list[Series]] = {}  # by the text, and the ancestor that was left out
+    for series in found:
+        if series.standing is Standing.LEFT_OUT:
+            ancestor = series.left_out_with
+            key = (series.text, None) if ancestor is None else (ancestor.text, ancestor.job)
+            groups.setdefault(key, []).append(series)
     return [
         {**describe_span(history.job, history.node, group), "cause": str(group[-1].cause), "text": text, "with": root}
         for (text, root), group in [*groups.items()][-SERIES_PER_JOB:]
@@ -197,20 +240,27 @@ def _describe_left_out(history: JobHistory, found: Sequence[Series]) -> list[Omi
 
 def _find_revision(history: JobHistory, first: int) -> float | None:
     """Return the end of the newest row from ``first`` on that is about an earlier time, such as that of a rerun."""
-    rows = (row for row in history.rows if (row.key.nominal_time or first) < first <= row.finished_at)
-    return max((row.finished_at for row in rows), default=None)
+    ends = []
+    for row in history.rows:
+        if row.key.nominal_time and row.key.nominal_time < first <= row.finished_at:
+            ends.append(row.finished_at)
+    return max(ends, default=None)
 
 
 def _name_edit(history: JobHistory) -> str | None:
     """Return the edit with which the present schedule has begun, or None if the job has no earlier past."""
-    earlier = [row for row in history.rows if (row.key.scheduled_at or math.inf) <= history.due_after]
-    schedule, former = history.job.schedule, history.get_version(int(history.due_after) - 1)
-    if former is not history and not former.job.options.enabled:
+    schedule = history.job.schedule
+    former = history.get_version(int(history.due_after) - 1)
+    if former is history:
+        # No earlier version is known, but a row at a time that the schedule lacks shows that there was one.
+        recorded = (row.key.scheduled_at for row in history.rows if row.key.scheduled_at)
+        if all(is_due_at(schedule, at) for at in recorded if at <= history.due_after):
+            return None
+    elif not former.job.options.enabled:
         return "the job was enabled then"
-    if former is not history and former.job.schedule.is_written_like(schedule):
+    elif former.job.schedule.is_written_like(schedule):
         return "the job was edited then"
-    is_moved = any(schedule.next_after(at - 1) != at for row in earlier if (at := row.key.scheduled_at))
-    return "the schedule changed then" if former is not history or is_moved else None
+    return "the schedule changed then"
 
 
 def _count(found: Iterable[Series]) -> Counter[Standing]:
@@ -232,6 +282,7 @@ def _describe_counts(counts: Counter[Standing]) -> AuditCountsJson:
 
 
 def _describe_cells(found: Sequence[Series], cuts: Sequence[int]) -> list[AuditCellJson]:
+    """Return a cell for each part between two ``cuts`` that has occurrences. Counts of 0 are left out."""
     cells = []
     for index, group in groupby(found, key=lambda each: bisect_right(cuts, each.first)):
         inside = list(group)

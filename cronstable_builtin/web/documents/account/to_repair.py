@@ -16,7 +16,7 @@ from cronstable_builtin.answers.audit import (
     ToRepairJson,
 )
 from cronstable_builtin.web.documents.account.period import describe_beginning
-from cronstable_builtin.web.documents.account.undone import UndoneSeries, describe_command, describe_span
+from cronstable_builtin.web.documents.account.undone import UndoneWorkDocument, describe_command, describe_span
 from cronstable_builtin.web.documents.conditions import describe_unread
 from cronstable_builtin.web.documents.encoding import format_time
 from cronstable_builtin.web.documents.jobs import name_zone
@@ -24,7 +24,7 @@ from cronstable_builtin.web.documents.removed_jobs import add_removed
 
 
 class ToRepairDocument:
-    """Describes a ``RepairList``, which documents ``each`` and ``confirms``.
+    """Describes a ``RepairList``. See that class for the arguments ``each`` and ``confirms``.
 
     The histories must be whole from ``first`` on.
     Only the constructor may ask the snapshot's live services, as the rest runs in a worker thread.
@@ -38,14 +38,16 @@ class ToRepairDocument:
         each: int | None,
         confirms: tuple[int, int] | None = None,
     ) -> None:
-        self._snapshot, self._first, self._now = snapshot, first, int(snapshot.at)
+        self._snapshot = snapshot
+        self._first = first
+        self._now = int(snapshot.at)
         jobs = filter(None, map(add_removed(snapshot).jobs.get, names))
-        self._list = RepairList(make_judge(snapshot), jobs, each=each, confirms=confirms)
-        self._found = 0
-        self._short: list[JobBeginningJson] = []
+        self._repairs = RepairList(make_judge(snapshot), jobs, each=each, confirms=confirms)
+        self._occurrences_to_repair = 0
+        self._short_histories: list[JobBeginningJson] = []
         self.problems: dict[str, None] = {}
-        self.undone = UndoneSeries(snapshot)
-        self.to_read = dict.fromkeys(self._list.list_jobs())
+        self.undone = UndoneWorkDocument(snapshot)
+        self.to_read = dict.fromkeys(self._repairs.list_jobs())
         """The jobs whose whole history ``add`` needs."""
         self.unseen = {name: None for name in names if name in snapshot.jobs}
         """The configured jobs that ``add_newest`` has not got."""
@@ -55,7 +57,8 @@ class ToRepairDocument:
         for history in histories:
             self.problems |= dict.fromkeys(history.problems)
             self.unseen.pop(history.job.name, None)
-            if history.has_needed_each or (history.origin == "restart" and not history.rows):
+            is_lost_by_restart = history.origin == "restart" and not history.rows
+            if history.has_needed_each or is_lost_by_restart:
                 self.to_read[history.job.name] = None
 
     def add(self, histories: Sequence[JobHistory]) -> None:
@@ -63,8 +66,9 @@ class ToRepairDocument:
         for history in histories:
             self.problems |= dict.fromkeys(history.problems)
             self._check_reach(history)
-            self.undone.add(history, found := self._list.add_history(history))
-            self._found += sum(each.count for each in found)
+            found = self._repairs.add_history(history)
+            self.undone.add(history, found)
+            self._occurrences_to_repair += sum(each.count for each in found)
 
     def note_unread(self, names: Collection[str]) -> None:
         """Say that the node has not read some of the jobs yet, unless a problem already explains that."""
@@ -75,25 +79,27 @@ class ToRepairDocument:
     def _check_reach(self, history: JobHistory) -> None:
         """Note a history that is so short that it can hide work."""
         if history.rows and not history.needs_each:
-            return
+            return  # A later run makes up for the older occurrences.
         found = history.judge(self._first, self._now)
         beginning = describe_beginning(self._snapshot, history, found, self._first, self._now)
         if beginning is not None and beginning["reason"] in ("trimmed", "restart", "edited", "member-left"):
             job = history.job
-            self._short.append(
+            self._short_histories.append(
                 {"name": job.name, "node": history.node, "timezone": name_zone(job), "history": beginning}
             )
 
     def describe(self) -> ToRepairJson:
         """Return the body of GET /audit/to-repair."""
-        entries = self._list.list_entries()
+        entries = self._repairs.list_entries()
+        incidents = [each for each in entries if _is_incident(each)]
+        occurrences = [each for each in entries if not _is_incident(each)]
         return {
             "to_repair": sum(each.series.count for each in entries),
             "generated_at": format_time(self._snapshot.at),
             "problems": [*self.problems],
-            "incidents": [self._describe_incident(each) for each in entries if not each.repair.first],
-            "jobs": self._short,
-            **self.undone.describe([each for each in entries if each.repair.first]),
+            "incidents": [self._describe_incident(each) for each in incidents],
+            "jobs": self._short_histories,
+            **self.undone.describe(occurrences),
         }
 
     def _describe_incident(self, entry: RepairEntry) -> IncidentJson:
@@ -108,25 +114,29 @@ class ToRepairDocument:
 
     def describe_plan(self) -> RepairPlanJson:
         """Return the body of GET /audit/repair-plan."""
-        plan = self._list.plan()
+        plan = self._repairs.plan()
         return {
-            **self._describe_rest(plan),
-            "queues": [[[*map(_describe_planned, step)] for step in queue] for queue in plan.queues],
+            **self._describe_common_fields(plan),
+            "queues": [_describe_queue(queue) for queue in plan.queues],
             "paused": {job: [*held] for job, held in plan.paused.items()},
         }
 
     def describe_confirmations(self) -> ConfirmPlanJson:
         """Return the body of GET /audit/confirm-plan."""
-        plan = self._list.plan()
-        rest = self._describe_rest(plan)
-        for job in self._short:
+        plan = self._repairs.plan()
+        fields = self._describe_common_fields(plan)
+        for job in self._short_histories:
             if beginning := job["history"]:
-                rest["problems"].append(f"the history of {job['name']} lacks a part of the period: {beginning['text']}")
-        return {**rest, "queues": [[_describe_confirmation(entry) for (entry,) in queue] for queue in plan.queues]}
+                problem = f"the history of {job['name']} lacks a part of the period: {beginning['text']}"
+                fields["problems"].append(problem)
+        # Each step of this plan has a single entry.
+        queues = [[_describe_confirmation(entry) for (entry,) in queue] for queue in plan.queues]
+        return {**fields, "queues": queues}
 
-    def _describe_rest(self, plan: RepairPlan) -> PlanJson:
+    def _describe_common_fields(self, plan: RepairPlan) -> PlanJson:
+        incidents = [each for each in self._repairs.list_entries() if _is_incident(each)]
         return {
-            "to_repair": self._found + sum(not each.repair.first for each in self._list.list_entries()),
+            "to_repair": self._occurrences_to_repair + len(incidents),
             "generated_at": format_time(self._now),
             "problems": [*self.problems],
             "left_out": [
@@ -134,6 +144,15 @@ class ToRepairDocument:
                 for each, reason in plan.left_out
             ],
         }
+
+
+def _is_incident(entry: RepairEntry) -> bool:
+    """Return True if the entry's repair names no occurrence."""
+    return not entry.repair.first
+
+
+def _describe_queue(steps: Sequence[Sequence[RepairEntry]]) -> list[list[PlannedRepairJson]]:
+    return [[_describe_planned(entry) for entry in step] for step in steps]
 
 
 def _describe_confirmation(entry: RepairEntry) -> PlannedConfirmationJson:

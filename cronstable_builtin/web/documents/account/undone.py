@@ -10,7 +10,6 @@ from cronstable.api import (
     HostSnapshot,
     Job,
     JobHistory,
-    Member,
     Outcome,
     Reason,
     Repair,
@@ -34,33 +33,42 @@ from cronstable_builtin.web.documents.runs import describe_miss
 SERIES_PER_JOB: Final = 20
 
 
-class UndoneSeries:
+class UndoneWorkDocument:
     """Describes the entries of a ``RepairList``. Only the constructor may ask the snapshot's live services."""
 
     def __init__(self, snapshot: HostSnapshot) -> None:
         self._node = snapshot.node_name
-        self._silent = [each for each in list_members(snapshot) if each.status == "silent" and each.last_contact]
+        self._silent_since: dict[str, float] = {}  # by node
+        for member in list_members(snapshot):
+            if member.status == "silent" and member.last_contact:
+                self._silent_since[member.name] = member.last_contact
         self._failures: list[RunRecord] = []
-        self._cut: dict[tuple[str, str | None], int] = {}  # by job and node: the first time that is shown
+        self._shown_from: dict[tuple[str, str | None], int] = {}  # by job and node, if older series are left out
         self._owed: Counter[str] = Counter()
         self.errors: dict[str, str] = {}
         """The last line of stderr of some failures, by run id."""
 
     def add(self, history: JobHistory, undone: Sequence[Series]) -> Sequence[Series]:
-        """Count the series of one history, which are oldest first. Return those that are shown."""
+        """Count the series of one history, which are oldest first. Return the newest series, which are shown."""
         shown = undone[-SERIES_PER_JOB:]
         self._owed[history.job.name] += sum(each.count for each in undone if history.is_needed(each))
-        self._failures += (each.row for each in shown if each.row and each.row.outcome is Outcome.FAILURE)
+        for series in shown:
+            if series.row and series.row.outcome is Outcome.FAILURE:
+                self._failures.append(series.row)
         if len(shown) < len(undone):
-            self._cut[history.job.name, history.node] = shown[0].first
+            self._shown_from[history.job.name, history.node] = shown[0].first
         return shown
 
     def _name_lost_node(self, series: Series) -> str | None:
-        """Return a better ``text`` for an unknown fate, if a node has been silent since before it."""
-        lost = max((each for each in self._silent if _get_contact(each) <= series.last), key=_get_contact, default=None)
-        if series.cause != Reason.FATE_UNKNOWN or lost is None or (series.row and series.row.skip_detail):
+        """Return a better ``text`` for an unknown fate: the node that went silent last before the series ended."""
+        has_own_detail = series.row is not None and bool(series.row.skip_detail)
+        if series.cause != Reason.FATE_UNKNOWN or has_own_detail:
             return None
-        return f"unknown: {lost.name} went silent at {format_time(int(_get_contact(lost)))}"
+        silent = {node: since for node, since in self._silent_since.items() if since <= series.last}
+        if not silent:
+            return None
+        lost = max(silent, key=lambda node: silent[node])
+        return f"unknown: {lost} went silent at {format_time(int(silent[lost]))}"
 
     def list_failures(self) -> list[RunRecord]:
         """Return the rows of the failures that the document names, newest first."""
@@ -68,8 +76,8 @@ class UndoneSeries:
 
     def describe(self, entries: Sequence[RepairEntry]) -> UndoneWorkJson:
         """Return the fields ``undone``, ``owed`` and ``truncated``."""
-        shown = [each for each in entries if each.series.first >= self._cut.get((each.job.name, each.node), 0)]
-        children: dict[str, list[tuple[Series, RepairEntry]]] = {}
+        shown = [each for each in entries if each.series.first >= self._shown_from.get((each.job.name, each.node), 0)]
+        children: dict[str, list[tuple[Series, RepairEntry]]] = {}  # by the job that blocks them
         for each in shown:
             if (root := each.series.blocked_by) is not None:
                 children.setdefault(root.job, []).append((root, each))
@@ -82,14 +90,22 @@ class UndoneSeries:
                 item["error"] = error
             undone.append(item)
         fields: UndoneWorkJson = {"undone": undone}
-        if owed := {name: count for name, count in self._owed.items() if count}:
+        owed = {name: count for name, count in self._owed.items() if count}
+        if owed:
             fields["owed"] = owed
-        return fields | {"truncated": True} if self._cut else fields
+        if self._shown_from:
+            fields["truncated"] = True
+        return fields
 
 
 def _list_blocked(entry: RepairEntry, children: Sequence[tuple[Series, RepairEntry]]) -> list[str]:
-    found = (child for root, child in children if root.first <= entry.series.last and entry.series.first <= root.last)
-    return [*dict.fromkeys(child.job.name for child in found if entry.node in (None, child.node))]
+    """Return the jobs that were skipped because of ``entry``. Each child comes with the series that blocks it."""
+    names = []
+    for blocker, child in children:
+        overlaps = blocker.first <= entry.series.last and entry.series.first <= blocker.last
+        if overlaps and entry.node in (None, child.node):
+            names.append(child.job.name)
+    return [*dict.fromkeys(names)]
 
 
 def describe_undone(entry: RepairEntry, own_node: str) -> AuditSeriesJson:
@@ -112,7 +128,9 @@ def _describe_repair(repair: Repair, own_node: str) -> RepairJson:
         "force": repair.force,
         **describe_command(repair, own_node),
     }
-    return fields | {"confirm": repair.confirm} if repair.confirm else fields
+    if repair.confirm:
+        fields["confirm"] = repair.confirm
+    return fields
 
 
 def describe_command(repair: Repair, own_node: str) -> CommandJson:
@@ -141,14 +159,12 @@ def describe_span(job: Job, node: str | None, series: Sequence[Series]) -> SpanJ
 def describe_cause(series: Series) -> CauseJson:
     """Return why a series has its standing, and the run that decides it."""
     row = series.row
+    if row is None:
+        return {"cause": str(series.cause), "text": series.text, "run_id": None, "ran_on": None}
     return {
         "cause": str(series.cause),
         "text": series.text,
-        "run_id": None if row is None else row.key.run_id or None,
-        "ran_on": None if row is None else row.node,
-        **describe_miss(missed=row is not None and row.missed),
+        "run_id": row.key.run_id or None,
+        "ran_on": row.node,
+        **describe_miss(missed=row.missed),
     }
-
-
-def _get_contact(member: Member) -> float:
-    return member.last_contact or 0
