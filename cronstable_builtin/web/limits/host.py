@@ -35,7 +35,7 @@ from cronstable.api import (
 from cronstable_builtin.web.documents.admission import list_hidden_descendants
 from cronstable_builtin.web.documents.cluster_runs import get_job_runs
 from cronstable_builtin.web.limits.job_limit import JobLimit
-from cronstable_builtin.web.limits.services import Limited
+from cronstable_builtin.web.limits.services import LimitingProxy
 from cronstable_builtin.web.limits.snapshot import SnapshotLimiter
 
 
@@ -44,8 +44,8 @@ def limit_host(whole: Host, limit: JobLimit) -> Host:
     return cast("Host", LimitedHost(whole, limit))
 
 
-class LimitedHost(Limited):
-    """Limits ``Host``, which documents the methods. Another's job looks like one that does not exist."""
+class LimitedHost(LimitingProxy):
+    """Limits ``Host``, which documents the methods. A job outside the limit looks like one that does not exist."""
 
     PASSED = ("clock", "ids", "log", "threads")
     _whole: Host
@@ -67,13 +67,15 @@ class LimitedHost(Limited):
         is_own = False
         async for line in self._whole.output(run_id, after):
             # A run is certainly listed once it has a line.
-            if not (is_own := is_own or self._has_run(run_id)):
+            is_own = is_own or self._has_run(run_id)
+            if not is_own:
                 return
             yield line
 
     def _has_run(self, run_id: str) -> bool:
         snapshot = self.snapshot()
-        keys = [run.key for found in (snapshot.live, snapshot.history) for runs in found.values() for run in runs]
+        keys = [run.key for runs in snapshot.live.values() for run in runs]
+        keys += (row.key for rows in snapshot.history.values() for row in rows)
         # A run that began under a job's former name is only among these.
         keys += (run.key for job in snapshot.jobs.values() for _, run in get_job_runs(snapshot, job).running)
         return any(key.run_id == run_id for key in keys)
@@ -85,26 +87,32 @@ class LimitedHost(Limited):
         return self._limit_outcome(await self._whole.do(checked, replace(by, limited=True)))
 
     def _limit_command(self, command: Command) -> Command | NoSuchJob | Refused:
+        """Return the command that the whole host may run, or the answer that takes its place."""
         match command:
             case StartRun() | CancelRun() | DismissOccurrences() | Pause() | Resume():
-                return self._find_other([command.job]) or command
+                return self._refuse_hidden([command.job]) or command
             case RerunOccurrence():
-                return self._find_other([command.job]) or self._refuse_force(command) or command
+                return self._refuse_hidden([command.job]) or self._refuse_force(command) or command
             case RerunJobs():
-                return self._find_other([each.job for each in command.occurrences]) or command
+                return self._refuse_hidden([each.job for each in command.occurrences]) or command
             case PauseJobs() | ResumeJobs():
                 jobs = self.snapshot().jobs
-                if unmatched := [p for p in command.patterns if not any(fnmatchcase(name, p) for name in jobs)]:
-                    return NoSuchJob(unmatched[0])
+                for pattern in command.patterns:
+                    if not any(fnmatchcase(name, pattern) for name in jobs):
+                        return NoSuchJob(pattern)
                 names, patterns = self._limit.narrow(command.patterns, jobs)
-                return self._find_other(command.jobs) or replace(command, jobs=command.jobs + names, patterns=patterns)
+                narrowed = replace(command, jobs=command.jobs + names, patterns=patterns)
+                return self._refuse_hidden(command.jobs) or narrowed
             case Drain() | Undrain() | Shutdown():
                 return Refused("this needs a token for all jobs")
             case _:
                 assert_never(command)
 
-    def _find_other(self, names: Sequence[str]) -> NoSuchJob | None:
-        """Return the first name that is another's or unknown, so that the answer does not tell which it is."""
+    def _refuse_hidden(self, names: Sequence[str]) -> NoSuchJob | None:
+        """Refuse the names if one is outside the limit.
+
+        The refusal has the first name that is hidden or unknown, so that it does not tell the two cases apart.
+        """
         if all(name in self._limit for name in names):
             return None
         jobs = self.snapshot().jobs

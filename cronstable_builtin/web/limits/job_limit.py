@@ -13,8 +13,13 @@ HIDDEN_ERROR: Final = "the cause is shown only to a token for all jobs"
 """Takes the place of an error that may name another job or its file."""
 
 
+def hide_error(error: str | None) -> str | None:
+    """Return ``HIDDEN_ERROR`` if there is an error."""
+    return HIDDEN_ERROR if error else error
+
+
 class JobLimit:
-    """A set of job names, given as names and shell patterns. It also has those of removed jobs."""
+    """A set of job names, given as names and shell patterns. It also contains a removed job whose name matches."""
 
     def __init__(self, patterns: tuple[str, ...]) -> None:
         self.patterns = patterns
@@ -25,7 +30,7 @@ class JobLimit:
         return self._match(name) is not None
 
     def learn(self, jobs: Iterable[str]) -> None:
-        """Note the names of all configured jobs, so that ``keep`` need not match each again."""
+        """Note the names of all configured jobs, so that ``select`` need not match the other jobs again."""
         self._others = frozenset(name for name in jobs if name not in self)
 
     def select(self, names: Iterable[str]) -> tuple[str, ...]:
@@ -41,7 +46,15 @@ class JobLimit:
 
         The token's own patterns stay patterns, so they take little room and also cover the jobs that are added later.
         """
-        found = [name for name in jobs if any(fnmatchcase(name, pattern) for pattern in patterns)]
-        own = (each for each in self.patterns if "*" in each and ("*" in patterns or each in patterns))
-        kept = tuple(each for each in own if any(fnmatchcase(name, each) for name in found))
-        return tuple(name for name in found if not any(fnmatchcase(name, each) for each in kept)), kept
+        selected = [name for name in jobs if _matches_any(name, patterns)]
+        kept = []
+        for own in self.patterns:
+            is_requested = "*" in patterns or own in patterns
+            if "*" in own and is_requested and any(fnmatchcase(name, own) for name in selected):
+                kept.append(own)
+        uncovered = [name for name in selected if not _matches_any(name, kept)]
+        return tuple(uncovered), tuple(kept)
+
+
+def _matches_any(name: str, patterns: Iterable[str]) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in patterns)

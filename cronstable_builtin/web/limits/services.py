@@ -11,8 +11,8 @@ from cronstable.api import Action, Actions, ClusterRuns, Histories, JobHistory, 
 from cronstable_builtin.web.limits.job_limit import JobLimit
 
 
-class Limited:
-    """Passes on the members in ``PASSED``, and lacks any other that it does not define. A new one cannot leak."""
+class LimitingProxy:
+    """Passes on only the members in ``PASSED``, so that a new member of the wrapped object cannot leak other jobs."""
 
     PASSED: ClassVar[Collection[str]] = ()
 
@@ -26,7 +26,7 @@ class Limited:
         return getattr(self._whole, name)
 
 
-class LimitedRuns(Limited):
+class LimitedRuns(LimitingProxy):
     """Limits ``ClusterRuns``. The members that are passed on take one job, which a handler has from the snapshot."""
 
     PASSED = ("version", "refresh", "get_coverage", "get_job", "get_day", "read_output", "read_own_output")
@@ -44,7 +44,7 @@ class LimitedRuns(Limited):
         return self._limit.select(self._whole.list_removed())
 
 
-class LimitedHistories(Limited):
+class LimitedHistories(LimitingProxy):
     """Limits ``Histories``. A history keeps its parents, because they decide what is done."""
 
     _whole: Histories
@@ -62,7 +62,7 @@ class LimitedHistories(Limited):
         return self._limit.select(await self._whole.list_removed())
 
 
-class LimitedActions(Limited):
+class LimitedActions(LimitingProxy):
     """Limits ``Actions``. ``jobs`` are the token's configured jobs."""
 
     _whole: Actions
@@ -81,6 +81,7 @@ class LimitedActions(Limited):
         return [self._narrow(each, known) for each in found], problems
 
     def _narrow(self, action: Action, known: Collection[str]) -> Action:
+        """Return an action as the token may see it: with only its own jobs, and without the names of tokens."""
         names, patterns = self._limit.narrow(action.patterns, known if action.patterns else ())
         jobs = tuple(dict.fromkeys((*self._limit.select(action.jobs), *names)))
         # The result may count or name other jobs.

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from cronstable.api import FleetReport, HostSnapshot, Job, JobDifference, Metrics, RuleScope, StateStatus
-from cronstable_builtin.web.limits.job_limit import HIDDEN_ERROR, JobLimit
+from cronstable.api import FleetReport, HostSnapshot, Job, JobDifference, Metrics, NamedCalendar, RuleScope, StateStatus
+from cronstable_builtin.web.documents.admission import list_parents
+from cronstable_builtin.web.limits.job_limit import HIDDEN_ERROR, JobLimit, hide_error
 from cronstable_builtin.web.limits.services import LimitedActions, LimitedHistories, LimitedRuns
 
 PASSED: Final = (
@@ -24,64 +25,80 @@ JOB_SETS: Final = ("reboot_pending", "reboot_ran", "queued", "unread_jobs")
 
 
 class SnapshotLimiter:
-    """Keeps what changes only with the configuration, because the caches of the handlers compare it by identity."""
+    """Limits snapshots. It reuses the limited jobs until a reload, because the handlers compare them by identity."""
 
     def __init__(self, limit: JobLimit) -> None:
         self._limit = limit
-        self._inputs: tuple[object, object] = None, None
+        self._all_jobs: Mapping[str, Job] | None = None
+        self._all_scopes: Mapping[str, tuple[RuleScope, ...]] | None = None
         self._jobs: Mapping[str, Job] = {}
         self._hidden: Mapping[str, Job] = {}
         self._scopes: Mapping[str, tuple[RuleScope, ...]] = {}
 
     def limit(self, whole: HostSnapshot) -> HostSnapshot:
         """Return the token's part of a snapshot."""
-        if whole.jobs is not self._inputs[0] or whole.scopes is not self._inputs[1]:
+        if whole.jobs is not self._all_jobs or whole.scopes is not self._all_scopes:
             self._load(whole)
         limit = self._limit
         fields: dict[str, Any] = {name: getattr(whole, name) for name in PASSED}
         fields |= {name: limit.keep(getattr(whole, name)) for name in BY_JOB}
         fields |= {name: frozenset(limit.select(getattr(whole, name))) for name in JOB_SETS}
-        fields["cluster_runs"] = whole.cluster_runs and LimitedRuns(whole.cluster_runs, limit)
-        fields["histories"] = whole.histories and LimitedHistories(whole.histories, limit)
-        fields["actions"] = whole.actions and LimitedActions(whole.actions, limit, self._jobs)
+        if whole.cluster_runs is not None:
+            fields["cluster_runs"] = LimitedRuns(whole.cluster_runs, limit)
+        if whole.histories is not None:
+            fields["histories"] = LimitedHistories(whole.histories, limit)
+        if whole.actions is not None:
+            fields["actions"] = LimitedActions(whole.actions, limit, self._jobs)
+        if whole.state is not None:
+            fields["state"] = _hide_errors(whole.state)
+        if whole.fleet is not None:
+            fields["fleet"] = self._limit_fleet(whole.fleet)
+        if whole.plugin_faults:
+            fields["plugin_faults"] = (f"a plugin cannot be used; {HIDDEN_ERROR}",)
         # The plan of a repair must know which descendants a pause holds back, and `why` names an ancestor's pause.
         paused = {name: each for name, each in whole.paused.items() if name in self._hidden}
-        used = {name for job in self._jobs.values() for name in job.options.calendars} if whole.calendars else ()
+        undelivered = tuple(each for each in whole.undelivered if each.job and each.job in limit)
         return HostSnapshot(
             **fields,
             jobs=self._jobs,
             hidden_jobs=self._hidden,
             scopes=self._scopes,
             paused=paused | limit.keep(whole.paused),
-            calendars=tuple(each for each in whole.calendars if each.name in used),
-            reload=replace(whole.reload, error=whole.reload.error and HIDDEN_ERROR),
-            state=whole.state and _hide_errors(whole.state),
+            calendars=self._limit_calendars(whole.calendars),
+            reload=replace(whole.reload, error=hide_error(whole.reload.error)),
             output_faults={name: f"the {name} takes no output; {HIDDEN_ERROR}" for name in whole.output_faults},
-            plugin_faults=(f"a plugin cannot be used; {HIDDEN_ERROR}",) if whole.plugin_faults else (),
             tally=Metrics(claims=whole.tally.claims, catch_ups=whole.tally.catch_ups),
-            fleet=whole.fleet and self._limit_fleet(whole.fleet),
             different_jobs=tuple(filter(None, map(self._limit_difference, whole.different_jobs))),
-            undelivered=tuple(each for each in whole.undelivered if each.job and each.job in limit),
+            undelivered=undelivered,
         )
 
     def _load(self, whole: HostSnapshot) -> None:
-        """Select the jobs. The links of the others stay, because health and repairs follow whole chains."""
+        """Select the token's jobs. The links between all jobs stay, because health and repairs follow whole chains."""
         self._limit.learn(whole.jobs)
-        self._inputs, self._jobs = (whole.jobs, whole.scopes), self._limit.keep(whole.jobs)
-        links = {
-            name: tuple(RuleScope(each.parents, required=each.required) for each in scopes)
-            for name, scopes in whole.scopes.items()
-            if any(each.parents for each in scopes)
-        }
-        linked = {parent for scopes in links.values() for each in scopes for parent in each.parents} | links.keys()
+        self._all_jobs = whole.jobs
+        self._all_scopes = whole.scopes
+        self._jobs = self._limit.keep(whole.jobs)
+        links = {}
+        parents: set[str] = set()
+        for name, scopes in whole.scopes.items():
+            if own_parents := list_parents(scopes):
+                links[name] = tuple(RuleScope(each.parents, required=each.required) for each in scopes)  # no pools
+                parents.update(own_parents)
+        linked = parents | links.keys()
         self._hidden = {name: whole.jobs[name] for name in linked - self._jobs.keys() if name in whole.jobs}
         self._scopes = links | self._limit.keep(whole.scopes)
 
+    def _limit_calendars(self, calendars: Sequence[NamedCalendar]) -> tuple[NamedCalendar, ...]:
+        if not calendars:
+            return ()
+        used = {name for job in self._jobs.values() for name in job.options.calendars}
+        return tuple(each for each in calendars if each.name in used)
+
     def _limit_fleet(self, fleet: FleetReport) -> FleetReport:
-        nodes = (
-            {**node, "jobs": self._limit.keep(jobs)} if isinstance(jobs := node.get("jobs"), dict) else node
-            for node in fleet.nodes
-        )
+        nodes = []
+        for node in fleet.nodes:
+            jobs = node.get("jobs")
+            nodes.append({**node, "jobs": self._limit.keep(jobs)} if isinstance(jobs, dict) else node)
         return replace(fleet, nodes=tuple(nodes), exchange=None)
 
     def _limit_difference(self, whole: JobDifference) -> JobDifference | None:
@@ -92,4 +109,4 @@ class SnapshotLimiter:
 
 def _hide_errors(state: StateStatus) -> StateStatus:
     """A store's error may name the stream or the file of any job."""
-    return replace(state, error=state.error and HIDDEN_ERROR, write_error=state.write_error and HIDDEN_ERROR)
+    return replace(state, error=hide_error(state.error), write_error=hide_error(state.write_error))
