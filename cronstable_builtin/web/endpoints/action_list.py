@@ -30,14 +30,16 @@ class ActionListEndpoint:
 
     @get("/actions", "List who has done what, when and why", ActionsJson, 400, 404, query=(*PERIOD, ANY_SINCE, _LIMIT))
     async def _get_actions(self, request: web.Request) -> web.Response:
-        first, last = parse_period(request, self._context.wall, None)
+        first, last = parse_period(request, self._context.wall, default_length=None)
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
         jobs = resolve_tags(request, self._context.host.snapshot())
-        if (record := (await self._context.refresh_runs()).actions) is None:
+        record = (await self._context.refresh_runs()).actions
+        if record is None:
             fail(404, "this host keeps no record of actions")
         # Another node's clock may be ahead, so only `to` leaves out later actions.
         before = last + 1 if "to" in request.query else math.inf
-        found, problems = await record.read(first, before, limit + 1, *filter(None, [jobs]))
+        selections = [jobs] if jobs else []
+        found, problems = await record.read(first, before, limit + 1, *selections)
         response = await self._context.respond_from_thread(
             lambda: ActionsJson(actions=[*map(_describe, found[:limit])], problems=[*problems], **echo_tags(request))
         )

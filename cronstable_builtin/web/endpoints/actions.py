@@ -106,8 +106,10 @@ class ActionEndpoints:
         has_state = self._context.host.snapshot().state is not None
         needs_slot = job is not None and has_state and _needs_cluster_slot(job)
         # With a slot, start one run of a job at a time, because a refusal event has no run id.
-        async with self._context.starts.locks.setdefault(name, anyio.Lock()) if needs_slot else nullcontext():
-            last_event, refused = self._events.last, None
+        one_at_a_time = self._context.starts.locks.setdefault(name, anyio.Lock()) if needs_slot else nullcontext()
+        async with one_at_a_time:
+            last_event = self._events.last
+            refused = None
             done = await self._context.run_command(request, command)
             # A stop before the spawn drops the run. A balancer can then still give it to another node.
             if needs_slot or may_decline(request):
@@ -181,7 +183,8 @@ async def rerun_batch(context: ApiContext, request: web.Request, batch: RerunJob
     """Run the command, and return the body of POST /rerun."""
     done = await context.run_command(request, batch)
     snapshot = context.host.snapshot()
-    reruns, left_out = list[RerunsJson](), list[RefusedRerunJson]()
+    reruns: list[RerunsJson] = []
+    left_out: list[RefusedRerunJson] = []
     for command, outcome in zip(batch.occurrences, done.outcomes, strict=True):
         if isinstance(outcome, Refused):
             left_out.append({**_name_job(command), "reason": outcome.reason, "temporary": outcome.temporary})
@@ -208,10 +211,13 @@ def _describe_plan(snapshot: HostSnapshot, command: RerunOccurrence, done: Done,
         plan["refusal"] = done.message
     if done.repeats:
         plan["repeats"] = True
-    hidden = ", ".join(list_hidden_descendants(snapshot, command.job))
-    notes = _warn_of_repeats(done), hidden and f"it may also start {hidden}, which your token does not reach"
-    if warning := "; ".join(filter(None, notes)):
-        plan["warning"] = warning
+    warnings = []
+    if repeats := _warn_of_repeats(done):
+        warnings.append(repeats)
+    if hidden := list_hidden_descendants(snapshot, command.job):
+        warnings.append(f"it may also start {', '.join(hidden)}, which your token does not reach")
+    if warnings:
+        plan["warning"] = "; ".join(warnings)
     return plan
 
 
@@ -235,7 +241,8 @@ def _describe_dismissed(series: Series) -> DismissedSeriesJson:
 def _warn_of_repeats(done: Done) -> str | None:
     """Name the descendants that a rerun repeats although they have or may have succeeded."""
     doubtful = (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN, OccurrenceStatus.INTERRUPTED)
-    names = [*dict.fromkeys(each.job for each in done.reruns[1:] if each.status in doubtful)]
+    descendants = done.reruns[1:]
+    names = [*dict.fromkeys(each.job for each in descendants if each.status in doubtful)]
     return f"it also repeats work that has or may have succeeded: {', '.join(names)}" if names else None
 
 

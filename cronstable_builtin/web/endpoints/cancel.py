@@ -54,4 +54,6 @@ def _add_report(answer: CancelledJson, report: CancelReport, own_node: str) -> N
 
 def _describe_node(each: Cancelled) -> CancelledOnNodeJson:
     entry: CancelledOnNodeJson = {"node": each.node, "instances": each.runs, "retry": each.retry}
-    return entry | {"waiting": each.waiting} if each.waiting else entry
+    if each.waiting:
+        entry["waiting"] = each.waiting
+    return entry

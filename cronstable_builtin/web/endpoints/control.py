@@ -52,12 +52,13 @@ class ControlEndpoints:
     @post("/jobs/{name}/resume", "End the pause of a job, if it has one", PausedJson, 404, 409, body=ReasonJson)
     async def _resume(self, request: web.Request) -> web.Response:
         done = await self._context.run_command(request, Resume(request.match_info["name"]))
-        return self._respond_paused(request, done, None)
+        return self._respond_paused(request, done, pause=None)
 
     @post("/pause", "Pause several jobs, or all", PausedJson, 400, 404, 409, body=PauseJobsJson)
     async def _pause_jobs(self, request: web.Request) -> web.Response:
         body = await _read_body(request, (*_SELECTION_KEYS, *_PAUSE_KEYS))
-        (jobs, patterns), (pause, alias) = _parse_selection(body), self._parse_pause(request, "", body)
+        jobs, patterns = _parse_selection(body)
+        pause, alias = self._parse_pause(request, job="", body=body)
         command = PauseJobs(jobs, patterns, pause.until, pause.note, pause.since, pause.by, pause.channel)
         done = await self._run_for_jobs(request, body, replace(command, protect=pause.protect), alias)
         return self._respond_paused(request, done, pause, is_group=True)
@@ -65,8 +66,8 @@ class ControlEndpoints:
     @post("/resume", "Resume several jobs, or all", PausedJson, 400, 404, 409, body=ResumeJobsJson)
     async def _resume_jobs(self, request: web.Request) -> web.Response:
         body = await _read_body(request, _SELECTION_KEYS)
-        done = await self._run_for_jobs(request, body, ResumeJobs(*_parse_selection(body)), "")
-        return self._respond_paused(request, done, None, is_group=True)
+        done = await self._run_for_jobs(request, body, ResumeJobs(*_parse_selection(body)), alias="")
+        return self._respond_paused(request, done, pause=None, is_group=True)
 
     async def _run_for_jobs(
         self, request: web.Request, body: Mapping[str, Json], command: PauseJobs | ResumeJobs, alias: str
@@ -85,8 +86,8 @@ class ControlEndpoints:
         """Answer a pause, or a resume if ``pause`` is None."""
         snapshot = self._context.host.snapshot()
         if pause is None:
-            by = join_names(self._context.identify_caller(request).name, "")
-            answer = PausedJson(paused=None, **describe_effects(snapshot, done, None, by))
+            by = join_names(self._context.identify_caller(request).name, alias="")
+            answer = PausedJson(paused=None, **describe_effects(snapshot, done, until=None, by=by))
         else:
             state = describe_pause(replace(pause, protected_until=pause.until) if pause.protect else pause)
             answer = PausedJson(paused=state, **describe_effects(snapshot, done, pause.until, pause.by))
@@ -122,22 +123,29 @@ class ControlEndpoints:
 
     def _parse_pause(self, request: web.Request, job: str, body: Mapping[str, Json]) -> tuple[Pause, str]:
         """Return the pause that a request body describes, and the name that it gives the caller. Fail with 400."""
-        now, duration, moment = self._context.wall, body.get("durationSeconds"), body.get("until")
+        now = self._context.wall
+        duration = body.get("durationSeconds")
+        moment = body.get("until")
         if duration is not None and moment is not None:
             fail(400, "durationSeconds and until cannot be used together")
         until = now + _parse_duration(duration) if moment is None else _parse_until(moment, now)
-        caller, alias = self._context.identify_caller(request), _parse_text(body, "by", MAX_NAME_LENGTH)
-        by = join_names(caller.name, alias) if caller.authenticated else join_names(alias or caller.name, "")
-        note = _parse_text(body, "note", MAX_NOTE_LENGTH) or _parse_text(body, "reason", None)
+        caller = self._context.identify_caller(request)
+        alias = _parse_text(body, "by", MAX_NAME_LENGTH)
+        # Without a token, there is no label that could stand beside the alias.
+        by = join_names(caller.name, alias) if caller.authenticated else join_names(alias or caller.name, alias="")
+        note = _parse_text(body, "note", MAX_NOTE_LENGTH) or _parse_text(body, "reason", max_length=None)
         protect = _parse_flag(body, "protect")
         return Pause(job, until, note[:MAX_NOTE_LENGTH], since=now, by=by, channel="api", protect=protect), alias
 
 
 def _parse_selection(body: Mapping[str, Json]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names and the patterns in a request body, or fail with 400."""
-    jobs, patterns = _parse_names(body, "jobs"), _parse_names(body, "patterns")
+    jobs = _parse_names(body, "jobs")
+    patterns = _parse_names(body, "patterns")
     is_all = _parse_flag(body, "all")
-    if is_all == any((jobs, patterns, _parse_names(body, "tags"))):
+    tags = _parse_names(body, "tags")
+    names_some = bool(jobs or patterns or tags)
+    if is_all == names_some:  # both, or neither
         fail(400, 'give either "jobs" and "patterns", or "all": true; "tags" go with the former, or alone')
     return ((), ("*",)) if is_all else (jobs, patterns)
 
@@ -181,7 +189,7 @@ def _parse_text(body: Mapping[str, Json], key: str, max_length: int | None) -> s
     value = body.get(key)
     if value is None:
         return ""
-    if not isinstance(value, str) or value[:max_length] != value:
+    if not isinstance(value, str) or (max_length is not None and len(value) > max_length):
         fail(400, f"{key} must be text" + (f" of at most {max_length} characters" if max_length else ""))
     return value
 

@@ -51,7 +51,8 @@ class DefinitionEndpoints:
         lane: str,
     ) -> web.Response:
         caller = self._context.identify_caller(request)
-        nonce = self._context.host.ids.token(NONCE_BYTES) if caller.authenticated and CONTROL in caller.scopes else None
+        gets_seals = caller.authenticated and CONTROL in caller.scopes
+        nonce = self._context.host.ids.token(NONCE_BYTES) if gets_seals else None
         key = None if nonce is None else sealing_key(caller.secret, nonce)
         head = DefinitionsJson(node_name=snapshot.node_name, job_set_id=snapshot.job_set_id, nonce=nonce, jobs=[])
         if caller.jobs:

@@ -26,7 +26,8 @@ def find_tagged(snapshot: HostSnapshot, tags: Sequence[str], patterns: Sequence[
 
 def resolve_tags(request: web.Request, snapshot: HostSnapshot) -> list[str]:
     """Return the values of ``job``. With ``tag``, return the names of the selected jobs instead, or fail with 404."""
-    patterns, tags = request.query.getall("job", []), request.query.getall("tag", [])
+    patterns = request.query.getall("job", [])
+    tags = request.query.getall("tag", [])
     return find_tagged(snapshot, tags, patterns) if tags else patterns
 
 

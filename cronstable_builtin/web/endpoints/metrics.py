@@ -11,11 +11,13 @@ import re
 import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from itertools import accumulate
 from types import SimpleNamespace
 from typing import Any, Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from cronstable.api import Histogram, HostSnapshot, make_judge
 from cronstable_builtin.web.documents import metric_samples
@@ -38,6 +40,18 @@ _FAMILY: Final = re.compile(r"((?:#.*\n)+)((?:[^#].*\n)+)")
 """Matches the comment lines and the sample lines of one rendered metric family."""
 
 
+class _RenderedPage(Struct, frozen=True):
+    at: float
+    body: CachedBody
+
+
+class _RenderedJob(Struct, frozen=True):
+    """A job's sample lines, by the comment lines of their family, and the inputs that they were built from."""
+
+    inputs: SampleInputs
+    lines: dict[str, bytes]
+
+
 class MetricsEndpoint:
     """The handler of GET /metrics. It renders one page at a time."""
 
@@ -46,7 +60,7 @@ class MetricsEndpoint:
         self._streams = streams
         self._certificates = certificates
         self._renderers = {media: _PageRenderer(media, context.host.log) for media in FORMAT_VERSIONS}
-        self._pages: dict[str, tuple[float, CachedBody]] = {}
+        self._pages: dict[str, _RenderedPage] = {}
         self._lock = asyncio.Lock()
 
     def make_route(self) -> Route:
@@ -60,25 +74,25 @@ class MetricsEndpoint:
         media = OPEN_METRICS if accepts(request, OPEN_METRICS) else TEXT
         async with self._lock:
             now = self._context.wall
-            if media not in self._pages or not 0 <= now - self._pages[media][0] < MAX_PAGE_AGE:
-                self._pages[media] = now, await self._render(media)
-            return await self._context.respond_compressed(request, self._pages[media][1])
+            page = self._pages.get(media)
+            if page is None or not 0 <= now - page.at < MAX_PAGE_AGE:
+                page = self._pages[media] = _RenderedPage(now, await self._render(media))
+            return await self._context.respond_compressed(request, page.body)
 
     async def _render(self, media: str) -> CachedBody:
         await self._certificates.refresh()
         snapshot = await self._context.refresh_runs()
-        slow, judge = find_slow_jobs(snapshot, self._context.wall), make_judge(snapshot)
+        slow = find_slow_jobs(snapshot, self._context.wall)
+        judge = make_judge(snapshot)
         listed = add_removed(snapshot)
         health = {name: judge.judge(job) for name, job in listed.jobs.items()}
-        jobs = metric_samples.collect_job_facts(listed, slow, health)
         # A starting daemon may still restore its counters, and that step would look like new runs.
-        inputs = (
-            snapshot,
-            jobs if snapshot.ready or snapshot.state is None else (),
-            self._streams.count,
-            self._certificates.expiry_times,
+        has_counters = snapshot.ready or snapshot.state is None
+        jobs = metric_samples.collect_job_facts(listed, slow, health) if has_counters else ()
+        render = partial(
+            self._renderers[media].render, snapshot, jobs, self._streams.count, self._certificates.expiry_times
         )
-        body = await self._context.render_in_thread(lambda: self._renderers[media].render(*inputs))
+        body = await self._context.render_in_thread(render)
         content_type = f"{media}; version={FORMAT_VERSIONS[media]}; charset=utf-8"
         return CachedBody(body, {"Content-Type": content_type, "Vary": "Accept, Accept-Encoding"})
 
@@ -89,7 +103,7 @@ class _PageRenderer:
     def __init__(self, media: str, log: logging.Logger) -> None:
         self._media = media
         self._log = log
-        self._jobs: dict[str, tuple[SampleInputs, dict[str, bytes]]] = {}
+        self._jobs: dict[str, _RenderedJob] = {}
         self._failing: set[str] = set()
 
     def render(
@@ -123,15 +137,17 @@ class _PageRenderer:
 
     def _render_jobs(self, jobs: Iterable[SampleInputs]) -> bytes:
         """Render the jobs that changed, and group the lines of all jobs by family as the format requires."""
-        previous, self._jobs = self._jobs, {}
+        previous = self._jobs
+        self._jobs = {}
         families: defaultdict[str, list[bytes]] = defaultdict(list)
         for facts in jobs:
             entry = previous.get(facts.job.name)
-            if entry is None or entry[0] != facts:
+            if entry is None or entry.inputs != facts:
                 text = self._encode(metric_samples.collect_job(facts)).decode()
-                entry = facts, {sys.intern(header): lines.encode() for header, lines in _FAMILY.findall(text)}
+                by_family = {sys.intern(header): lines.encode() for header, lines in _FAMILY.findall(text)}
+                entry = _RenderedJob(facts, by_family)
             self._jobs[facts.job.name] = entry
-            for header, lines in entry[1].items():
+            for header, lines in entry.lines.items():
                 families[header].append(lines)
         return b"".join(header.encode() + b"".join(lines) for header, lines in families.items())
 

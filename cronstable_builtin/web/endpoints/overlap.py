@@ -8,7 +8,7 @@ from aiohttp import web
 
 from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Topology
 from cronstable_builtin.answers.actions import StartWarningJson
-from cronstable_builtin.web.endpoints.start_request import is_refused
+from cronstable_builtin.web.endpoints.start_request import wants_refusal
 from cronstable_builtin.web.server.responses import ApiError
 from cronstable_builtin.web.server.routes import Query
 
@@ -21,9 +21,10 @@ ON_OVERLAP: Final = Query(
 
 async def check_overlap(host: Host, request: web.Request) -> StartWarningJson:
     """Return the fields that warn of an overlap, if there is one. With ``?onOverlap=refuse``, fail with 409 instead."""
-    refuses = is_refused(request, ON_OVERLAP)
+    refuses = wants_refusal(request, ON_OVERLAP)
     snapshot = host.snapshot()
-    job, runs = snapshot.jobs.get(request.match_info["name"]), snapshot.cluster_runs
+    job = snapshot.jobs.get(request.match_info["name"])
+    runs = snapshot.cluster_runs
     if job is None or runs is None or not _may_overlap(snapshot, job):
         return {}
     await runs.refresh()
@@ -43,10 +44,12 @@ async def check_overlap(host: Host, request: web.Request) -> StartWarningJson:
 
 def _may_overlap(snapshot: HostSnapshot, job: Job) -> bool:
     """Return True if the job is meant to run once at a time in the cluster, and only this node would check that."""
-    options, store = job.options, None if snapshot.state is None else snapshot.state.info
+    options = job.options
+    store = None if snapshot.state is None else snapshot.state.info
     if options.concurrency_policy is ConcurrencyPolicy.ALLOW or options.cluster_policy is ClusterPolicy.EVERY_NODE:
         return False
     if options.cluster_scoped and store is not None and store.topology is Topology.SHARED:
         return False
-    is_refused = options.concurrency_policy is ConcurrencyPolicy.FORBID and job.name in snapshot.live
-    return snapshot.election_configured and options.enabled and not (is_refused or snapshot.stopping)
+    is_forbidden_here = options.concurrency_policy is ConcurrencyPolicy.FORBID and job.name in snapshot.live
+    can_start = options.enabled and not is_forbidden_here and not snapshot.stopping
+    return snapshot.election_configured and can_start

@@ -22,14 +22,15 @@ async def run_in_parts(
     parts = [replace(command, jobs=tuple(names)) for names in _split(command.jobs)]
     if len(parts) > MAX_PARTS:
         fail(409, f"the tags select {len(command.jobs):,} jobs, which is too many for one request; use a pattern")
-    for part in parts[1:]:
+    for part in parts[1:]:  # A refusal of the first part comes before any change anyway.
         await run(replace(part, dry_run=True))
     outcomes = [await run(part) for part in parts]
     least_certain = next((each for each in reversed(outcomes) if each.confirmed is False), outcomes[0])
     selected = set(command.jobs)
-    blocked = {name: None for each in outcomes for name in each.blocked if name not in selected}
+    all_blocked = dict.fromkeys(name for each in outcomes for name in each.blocked)
+    blocked = tuple(name for name in all_blocked if name not in selected)  # One part may block a job of another.
     replaced = tuple(pause for each in outcomes for pause in each.replaced)
-    return replace(least_certain, detail=len(selected), blocked=tuple(blocked), replaced=replaced)
+    return replace(least_certain, detail=len(selected), blocked=blocked, replaced=replaced)
 
 
 def _split(names: Sequence[str]) -> list[list[str]]:

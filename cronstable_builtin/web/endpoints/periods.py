@@ -52,20 +52,18 @@ _TEXT: Final = {"type": "string"}
 _TEXTS: Final[dict[str, Json]] = {"type": "array", "items": {"type": "string"}}
 _SINCE: Final = "Begin so many seconds before now"
 _JOBS: Final = (Query("job", "A job's name or a glob pattern; may be repeated", _TEXTS), TAG)
-PERIOD: Final = (
-    *_JOBS,
-    Query("from", "Begin at this time, in RFC 3339 or Unix seconds", _TEXT),
-    Query("to", "End with this time, in RFC 3339 or Unix seconds", _TEXT),
-)
+_FROM: Final = Query("from", "Begin at this time, in RFC 3339 or Unix seconds", _TEXT)
+_WITHOUT: Final = Query("without", "Leave out the job with this name; may be repeated", _TEXTS)
+PERIOD: Final = (*_JOBS, _FROM, Query("to", "End with this time, in RFC 3339 or Unix seconds", _TEXT))
 _OF_AUDIT: Final = (
     Query("since", _SINCE, allow_numbers(1, MAX_DAYS * DAY)),
-    Query("without", "Leave out the job with this name; may be repeated", _TEXTS),
+    _WITHOUT,
     Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT),
     Query("each", "List up to N single occurrences of each job", allow_numbers(1, MAX_EACH)),
     Query("parents", "With `each`, judge the parents of each occurrence", {"type": "boolean"}),
 )
 ANY_SINCE: Final = Query("since", _SINCE, allow_numbers())
-_OF_REPAIRS: Final = (ANY_SINCE, *_JOBS, *(each for each in (*PERIOD, *_OF_AUDIT) if each.name in ("without", "from")))
+_OF_REPAIRS: Final = (ANY_SINCE, *_JOBS, _FROM, _WITHOUT)
 _FILTERS: Final = (
     ANY_SINCE,
     Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
@@ -86,19 +84,22 @@ class PeriodEndpoints:
     @get("/audit", "Say which occurrences of a period are done", AuditJson, 400, 404, 504, query=(*PERIOD, *_OF_AUDIT))
     async def _get_audit(self, request: web.Request) -> web.Response:
         first, last = parse_period(request, self._context.wall, DAY)
-        cuts, each = _parse_cuts(request), parse_number(request, "each", 1, MAX_EACH)
+        cuts = _parse_cuts(request)
+        each = parse_number(request, "each", 1, MAX_EACH)
         if last - first >= MAX_DAYS * DAY and each is None:
             fail(400, f"an audit covers at most {MAX_DAYS} days; choose a shorter period")
         names, unmatched = await self._select_with_removed(request, self._context.host.snapshot())
-        if len(names) * max(0 if cuts is None else len(cuts) + 1, each or 0) > MAX_CELLS:
+        cells_per_job = 0 if cuts is None else len(cuts) + 1
+        if len(names) * max(cells_per_job, each or 0) > MAX_CELLS:
             fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
         snapshot = await self._context.refresh_runs()
         document = AuditDocument(snapshot, AuditRequest(first, last, cuts, each))
         document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
         await self._read(names, first, MAX_RUNS, document.add)
         is_for_people = cuts is None and each is None
-        if is_for_people and "to" not in request.query and first > (year := max(0, last - (MAX_DAYS - 1) * DAY)):
-            await self._read([*document.needing_each], year, MAX_RUNS, partial(document.add_older, year))
+        year_ago = max(0, last - (MAX_DAYS - 1) * DAY)
+        if is_for_people and "to" not in request.query and first > year_ago:
+            await self._read([*document.needing_each], year_ago, MAX_RUNS, partial(document.add_older, year_ago))
         if is_for_people and snapshot.run_logs is not None:
             document.undone.errors = await _read_errors(snapshot.run_logs, document.undone.list_failures())
         answer = await self._context.host.threads.run(document.describe, timeout=RENDER_TIMEOUT, lane="web")
@@ -113,7 +114,7 @@ class PeriodEndpoints:
 
     @get("/audit/to-repair", "List the work that needs a person", ToRepairJson, 400, 404, 504, query=_OF_REPAIRS)
     async def _get_to_repair(self, request: web.Request) -> web.Response:
-        document, unmatched = await self._read_to_repair(request, None)
+        document, unmatched = await self._read_to_repair(request, each=None)
         if (logs := self._context.host.snapshot().run_logs) is not None:
             document.undone.errors = await _read_errors(logs, document.undone.list_failures())
         return await self._context.respond_from_thread(lambda: ToRepairJson(**document.describe(), **unmatched))
@@ -127,7 +128,7 @@ class PeriodEndpoints:
 
     @get("/audit/confirm-plan", "Plan to confirm what may have run", ConfirmPlanJson, 400, 404, 504, query=PERIOD)
     async def _get_confirm_plan(self, request: web.Request) -> web.Response:
-        period = parse_period(request, self._context.wall, None)
+        period = parse_period(request, self._context.wall, default_length=None)
         document, _ = await self._read_to_repair(request, PLANNED_PER_JOB, period)
         return await self._context.respond_from_thread(
             lambda: ConfirmPlanJson(**document.describe_confirmations(), **echo_tags(request))
@@ -136,6 +137,7 @@ class PeriodEndpoints:
     async def _read_to_repair(
         self, request: web.Request, each: int | None, confirms: tuple[int, int] | None = None
     ) -> tuple[ToRepairDocument, UnmatchedJson]:
+        """Read the newest row of each unsettled job, and then the whole history of each job that can owe work."""
         first, last = parse_period(request, self._context.wall, DAY)
         snapshot = await self._context.refresh_runs()
         names, unmatched = await self._select_with_removed(request, add_removed(snapshot))
@@ -146,10 +148,10 @@ class PeriodEndpoints:
         if confirms is not None and "from" in request.query:
             document.to_read |= dict.fromkeys(names)  # A job that has recovered may also have run in the period.
         document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
-        await self._read(names, last, 1, document.add_newest, only_unsettled=True)
+        await self._read(names, since=last, limit=1, add=document.add_newest, only_unsettled=True)
         # One of the other jobs shows whether the store and the other nodes answer.
-        await self._read([*document.unseen][:1], last, 1, document.add_newest)
-        await self._read([*document.to_read], 0, MAX_RUNS, document.add)
+        await self._read([*document.unseen][:1], since=last, limit=1, add=document.add_newest)
+        await self._read([*document.to_read], since=0, limit=MAX_RUNS, add=document.add)
         document.note_unread(names)
         return document, unmatched
 
@@ -161,7 +163,8 @@ class PeriodEndpoints:
         The look-up of removed jobs also reads the other nodes' edits.
         """
         removed = () if snapshot.histories is None else await snapshot.histories.list_removed()
-        jobs, without = dict.fromkeys((*snapshot.jobs, *removed)), dict.fromkeys(request.query.getall("without", ()))
+        jobs = dict.fromkeys((*snapshot.jobs, *removed))
+        without = dict.fromkeys(request.query.getall("without", ()))
         unmatched = [name for name in without if name not in jobs]
         names = [name for name in _select_jobs(resolve_tags(request, snapshot), jobs) if name not in without]
         fields = UnmatchedJson(**echo_tags(request))
@@ -171,14 +174,14 @@ class PeriodEndpoints:
 
     @get("/runs", "List the runs and skips of all jobs", RunListJson, 400, 404, 504, query=(*PERIOD, *_FILTERS))
     async def _get_runs(self, request: web.Request) -> web.Response:
-        first, last = parse_period(request, self._context.wall, None)
+        first, last = parse_period(request, self._context.wall, default_length=None)
         wanted = RunFilter(
-            first,
-            last + 1 if "to" in request.query else math.inf,
-            _parse_outcomes(request),
-            request.query.get("node"),
-            request.query.get("run"),
-            _parse_position(request),
+            first=first,
+            end=last + 1 if "to" in request.query else math.inf,
+            outcomes=_parse_outcomes(request),
+            node=request.query.get("node"),
+            run_id=request.query.get("run"),
+            before=_parse_position(request),
         )
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
         snapshot = await self._context.refresh_runs()
@@ -217,8 +220,9 @@ async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str
             log = await logs.open(row.key.job, row.key.run_id, row.node)
             async with aclosing(log.read(max(0, log.total - ERROR_LINES), "")) as pages:
                 async for page in pages:
-                    lines = (line.text.strip() for line in page if line.stream == "stderr")
-                    errors.update((row.key.run_id, text[:MAX_ERROR_LENGTH]) for text in lines if text)
+                    for line in page:
+                        if line.stream == "stderr" and line.text.strip():
+                            errors[row.key.run_id] = line.text.strip()[:MAX_ERROR_LENGTH]
 
     with anyio.move_on_after(ERROR_TIMEOUT):
         async with anyio.create_task_group() as tasks:
@@ -228,14 +232,19 @@ async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str
 
 
 def _select_jobs(patterns: Sequence[str], jobs: Collection[str]) -> list[str]:
-    """Return those of the ``jobs`` that a name or a pattern selects, in their order, or fail with 404."""
+    """Return the ``jobs`` that a name or a pattern selects, in their order, or fail with 404."""
+    if not patterns:
+        return [*jobs]
     chosen: set[str] = set()
     for pattern in dict.fromkeys(patterns):
-        found = [pattern] if pattern in jobs else [n for n in jobs if fnmatchcase(n, pattern)]
+        if pattern in jobs:
+            chosen.add(pattern)
+            continue
+        found = [name for name in jobs if fnmatchcase(name, pattern)]
         if not found:
             fail(404, f"no job matches {pattern[:200]!r}")
         chosen.update(found)
-    return [name for name in jobs if name in chosen or not patterns]
+    return [name for name in jobs if name in chosen]
 
 
 def parse_period(request: web.Request, now: float, default_length: int | None) -> tuple[int, int]:
@@ -258,10 +267,15 @@ def _parse_cuts(request: web.Request) -> list[int] | None:
     if (text := request.query.get("cuts")) is None:
         return None
     parts = text.split(",") if text else []
-    cuts = [int(part) for part in parts if part.isdecimal() and len(part) <= 10]
-    if len(cuts) != len(parts) or len(cuts) > MAX_CUTS or any(one >= other for one, other in pairwise(cuts)):
+    cuts = [int(part) for part in parts if _is_unix_time(part)]
+    is_ascending = all(earlier < later for earlier, later in pairwise(cuts))
+    if len(cuts) != len(parts) or len(cuts) > MAX_CUTS or not is_ascending:
         fail(400, f"cuts must be up to {MAX_CUTS} ascending Unix seconds, separated by commas")
     return cuts
+
+
+def _is_unix_time(text: str) -> bool:
+    return text.isdecimal() and len(text) <= 10
 
 
 def _parse_outcomes(request: web.Request) -> frozenset[str]:

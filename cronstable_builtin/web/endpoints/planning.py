@@ -90,14 +90,17 @@ class ScheduleEndpoints:
         "/schedule/pressure", "Count the job starts in each minute of the next day", PressureJson, 400, query=(_COUNT,)
     )
     async def _get_pressure(self, request: web.Request) -> web.Response:
-        jobs, now = self._list_jobs(), int(self._context.wall)
+        jobs = self._list_jobs()
+        now = int(self._context.wall)
         count = parse_number(request, "count", 1, _MAX_COUNT) or 10
         return await self._context.respond_from_thread(lambda: planning.describe_pressure(jobs, now, count))
 
     @get("/schedule/starts", "List the jobs that are due between two times", StartsJson, 400, query=_STARTS)
     async def _get_starts(self, request: web.Request) -> web.Response:
-        jobs, start = self._list_jobs(), _require_time(request, "from", int(self._context.wall))
-        end, limit = _require_time(request, "until", start + 60), parse_number(request, "limit", 1, _MAX_STARTS) or 100
+        jobs = self._list_jobs()
+        start = _require_time(request, "from", int(self._context.wall))
+        end = _require_time(request, "until", start + 60)
+        limit = parse_number(request, "limit", 1, _MAX_STARTS) or 100
         if end < start:
             fail(400, "until must not be before from")
         return await self._context.respond_from_thread(lambda: planning.list_starts(jobs, start, end, limit))
@@ -109,7 +112,9 @@ class ScheduleEndpoints:
 
     @get("/schedule/suggest", "Suggest the least busy times for a new job", SuggestionsJson, 400, query=_SUGGEST)
     async def _get_suggestions(self, request: web.Request) -> web.Response:
-        jobs, now, zone = self._list_jobs(), int(self._context.wall), _parse_zone(request)
+        jobs = self._list_jobs()
+        now = int(self._context.wall)
+        zone = _parse_zone(request)
         every = request.query.get("every", "day")
         if every not in ("hour", "day"):
             fail(400, "every must be hour or day")
@@ -118,7 +123,8 @@ class ScheduleEndpoints:
 
     @get("/schedule/why", "Explain whether a time matches a job's schedule", WhyJson, 400, 404, query=_WHY)
     async def _get_why(self, request: web.Request) -> web.Response:
-        job, at = self._find_job(request.query.get("job")), _require_time(request, "at", None)
+        job = self._find_job(request.query.get("job"))
+        at = _require_time(request, "at", default=None)
         decided = [r for r in self._context.host.decisions(job.name, 10_000) if r.scheduled_at == at]
         decision = describe_decision(decided[0]) if decided else None
         return await self._context.respond_from_thread(lambda: planning.explain_time(job, at, decision))
@@ -143,8 +149,10 @@ class ScheduleEndpoints:
         return await self._respond_calendar(request, job.name, (job,))
 
     async def _respond_calendar(self, request: web.Request, title: str, jobs: Iterable[Job]) -> web.Response:
-        now, history = int(self._context.wall), self._context.host.snapshot().history
-        span = (now, now + planning.DAY * (parse_number(request, "days", 1, _MAX_DAYS) or 7))
+        now = int(self._context.wall)
+        history = self._context.host.snapshot().history
+        days = parse_number(request, "days", 1, _MAX_DAYS) or 7
+        span = (now, now + planning.DAY * days)
         limit = parse_number(request, "limit", 1, ical.MAX_EVENTS) or 100
         body = await self._context.render_in_thread(lambda: ical.render_calendar(title, jobs, history, span, limit))
         return web.Response(body=body, content_type=CALENDAR, charset="utf-8")
@@ -162,7 +170,8 @@ class ScheduleEndpoints:
 
     def _parse_schedule(self, request: web.Request) -> Schedule:
         """Return the schedule in ``?expression=``, or else the schedule of the job in ``?job=``."""
-        text, name = request.query.get("expression"), request.query.get("job")
+        text = request.query.get("expression")
+        name = request.query.get("job")
         if text is None:
             return self._find_job(name).schedule
         match = request.query.get("dayMatch", "any")

@@ -92,7 +92,8 @@ class QueryEndpoints:
 
     @get("/status", "Get one status line per job", StatusJson, media=(TEXT, JSON))
     async def _get_status(self, request: web.Request) -> web.Response:
-        snapshot, wall = self._host.snapshot(), self._context.wall
+        snapshot = self._host.snapshot()
+        wall = self._context.wall
         snapshot = add_removed(snapshot, own_only=True)
         if accepts(request, JSON):
             return respond_encoded(self._status_json.render(snapshot, wall))
@@ -123,7 +124,8 @@ class QueryEndpoints:
         else:
             _, job = self._context.find_job(request)
         snapshot, node = await self._context.read_cluster(request, job)
-        runs, coverage = cluster_runs.get_job_runs(snapshot, job, node), cluster_runs.get_coverage(snapshot)
+        runs = cluster_runs.get_job_runs(snapshot, job, node)
+        coverage = cluster_runs.get_coverage(snapshot)
         entry = describe_job(snapshot, job, self._context.wall)
         waiting = admission.find_waiting(snapshot, node).get(job.name, ())
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
@@ -158,7 +160,8 @@ class QueryEndpoints:
     )
     async def _get_decisions(self, request: web.Request) -> web.Response:
         snapshot, job = await self._context.find_job_or_removed(request)
-        limit, all_nodes = parse_limit(request) or DEFAULT_LIMIT, parse_flag(request, "fleet")
+        limit = parse_limit(request) or DEFAULT_LIMIT
+        all_nodes = parse_flag(request, "fleet")
         others = await fleet_decisions.ask_peers(snapshot.fleet, job.name, limit) if all_nodes else ()
         found = self._host.decisions(job.name, limit + 1)
         records = found[:limit]
@@ -177,14 +180,16 @@ class QueryEndpoints:
     async def _get_resources(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
         history = [record for record in snapshot.history.get(job.name, ()) if record.resources is not None]
-        recent = history[-limit:] if (limit := parse_limit(request)) else history
+        limit = parse_limit(request)
+        recent = history[-limit:] if limit else history
         response = await self._context.respond_from_thread(lambda: describe_resources(snapshot, job, recent))
         return mark_truncated(response, len(recent) < len(history))
 
     @get("/jobs/{name}/trends", "Get a job's run statistics for recent time windows", TrendsJson, 404)
     async def _get_trends(self, request: web.Request) -> web.Response:
         snapshot, job = self._context.find_job(request)
-        records, wall = await self._host.runs(job.name, MAX_RUNS + 1), self._context.wall
+        records = await self._host.runs(job.name, MAX_RUNS + 1)
+        wall = self._context.wall
         response = await self._context.respond_from_thread(
             lambda: describe_trends(job.name, snapshot, records[:MAX_RUNS], wall)
         )
@@ -222,7 +227,8 @@ class QueryEndpoints:
             fail(404, "there is no state section in the configuration")
         if (names := await self._host.stored(kind, prefix)) is None:
             fail(504, "the state store does not answer")
-        shown, total = [*names[:MAX_STORED_NAMES]], len(names)
+        shown = [*names[:MAX_STORED_NAMES]]
+        total = len(names)
         answer = (
             RecordsJson(streams=shown, total=total)
             if kind == "streams"
@@ -234,7 +240,8 @@ class QueryEndpoints:
     async def _get_activity(self, request: web.Request) -> web.Response:
         snapshot, node = await self._context.read_cluster(request)
         snapshot = cluster_runs.widen_days(cluster_runs.widen(snapshot, node), node)
-        limit, now = parse_limit(request), self._host.clock.now()
+        limit = parse_limit(request)
+        now = self._host.clock.now()
         body = await self._context.render_in_thread(lambda: self._activity.render(snapshot, limit, now))
         return respond_with_etag(request, body)
 
@@ -274,7 +281,9 @@ class QueryEndpoints:
         )
         if caller.jobs:
             answer["jobs"] = [*caller.jobs]
-        return respond_json(answer | {"user": caller.user} if caller.user else answer)
+        if caller.user:
+            answer["user"] = caller.user
+        return respond_json(answer)
 
     @get("/healthz", "Check that the daemon is alive", HealthJson, public=True)
     async def _get_health(self, request: web.Request) -> web.Response:

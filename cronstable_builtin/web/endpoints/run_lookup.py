@@ -32,19 +32,24 @@ def parse_run(request: web.Request, host: Host, snapshot: HostSnapshot, job: Job
 
 
 def _list_runs_to_repair(snapshot: HostSnapshot, job: Job) -> list[RunRecord]:
-    lists = (series for each in (snapshot.undone, snapshot.blocked_jobs) for series in each.get(job.name, {}).values())
-    return [each.row for series in lists for each in series if each.row is not None and each.row.key.run_id]
+    rows: list[RunRecord] = []
+    for by_job in (snapshot.undone, snapshot.blocked_jobs):
+        for series_of_node in by_job.get(job.name, {}).values():
+            rows += (series.row for series in series_of_node if series.row is not None)
+    return [row for row in rows if row.key.run_id]
 
 
 def is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) -> bool:
     """Return True if ``run`` is known to belong to a job other than ``job``."""
     sources = (snapshot.live, snapshot.history)
-    if any(entry.key.run_id == run for runs in sources for entry in runs.get(job, ())):
+    if any(entry.key.run_id == run for by_job in sources for entry in by_job.get(job, ())):
         return False
-    keys = (entry.key for runs in sources for rows in runs.values() for entry in rows)
-    return any(key.run_id == run and key.job != job for key in keys) or any(
-        entry.run_id == run for name in snapshot.jobs if name != job for entry in host.decisions(name, _MAX_DECISIONS)
-    )
+    for by_job in sources:
+        keys = (entry.key for entries in by_job.values() for entry in entries)
+        if any(key.run_id == run and key.job != job for key in keys):
+            return True
+    other_jobs = (name for name in snapshot.jobs if name != job)
+    return any(decision.run_id == run for name in other_jobs for decision in host.decisions(name, _MAX_DECISIONS))
 
 
 async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) -> tuple[str, str | None]:
@@ -57,45 +62,67 @@ async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) ->
         return newest, None
     async with aclosing(snapshot.run_logs.open_all(job.name, ())) as stored:
         async for run, log in stored:
-            return run, None if run else log.problem
+            problem = None if run else log.problem  # An empty id stands for runs that cannot be listed.
+            return run, problem
     return "", None
 
 
 def _find_newest_row(runs: JobRuns, snapshot: HostSnapshot) -> str:
     """Return the id of the newest active run, preferably this node's, or else of the last run."""
     silent = {member.name for member in list_members(snapshot) if member.status == "silent"}
-    if active := [pair for pair in reversed(runs.running) if pair[0] not in silent]:
-        return max(active, key=lambda pair: pair[0] == snapshot.node_name)[1].key.run_id
+    active = [(node, run) for node, run in runs.running if node not in silent]
+    if active:
+        own = [(node, run) for node, run in active if node == snapshot.node_name]
+        _, newest = (own or active)[-1]
+        return newest.key.run_id
     last = None if runs.last is None else runs.last.run
     unended = [run for _, run in _list_unended(runs)]
     if not unended and (last is None or not last.interrupted):
         return "" if last is None else last.key.run_id
-    # A lost node's run has no row for a while, and then gets it after those of newer runs.
-    known: list[LiveRun | RunRecord] = [*filter(None, [last]), *runs.history, *unended]
+    # A lost node's run has no row for a while, and then gets it after the rows of newer runs.
+    known: list[LiveRun | RunRecord] = [] if last is None else [last]
+    known += [*runs.history, *unended]
     started = (run for run in known if run.key.run_id)
-    return max(started, key=lambda run: run.started_at or run.key.scheduled_at or 0).key.run_id
+    return max(started, key=get_start).key.run_id
+
+
+def get_start(run: LiveRun | RunRecord) -> float:
+    """Return the time by which runs are sorted: the start, or else the scheduled time."""
+    return run.started_at or run.key.scheduled_at or 0
 
 
 def _list_unended(runs: JobRuns) -> list[tuple[str, LiveRun]]:
-    return [*runs.running, *filter(None, [runs.lost])]
+    return [*runs.running] if runs.lost is None else [*runs.running, runs.lost]
 
 
 async def find_origin(
     context: ApiContext, snapshot: HostSnapshot, job: Job, run: str, wanted: str | None
 ) -> tuple[str | None, float | None]:
     """Return the node and the start of a run, if they are known. Fail with 404 if it did not run on ``wanted``."""
+    if not run:
+        return wanted, None
+    known = _list_in_memory(snapshot, job)
+    if all(entry.key.run_id != run for _, entry in known):
+        known = [(row.node, row) for row in await context.list_runs(snapshot, job, wanted, MAX_RUNS)]
+    for name, entry in known:
+        if entry.key.run_id == run:
+            node = name or snapshot.node_name
+            if wanted not in (None, node):
+                fail(404, f"the run {run!r} ran on {node}, not on {wanted}")
+            return node, entry.started_at
+    return wanted, None
+
+
+def _list_in_memory(snapshot: HostSnapshot, job: Job) -> list[tuple[str | None, LiveRun | RunRecord]]:
+    """Return each run of the job that is known without reading the store, with its node."""
     runs = get_job_runs(snapshot, job)
     rows = [row for part in (runs, *runs.nodes.values()) for row in part.history]
-    rows += filter(None, (runs.last and (runs.last.run, runs.last.judged)) or ())
+    if runs.last is not None:
+        rows.append(runs.last.run)
+        if runs.last.judged is not None:
+            rows.append(runs.last.judged)
     rows += _list_runs_to_repair(snapshot, job)
-    known: list[tuple[str | None, LiveRun | RunRecord]] = [*_list_unended(runs), *((row.node, row) for row in rows)]
-    if run and all(entry.key.run_id != run for _, entry in known):
-        known = [(row.node, row) for row in await context.list_runs(snapshot, job, wanted, MAX_RUNS)]
-    matches = ((name or snapshot.node_name, each.started_at) for name, each in known if run and each.key.run_id == run)
-    node, started_at = next(matches, (wanted, None))
-    if wanted not in (None, node):
-        fail(404, f"the run {run!r} ran on {node}, not on {wanted}")
-    return node, started_at
+    return [*_list_unended(runs), *((row.node, row) for row in rows)]
 
 
 def describe_line(line: Line) -> LogLineJson:
@@ -106,4 +133,6 @@ def describe_line(line: Line) -> LogLineJson:
         "number": line.number,
         "at": format_time(line.at),
     }
-    return fields if (reason := line.cut_reason) is None else fields | {"cut": reason}
+    if (reason := line.cut_reason) is not None:
+        fields["cut"] = reason
+    return fields

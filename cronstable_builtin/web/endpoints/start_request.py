@@ -35,20 +35,22 @@ async def parse_start(request: web.Request, time_header: str | None, job: Job | 
     scheduled_at = _parse_time("scheduledAt", _find_in_body(raw, "scheduledAt", '"2026-01-01T00:00:00Z"'))
     if scheduled_at is None and time_header:
         scheduled_at = _parse_time(time_header, request.headers.get(time_header))
-    params = _find_in_body(raw, "params", _PARAMS_EXAMPLE) if job is not None and job.options.params else None
-    name, force = request.match_info["name"], parse_flag(request, FORCE.name)
+    takes_params = job is not None and bool(job.options.params)
+    params = _find_in_body(raw, "params", _PARAMS_EXAMPLE) if takes_params else None
+    name = request.match_info["name"]
+    force = parse_flag(request, FORCE.name)
     return StartRun(
         name,
         _parse_key(request),
         scheduled_at,
         _parse_params(params),
         force,
-        is_refused(request, ON_REPEAT),
+        wants_refusal(request, ON_REPEAT),
         outlasts_stop=may_decline(request),
     )
 
 
-def is_refused(request: web.Request, query: Query) -> bool:
+def wants_refusal(request: web.Request, query: Query) -> bool:
     """Return True if a query parameter asks for a refusal in place of a warning, or fail with 400."""
     wish = request.query.get(query.name, "warn")
     if wish not in ("warn", "refuse"):
@@ -59,7 +61,8 @@ def is_refused(request: web.Request, query: Query) -> bool:
 async def parse_rerun(request: web.Request) -> RerunOccurrence:
     """Return the command that a request describes, or fail with 400. A misspelt key must not repeat the wrong time."""
     body = await _read_object(request, ("scheduledAt", "node", "force", "dryRun", "reason"))
-    force, dry_run = body.get("force", False), body.get("dryRun", False)
+    force = body.get("force", False)
+    dry_run = body.get("dryRun", False)
     if not (isinstance(force, bool) and isinstance(dry_run, bool)):
         fail(400, "force and dryRun must be true or false")
     scheduled_at = _parse_time("scheduledAt", body.get("scheduledAt"))
@@ -69,7 +72,8 @@ async def parse_rerun(request: web.Request) -> RerunOccurrence:
 async def parse_reruns(request: web.Request) -> RerunJobs:
     """Return the command that a request describes, or fail with 400."""
     body = await _read_object(request, ("occurrences", "dryRun", "reason"))
-    items, dry_run = body.get("occurrences"), body.get("dryRun", False)
+    items = body.get("occurrences")
+    dry_run = body.get("dryRun", False)
     if not (isinstance(items, list) and isinstance(dry_run, bool)):
         fail(400, 'occurrences must be a list such as [{"job": "backup"}], and dryRun true or false')
     return RerunJobs(tuple(map(parse_occurrence, items)), dry_run)
@@ -90,13 +94,17 @@ async def parse_rerun_step(request: web.Request) -> RerunStepJson:
 def parse_occurrence(item: object) -> RerunOccurrence:
     """Return the command for an item of ``occurrences``, or fail with 400."""
     fields = _check_object("an occurrence", item, ("job", "scheduledAt", "node"))
-    if not isinstance(job := fields.get("job"), str):
+    job = fields.get("job")
+    if not isinstance(job, str):
         fail(400, "each occurrence needs the name of a job")
     return RerunOccurrence(job, _parse_time("scheduledAt", fields.get("scheduledAt")), node=_parse_node(fields))
 
 
 def _parse_node(body: dict[str, Json]) -> str | None:
-    if (node := body.get("node")) is not None and not (isinstance(node, str) and node):
+    node = body.get("node")
+    if node is None:
+        return None
+    if not isinstance(node, str) or not node:
         fail(400, "node must be the name of a node")
     return node
 
@@ -107,18 +115,23 @@ async def parse_dismissal(request: web.Request) -> DismissOccurrences:
         request, ("scheduledAt", "from", "to", "node", "reason", "succeeded", "onlyUnknown", "incident", "dryRun")
     )
     at, first, last = (_parse_time(key, body.get(key)) for key in ("scheduledAt", "from", "to"))
-    if not isinstance(incident := body.get("incident", False), bool):
+    incident = body.get("incident", False)
+    if not isinstance(incident, bool):
         fail(400, "incident must be true or false")
-    if incident and at is first is last is None:
-        first = last = 0
-    elif at is not None and first is last is None:
+    has_range = first is not None or last is not None
+    if incident and at is None and not has_range:
+        first = last = 0  # Only the incident is dismissed, and no occurrence.
+    elif at is not None and not has_range:
         first = last = at
     elif at is not None or first is None or last is None:
         fail(400, "give either scheduledAt, or from and to")
-    reason, dry_run, succeeded = body.get("reason", ""), body.get("dryRun", False), body.get("succeeded", False)
+    reason = body.get("reason", "")
+    dry_run = body.get("dryRun", False)
+    succeeded = body.get("succeeded", False)
     if not (isinstance(reason, str) and isinstance(dry_run, bool) and isinstance(succeeded, bool)):
         fail(400, "reason must be text, and succeeded and dryRun true or false")
-    if not isinstance(only_unknown := body.get("onlyUnknown", False), bool):
+    only_unknown = body.get("onlyUnknown", False)
+    if not isinstance(only_unknown, bool):
         fail(400, "onlyUnknown must be true or false")
     return DismissOccurrences(
         request.match_info["name"], first, last, reason, dry_run, succeeded, incident, _parse_node(body), only_unknown

@@ -34,7 +34,7 @@ from cronstable.api import (
 )
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.recent_output import LINES_PER_RUN
-from cronstable_builtin.web.endpoints.log_streams import MAX_PENDING_BYTES, LineCache, OutputTail, Position
+from cronstable_builtin.web.endpoints.output_tail import MAX_PENDING_BYTES, LineCache, OutputTail, Position
 from cronstable_builtin.web.server import connection_limit, event_log, streams
 
 pytestmark = pytest.mark.anyio
