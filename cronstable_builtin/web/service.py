@@ -10,8 +10,8 @@ from aiohttp import web
 from cronstable.api import Host, Reconfigurable, Reloaded, Service, Started
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
-from cronstable_builtin.web.server.listeners import Listeners
-from cronstable_builtin.web.server.revocation import Revocation
+from cronstable_builtin.web.server.listeners import ListenerManager
+from cronstable_builtin.web.server.revocation import AccessRevoker
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
 from cronstable_builtin.web.settings import WebSettings
 
@@ -32,7 +32,7 @@ def make(settings: object, host: Host) -> Service:
 class WebService(Reconfigurable):
     """The HTTP API. It is ready once every listener was tried, even if none could be opened."""
 
-    _listeners: Listeners  # set by ``run``
+    _listeners: ListenerManager  # set by ``run``
 
     def __init__(self, settings: WebSettings, host: Host) -> None:
         self._host = host
@@ -40,14 +40,16 @@ class WebService(Reconfigurable):
         self._guard = AccessControl(settings.tokens, settings.anonymous, host.clock, host.log)
         self._tls_contexts = TlsContexts()
         self._api = Api(host, settings, self._guard, self._tls_contexts)
-        self._revocation = Revocation(host, self._guard, self._api.streams)
+        self._revoker = AccessRevoker(host, self._guard, self._api.streams)
 
     async def run(self, host: Host, *, task_status: Started) -> None:
         """Serve until cancelled."""
         api = self._api
         runner = web.AppRunner(api.create_application(), handle_signals=False, shutdown_timeout=SHUTDOWN_TIMEOUT)
         await runner.setup()
-        self._listeners = Listeners(self._first_settings, cast("web.Server", runner.server), host, self._tls_contexts)
+        self._listeners = ListenerManager(
+            self._first_settings, cast("web.Server", runner.server), host, self._tls_contexts
+        )
         try:
             await self._listeners.refresh()
             async with anyio.create_task_group() as tasks:
@@ -56,7 +58,7 @@ class WebService(Reconfigurable):
                 tasks.start_soon(api.events.watch_other_nodes)
                 tasks.start_soon(api.load.run)
                 tasks.start_soon(api.leadership.run)
-                tasks.start_soon(self._revocation.run)
+                tasks.start_soon(self._revoker.run)
                 tasks.start_soon(self._refresh_at_reloads)
                 task_status.started()
                 while True:
@@ -75,10 +77,10 @@ class WebService(Reconfigurable):
         assert isinstance(settings, WebSettings), "the host passes the result of parse"
         self._guard.configure(settings.tokens, settings.anonymous)
         self._api.configure(settings)
-        self._revocation.end_streams()
+        self._revoker.end_streams()
         return await self._listeners.configure(settings)
 
     async def _refresh_at_reloads(self) -> None:
         async for _ in self._host.events(Reloaded):
-            await self._revocation.check()
+            await self._revoker.check()
             await self._listeners.refresh()

@@ -25,6 +25,7 @@ ANONYMOUS: Final = "anonymous"
 DEFAULT_PORTS: Final[Mapping[str, int]] = {"http": 80, "https": 443}
 
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_CONTROL_EXCEPT_TAB = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _SECRET_HEADERS = ("authorization", "cookie", "x-cronstable-token")
 _LISTEN_FORMS = ("http://HOST:PORT", "https://HOST:PORT", "unix:///PATH")
 
@@ -129,7 +130,8 @@ def parse(section: Section) -> WebSettings:
         problems.append(
             Problem(path=("anonymousScopes",), message="anonymousScopes needs at least one token", hint=hint)
         )
-    if anonymous and (limited := next((token for token in tokens if token.jobs), None)):
+    limited = next((token for token in tokens if token.jobs), None)
+    if anonymous and limited is not None:
         message = (
             f"anonymousScopes shows all jobs to everyone, so the `jobs` of token {limited.label!r} would hide none"
         )
@@ -170,16 +172,20 @@ def resolve_secret(
     An empty secret is a problem. Messages never contain the secret.
     """
     if secret.value is not None:
-        text, source, key = secret.value.strip(), "its value", "value"
+        text = secret.value.strip()
+        source = "its value"
+        key = "value"
     elif secret.from_file is not None:
-        source, key = f"file {secret.from_file}", "fromFile"
+        source = f"file {secret.from_file}"
+        key = "fromFile"
         try:
             text = read(secret.from_file).strip()
         except (OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
             return Problem(path=(*secret.path, key), message=f"the {source} cannot be read: {reason}")
     elif secret.from_env_var is not None:
-        source, key = f"environment variable {secret.from_env_var}", "fromEnvVar"
+        source = f"environment variable {secret.from_env_var}"
+        key = "fromEnvVar"
         if secret.from_env_var not in environ:
             return Problem(path=(*secret.path, key), message=f"the {source} is not set")
         text = environ[secret.from_env_var].strip()
@@ -209,7 +215,9 @@ def normalize_origin(text: str) -> str | None:
 
 
 def _get_texts(value: Json) -> tuple[str, ...]:
-    return tuple(item for item in value if isinstance(item, str)) if isinstance(value, list) else ()
+    if not isinstance(value, list):
+        return ()
+    return tuple(item for item in value if isinstance(item, str))
 
 
 def _get_text(value: Json) -> str | None:
@@ -245,9 +253,10 @@ def _parse_address(text: str) -> Tcp | Unix | str:
         return f"{masked!r} has no known scheme"
     if url.username is not None or url.password is not None:
         return f"{masked!r} must not contain a user name or password; use authToken"
-    if not url.hostname or port is None:
-        missing = "a port" if url.hostname else "a host" if port is not None else "a host and a port"
-        return f"{masked!r} needs {missing}"
+    if not url.hostname:
+        return f"{masked!r} needs a host and a port" if port is None else f"{masked!r} needs a host"
+    if port is None:
+        return f"{masked!r} needs a port"
     if url.path not in ("", "/") or url.query or url.fragment:
         return f"{masked!r} must end after the port"
     return Tcp(url.hostname, port, tls=url.scheme == "https")
@@ -255,10 +264,12 @@ def _parse_address(text: str) -> Tcp | Unix | str:
 
 def _parse_tokens(section: Section, problems: list[Problem]) -> tuple[Token, ...]:
     tokens: list[Token] = []
-    single, many = section.get("authToken"), section.get("authTokens")
+    single = section.get("authToken")
+    many = section.get("authTokens")
     if isinstance(single, dict):
-        _add_token(tokens, Token("authToken", ALL_SCOPES, b""), _parse_secret(single, ("authToken",)), problems)
-    for index, item in enumerate(many if isinstance(many, list) else ()):
+        _add_token(tokens, Token("authToken", ALL_SCOPES, secret=b""), _parse_secret(single, ("authToken",)), problems)
+    items = many if isinstance(many, list) else []
+    for index, item in enumerate(items):
         if not isinstance(item, dict):
             continue
         label = _get_text(item.get("label")) or f"authTokens[{index}]"
@@ -266,16 +277,20 @@ def _parse_tokens(section: Section, problems: list[Problem]) -> tuple[Token, ...
             why = "is reserved" if label == ANONYMOUS else "is used twice"
             problems.append(Problem(path=("authTokens", index, "label"), message=f"the label {label!r} {why}"))
         scopes = frozenset(_get_texts(item.get("scopes")))
+        if CONTROL in scopes:
+            scopes = ALL_SCOPES
         header = _get_text(item.get("userHeader"))
         if header is not None and (not _HEADER_NAME.fullmatch(header) or header.lower() in _SECRET_HEADERS):
-            message, hint = "this is not a header for a person's name", "write only its name, such as X-Forwarded-Email"
+            message = "this is not a header for a person's name"
+            hint = "write only its name, such as X-Forwarded-Email"
             problems.append(Problem(path=("authTokens", index, "userHeader"), message=message, hint=hint))
-        token = Token(label, ALL_SCOPES if CONTROL in scopes else scopes, b"", _get_texts(item.get("jobs")), header)
+        token = Token(label, scopes, secret=b"", jobs=_get_texts(item.get("jobs")), user_header=header)
         _add_token(tokens, token, _parse_secret(item, ("authTokens", index)), problems)
     return tuple(tokens)
 
 
 def _add_token(tokens: list[Token], token: Token, source: Secret, problems: list[Problem]) -> None:
+    """Read the token's secret from ``source``, and append the token with it."""
     result = resolve_secret(source)
     if isinstance(result, Problem):
         problems.append(result)
@@ -295,12 +310,14 @@ def _parse_secret(item: Mapping[str, Json], path: KeyPath) -> Secret:
 def _parse_headers(section: Section, problems: list[Problem]) -> tuple[tuple[str, str], ...]:
     """Return the configured response headers. Content-Type is ignored, and framing headers are reported as problems."""
     raw = section.get("headers")
+    if not isinstance(raw, dict):
+        return ()
     headers: list[tuple[str, str]] = []
-    for name, value in raw.items() if isinstance(raw, dict) else ():
+    for name, value in raw.items():
         text = value if isinstance(value, str) else str(value)
         if not _HEADER_NAME.fullmatch(name):
             problems.append(Problem(path=("headers", name), message=f"{name!r} cannot be the name of a header"))
-        elif any((ord(char) < 32 and char != "\t") or ord(char) == 127 for char in text):
+        elif _CONTROL_EXCEPT_TAB.search(text):
             problems.append(Problem(path=("headers", name), message="a header's value must be one line of text"))
         elif name.lower() in ("content-length", "transfer-encoding", "connection"):
             problems.append(Problem(path=("headers", name), message=f"{name} is set by the server"))
@@ -310,9 +327,10 @@ def _parse_headers(section: Section, problems: list[Problem]) -> tuple[tuple[str
 
 
 def _parse_origins(section: Section, headers: tuple[tuple[str, str], ...], problems: list[Problem]) -> frozenset[str]:
+    """Return the trusted origins: ``allowedOrigins``, the one in a CORS header, and the site of ``publicUrl``."""
     origins: set[str] = set()
     for index, text in enumerate(_get_texts(section.get("allowedOrigins"))):
-        origin = "*" if text.strip() == "*" else normalize_origin(text)
+        origin = _parse_origin(text)
         if origin is None:
             forms = ("https://HOST[:PORT]", "http://HOST[:PORT]", "*")
             problems.append(
@@ -320,13 +338,17 @@ def _parse_origins(section: Section, headers: tuple[tuple[str, str], ...], probl
             )
         else:
             origins.add(origin)
-    for name, value in headers:
-        if name.lower() == "access-control-allow-origin":
-            origin = "*" if value.strip() == "*" else normalize_origin(value)
-            origins.update({origin} if origin else ())
-    site = re.match(r"https?://[^/]+", _get_text(section.get("publicUrl")) or "")
-    origins.update(filter(None, [site and normalize_origin(site[0])]))
+    implied = [value for name, value in headers if name.lower() == "access-control-allow-origin"]
+    if site := re.match(r"https?://[^/]+", _get_text(section.get("publicUrl")) or ""):
+        implied.append(site[0])
+    for text in implied:
+        if origin := _parse_origin(text):
+            origins.add(origin)
     return frozenset(origins)
+
+
+def _parse_origin(text: str) -> str | None:
+    return "*" if text.strip() == "*" else normalize_origin(text)
 
 
 def _parse_socket_mode(section: Section, problems: list[Problem]) -> int | None:

@@ -28,7 +28,7 @@ from cronstable_builtin.web.endpoints.run_lookup import (
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, ApiContext
 from cronstable_builtin.web.server.responses import fail, parse_flag, parse_number
 from cronstable_builtin.web.server.routes import MAX_NUMBER, TEXT, Query, allow_numbers, allow_text, get
-from cronstable_builtin.web.server.streams import Streams
+from cronstable_builtin.web.server.streams import StreamSender
 
 PAGE_LINES: Final = 1_000
 MAX_PAGE_LINES: Final = 10_000
@@ -68,7 +68,7 @@ class _OpenedRun(Struct, frozen=True):
 class LogPageEndpoints:
     """Handlers that read the most complete copy of a run's output, and never hold all of it."""
 
-    def __init__(self, context: ApiContext, streams: Streams) -> None:
+    def __init__(self, context: ApiContext, streams: StreamSender) -> None:
         self._context = context
         self._streams = streams
 

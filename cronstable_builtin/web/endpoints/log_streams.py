@@ -22,7 +22,7 @@ from cronstable_builtin.web.server.context import NODE, ApiContext
 from cronstable_builtin.web.server.event_log import KINDS, EventSource
 from cronstable_builtin.web.server.responses import fail, parse_flag, parse_number, respond_json
 from cronstable_builtin.web.server.routes import EVENTS, MAX_NUMBER, Query, allow_numbers, get
-from cronstable_builtin.web.server.streams import Streams
+from cronstable_builtin.web.server.streams import StreamSender
 
 _STREAM = (
     RUN,
@@ -42,7 +42,7 @@ _KINDS = Query("kinds", f"Comma-separated event names: {', '.join(KINDS)}", {"ty
 class LogStreamEndpoints:
     """Handlers that respond with server-sent events."""
 
-    def __init__(self, context: ApiContext, streams: Streams, events: EventSource) -> None:
+    def __init__(self, context: ApiContext, streams: StreamSender, events: EventSource) -> None:
         self._cache = LineCache()
         self._context = context
         self._streams = streams

@@ -25,11 +25,11 @@ from cronstable_builtin.web.documents.cluster_runs import find_slow_jobs
 from cronstable_builtin.web.documents.metric_families import CLUSTER, Family
 from cronstable_builtin.web.documents.metric_samples import Sample, SampleInputs
 from cronstable_builtin.web.documents.removed_jobs import add_removed
-from cronstable_builtin.web.server.certificates import Certificates
+from cronstable_builtin.web.server.certificates import CertificateExpiryReader
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.responses import CachedBody, accepts
 from cronstable_builtin.web.server.routes import TEXT, Route
-from cronstable_builtin.web.server.streams import Streams
+from cronstable_builtin.web.server.streams import StreamSender
 
 OPEN_METRICS: Final = "application/openmetrics-text"
 FORMAT_VERSIONS: Final = {TEXT: "0.0.4", OPEN_METRICS: "1.0.0"}
@@ -55,7 +55,7 @@ class _RenderedJob(Struct, frozen=True):
 class MetricsEndpoint:
     """The handler of GET /metrics. It renders one page at a time."""
 
-    def __init__(self, context: ApiContext, streams: Streams, certificates: Certificates) -> None:
+    def __init__(self, context: ApiContext, streams: StreamSender, certificates: CertificateExpiryReader) -> None:
         self._context = context
         self._streams = streams
         self._certificates = certificates

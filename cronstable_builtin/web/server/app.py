@@ -31,7 +31,7 @@ from cronstable_builtin.web.endpoints.rerun_steps import RerunStepEndpoint
 from cronstable_builtin.web.limits.host import limit_host
 from cronstable_builtin.web.limits.job_limit import JobLimit
 from cronstable_builtin.web.server.auth import SAFE_METHODS, AccessControl, is_cross_site, is_dashboard_behind_proxy
-from cronstable_builtin.web.server.certificates import Certificates
+from cronstable_builtin.web.server.certificates import CertificateExpiryReader
 from cronstable_builtin.web.server.connection import Connection
 from cronstable_builtin.web.server.connection_limit import compute_max_connections
 from cronstable_builtin.web.server.context import ApiContext
@@ -39,7 +39,7 @@ from cronstable_builtin.web.server.declining import decline_unless_ready, needs_
 from cronstable_builtin.web.server.event_log import EventLog, EventSource, LimitedEvents
 from cronstable_builtin.web.server.responses import ApiError, fail, respond_error, respond_with_etag
 from cronstable_builtin.web.server.routes import Endpoint, Route, collect_routes, get
-from cronstable_builtin.web.server.streams import Streams
+from cronstable_builtin.web.server.streams import StreamSender
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
 from cronstable_builtin.web.settings import CONTROL, START, VIEW, WebSettings
 
@@ -67,11 +67,11 @@ class Api:
         self._tls_contexts = tls_contexts
         self._guard = guard
         self._context = ApiContext(host, settings, guard)
-        self.streams = Streams(host.clock, host.log, tls_contexts, compute_max_connections())
+        self.streams = StreamSender(host.clock, host.log, tls_contexts, compute_max_connections())
         self.events = EventLog(host)
         self.leadership = LeadershipLog(host)
         self.load = NodeLoad(host, settings.node_history)
-        self._certificates = Certificates(host, settings.tls)
+        self._certificates = CertificateExpiryReader(host, settings.tls)
         self._metrics = MetricsEndpoint(self._context, self.streams, self._certificates)
         self._fixed_routes = tuple(self._list_routes(self._context, self.events))
         self._all_pages = tuple(Dashboard(self._context).list_routes())
@@ -117,11 +117,13 @@ class Api:
         limit, handlers = self._limited[jobs]
         if (name := request.match_info.get("name")) is not None and name not in limit:
             fail(404, f"there is no job {name!r}")
-        return handlers["GET" if request.method == "HEAD" else request.method, path]
+        method = "GET" if request.method == "HEAD" else request.method
+        return handlers[method, path]
 
     @get("/openapi.json", "Get this OpenAPI document", OpenApiJson, 304)
     async def _get_openapi(self, request: web.Request) -> web.Response:
-        version, tokens = self._host.snapshot().version, bool(self._settings.tokens)
+        version = self._host.snapshot().version
+        tokens = bool(self._settings.tokens)
         if self._openapi is None:
             self._openapi = await self._context.render_in_thread(
                 lambda: dumps(openapi.build_document(self.routes, version, tokens=tokens))
@@ -247,7 +249,8 @@ def _choose_scope(request: web.Request, path: str) -> str | None:
     """Return the scope that a request needs, or None if any will do."""
     if request.method in SAFE_METHODS:
         return None if path == "/whoami" else VIEW
-    return START if path == "/jobs/{name}/start" and request.query.get("force") != "true" else CONTROL
+    is_plain_start = path == "/jobs/{name}/start" and request.query.get("force") != "true"
+    return START if is_plain_start else CONTROL
 
 
 async def _read_body(request: web.Request) -> None:

@@ -41,8 +41,11 @@ class Caller:
     @property
     def name(self) -> str:
         """The name under which the caller's actions are recorded. A long one keeps the token's label."""
+        if not self.user:
+            return self.label
         via = f" via {self.label}"
-        return self.user[: max(1, MAX_NAME - len(via))] + via if self.user else self.label
+        room = max(1, MAX_NAME - len(via))
+        return self.user[:room] + via
 
 
 class AccessControl:
@@ -66,7 +69,8 @@ class AccessControl:
     def set_secret(self, token: Token, secret: bytes) -> None:
         """Replace a token's secret. An empty one matches no request, and the API still needs a token."""
         # Compare digests, because the timing of compare_digest reveals the length of its input.
-        self._tokens[token.label] = hashlib.sha256(secret).digest() if secret else b"", replace(token, secret=secret)
+        digest = hashlib.sha256(secret).digest() if secret else b""
+        self._tokens[token.label] = (digest, replace(token, secret=secret))
 
     def identify(self, secret: str | None, peer: str) -> Caller | None:
         """Return the caller who sent the token ``secret``, or None if a required token is missing or wrong."""
@@ -80,19 +84,28 @@ class AccessControl:
             if hmac.compare_digest(digest, given):
                 match = token
         if match is not None:
-            return Caller(match.label, match.scopes, True, match.secret, match.jobs, match.user_header)
+            return Caller(
+                match.label,
+                match.scopes,
+                authenticated=True,
+                secret=match.secret,
+                jobs=match.jobs,
+                user_header=match.user_header,
+            )
         self._warning.log(f"web: refused a request from {peer} with a wrong token")
         return None
 
     def find_caller(self, request: web.Request) -> Caller:
         """Return the sender of a request, or fail with 401 or 403."""
-        if (caller := self.identify(find_token(request), request.remote or "a unix socket")) is None:
+        caller = self.identify(find_token(request), request.remote or "a unix socket")
+        if caller is None:
             fail(401, "a valid token is needed")
         if caller.user_header is None:
             return caller
         # With two values, the proxy has added its own to one that the client has sent.
         names = request.headers.getall(caller.user_header, [])
-        if len(names) != 1 or not (user := names[0].strip()):
+        user = names[0].strip() if len(names) == 1 else ""
+        if not user:
             fail(403, f"token {caller.label!r} needs the person's name, once, in the header {caller.user_header}")
         return replace(caller, user="".join(char if char.isprintable() else "?" for char in user))
 
@@ -100,11 +113,12 @@ class AccessControl:
         """Fail with 401 or 403 unless ``caller`` has ``scope``. ``token_needed`` refuses anonymous callers."""
         if token_needed and not self._tokens:
             fail(403, "this needs a token, and web.authToken and web.authTokens are not set")
-        is_allowed = scope is None or not caller.scopes.isdisjoint((scope, CONTROL))
+        is_allowed = scope is None or scope in caller.scopes or CONTROL in caller.scopes
         if not caller.authenticated and (token_needed or not is_allowed):
             fail(401, "a valid token is needed")
         if not is_allowed:
-            fail(403, f"token {caller.label!r} lacks the scope {VIEW if scope == VIEW else CONTROL!r} that this needs")
+            missing = VIEW if scope == VIEW else CONTROL
+            fail(403, f"token {caller.label!r} lacks the scope {missing!r} that this needs")
 
 
 def find_token(request: web.Request) -> str | None:
@@ -134,5 +148,7 @@ def is_cross_site(method: str, origin: str | None, host: str | None, allowed: fr
     normalized = normalize_origin(origin)
     if normalized is None:
         return True
+    if normalized in allowed:
+        return False
     scheme = normalized.partition("://")[0]
-    return normalized not in allowed and (host is None or normalize_origin(f"{scheme}://{host}") != normalized)
+    return host is None or normalize_origin(f"{scheme}://{host}") != normalized

@@ -13,8 +13,8 @@ REFRESH_INTERVAL: Final = 60.0
 READ_TIMEOUT: Final = 10.0
 
 
-class Certificates:
-    """The expiry times of the configured certificates, keyed by use and file."""
+class CertificateExpiryReader:
+    """Keeps the ``expiry_times`` of the configured certificates, keyed by use and file."""
 
     def __init__(self, host: Host, tls: Tls | None) -> None:
         self._host = host
@@ -39,8 +39,12 @@ class Certificates:
             self.expiry_times = {}
 
     def _read(self) -> Mapping[tuple[str, str], float]:
-        return {
-            (use, path): min(times)
-            for use, path in self._files.items()
-            if path and (times := list(parse_expiry_times(Path(path).read_text("ascii", "replace"))))
-        }
+        """Return the earliest expiry time in each file."""
+        earliest = {}
+        for use, path in self._files.items():
+            if not path:
+                continue
+            times = list(parse_expiry_times(Path(path).read_text("ascii", "replace")))
+            if times:
+                earliest[use, path] = min(times)
+        return earliest

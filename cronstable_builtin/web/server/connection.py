@@ -112,7 +112,8 @@ class _Deadline:
         if self._timer is None or at < self._timer.when():
             self.close()
             self._timer = self._loop.call_at(at, self._check, at)
-        self._at, self._on_expiry = at, on_expiry
+        self._at = at
+        self._on_expiry = on_expiry
 
     def clear(self) -> None:
         self._on_expiry = None

@@ -100,13 +100,14 @@ class ApiContext:
 
     async def find_job_or_removed(self, request: web.Request, *, must_run: bool = False) -> tuple[HostSnapshot, Job]:
         """Act like ``find_job``, but also accept a removed job whose run is active, or has ended since the removal."""
-        snapshot, name = self.host.snapshot(), request.match_info["name"]
+        snapshot = self.host.snapshot()
+        name = request.match_info["name"]
         if name not in snapshot.jobs:
             snapshot, _ = await self.read_cluster(request)
-            runs = get_job_runs(snapshot, job := make_stand_in(name))
-            has_ended = name in snapshot.history or any(
-                row.node not in (None, snapshot.node_name) for row in runs.history
-            )
+            job = make_stand_in(name)
+            runs = get_job_runs(snapshot, job)
+            ended_elsewhere = any(row.node not in (None, snapshot.node_name) for row in runs.history)
+            has_ended = name in snapshot.history or ended_elsewhere
             if runs.running or (has_ended and not must_run):
                 return snapshot, job
         return self.find_job(request)
@@ -122,53 +123,76 @@ class ApiContext:
 
     async def read_cluster(self, request: web.Request, job: Job | None = None) -> tuple[HostSnapshot, str | None]:
         """Fetch the other nodes' updates, and return a snapshot and the value of ``?node=``. Fail with 400 or 404."""
-        snapshot, node = await self.refresh_runs(job), request.query.get("node")
+        snapshot = await self.refresh_runs(job)
+        node = request.query.get("node")
         if node is None or node == snapshot.node_name:
             return snapshot, node
         if not node:
             fail(400, "node must be the name of a node")
-        names, coverage = [member.name for member in list_members(snapshot)], get_coverage(snapshot)
+        names = [member.name for member in list_members(snapshot)]
+        coverage = get_coverage(snapshot)
         # A node that has left the cluster is still known by its runs.
         histories = (get_job_runs(snapshot, each, node).history for each in snapshot.jobs.values())
-        if node not in names and (coverage.source == "local" or not any(histories)):
+        is_known = node in names or (coverage.source != "local" and any(histories))
+        if not is_known:
             note = f" ({coverage.note})" if coverage.note else ""
             fail(404, f"there is no node {node!r}; known nodes: {', '.join(names)}{note}")
+        # These three fields tell only of this node, and the request asks for another.
         return replace(snapshot, live={}, retries={}, queued=frozenset()), node
 
     async def list_runs(self, snapshot: HostSnapshot, job: Job, node: str | None, limit: int) -> Sequence[RunRecord]:
         """Return a job's latest stored and shared runs on all nodes or on ``node``, oldest first."""
         count = limit if node is None else MAX_RUNS
         stored = (await self.host.runs(job.name, count))[::-1]
+        # A row without a node name is from this node.
         wanted = [row for row in stored if node in (None, row.node or snapshot.node_name)]
         if get_coverage(snapshot).source == "local":
             return wanted[-limit:]
-        shared, per_node = get_job_runs(snapshot, job, node), job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+        shared = get_job_runs(snapshot, job, node)
+        per_node = job.options.cluster_policy is ClusterPolicy.EVERY_NODE
         named = (row if row.node else replace(row, node=snapshot.node_name) for row in wanted)
         rows = merge_rows(count + len(shared.history), named, shared.history, own_node="" if per_node else None)
         shown = drop_outranked(rows, shared.running, per_node=per_node)
-        if len(shown) < limit == len(stored) < MAX_RUNS:
-            # Older rows take the place of the skips.
+        may_have_older = len(stored) == limit and limit < MAX_RUNS
+        if len(shown) < limit and may_have_older:
+            # Older rows take the place of the outranked skips.
             shown = await self.list_runs(snapshot, job, node, MAX_RUNS)
         return shown[-limit:]
 
     async def run_command(self, request: web.Request, command: Command, alias: str = "") -> Done:
         """Run a command on behalf of the caller, who calls itself ``alias``. Fail with 400, 404, 409, 503 or 504."""
         actor = Actor(self.identify_caller(request).name, "api", _find_reason(await request.read()), alias)
-        self.starts.pending += isinstance(command, StartRun)
+        is_start = isinstance(command, StartRun)
+        if is_start:
+            self.starts.pending += 1
         try:
             with anyio.fail_after(COMMAND_TIMEOUT):
                 outcome = await self.host.do(command, actor)
         except TimeoutError:
             fail(504, f"no answer within {COMMAND_TIMEOUT:g} s; it may still take effect")
         finally:
-            self.starts.pending -= isinstance(command, StartRun)
+            if is_start:
+                self.starts.pending -= 1
         if isinstance(outcome, NoSuchJob):
             fail(404, f"there is no job {outcome.job!r}")
         if isinstance(outcome, Refused):
-            status = 400 if outcome.invalid else 503 if outcome.temporary else 409
-            fields: RefusalJson = {"admission": outcome.admission} if outcome.admission else {}
-            raise ApiError(status, outcome.reason, fields | {"repeats": True} if outcome.repeats else fields)
+            raise _make_refusal(outcome)
         return outcome
+
+
+def _make_refusal(refused: Refused) -> ApiError:
+    if refused.invalid:
+        status = 400
+    elif refused.temporary:
+        status = 503
+    else:
+        status = 409
+    fields: RefusalJson = {}
+    if refused.admission:
+        fields["admission"] = refused.admission
+    if refused.repeats:
+        fields["repeats"] = True
+    return ApiError(status, refused.reason, fields)
 
 
 def _find_reason(raw: bytes) -> str:
@@ -177,7 +201,8 @@ def _find_reason(raw: bytes) -> str:
         body = json.loads(raw)
     except (ValueError, RecursionError):
         return ""
-    return reason[:MAX_REASON] if isinstance(body, dict) and isinstance(reason := body.get("reason"), str) else ""
+    reason = body.get("reason") if isinstance(body, dict) else None
+    return reason[:MAX_REASON] if isinstance(reason, str) else ""
 
 
 def get_count(done: Done) -> int:

@@ -28,7 +28,7 @@ from cronstable_builtin.answers.common import Answer
 from cronstable_builtin.answers.events import ClusterEventJson, HelloJson, RemoteEventJson, ResetJson
 from cronstable_builtin.web.documents.cluster import SPREAD
 from cronstable_builtin.web.documents.events import describe_event
-from cronstable_builtin.web.limits.job_limit import HIDDEN_ERROR, JobLimit
+from cronstable_builtin.web.limits.job_limit import JobLimit, hide_error
 from cronstable_builtin.web.server.streams import encode_event
 
 MAX_EVENTS: Final = 2_000
@@ -105,7 +105,9 @@ class EventLog:
         seen = self._first_version or 0
         while runs is not None:
             await runs.refresh()
-            changed, seen, own = runs.list_changed(seen), runs.version, self._host.snapshot().node_name
+            changed = runs.list_changed(seen)
+            seen = runs.version
+            own = self._host.snapshot().node_name
             for job, node in changed:
                 if node != own:
                     self._add("remote", RemoteChange(job, node))
@@ -134,7 +136,11 @@ class EventLog:
         single_leader = view.distribution != SPREAD
         peers = tuple((peer.host, peer.status) for peer in view.peers)
         return ClusterState(
-            view.leader if single_leader else None, view.is_leader and single_leader, view.quorate, view.conflict, peers
+            leader=view.leader if single_leader else None,
+            is_leader=view.is_leader and single_leader,
+            quorate=view.quorate,
+            conflict=view.conflict,
+            peers=peers,
         )
 
     def _add(self, kind: str, event: Event | ClusterState | RemoteChange) -> None:
@@ -148,12 +154,12 @@ class EventLog:
         """Return a reader of the events after ``last_id`` (default: from now on) of ``kinds`` (default: all)."""
         self._note_first_client()
         if not last_id:
-            return EventReader(self, self.last, kinds, limit, "")
+            return EventReader(self, self.last, kinds, limit, reset_reason="")
         prefix, _, number = last_id.partition(":")
         known = prefix == self._id_prefix and number.isascii() and number.isdigit() and len(number) < 16
         if not known or int(number) > self.last:
-            return EventReader(self, self.last, kinds, limit, "the node or its service restarted")
-        return EventReader(self, int(number), kinds, limit, "")
+            return EventReader(self, self.last, kinds, limit, reset_reason="the node or its service restarted")
+        return EventReader(self, int(number), kinds, limit, reset_reason="")
 
     def format_id(self, number: int) -> str:
         """Return the id that clients see for the event with this sequence number."""
@@ -161,8 +167,10 @@ class EventLog:
 
     def read_after(self, number: int) -> tuple[list[_NumberedEvent], bool]:
         """Return the next chunk of events after ``number``, and whether earlier ones were overwritten."""
-        skipped = len(self._entries) - (self.last - number)
-        return list(islice(self._entries, max(0, skipped), max(0, skipped) + EVENTS_PER_CHUNK)), skipped < 0
+        unread = self.last - number
+        start = max(0, len(self._entries) - unread)
+        has_lost_some = unread > len(self._entries)
+        return list(islice(self._entries, start, start + EVENTS_PER_CHUNK)), has_lost_some
 
     async def wait_after(self, number: int) -> None:
         """Wait until an event with a sequence number above ``number`` exists."""
@@ -175,7 +183,8 @@ class EventLog:
         """Yield the host's events after ``number`` as they arrive. Overwritten events are skipped."""
         while True:
             await self.wait_after(number)
-            for entry in self.read_after(number)[0]:
+            entries, _ = self.read_after(number)
+            for entry in entries:
                 number = entry.number
                 if not isinstance(entry.event, ClusterState | RemoteChange):
                     yield entry.event
@@ -220,13 +229,13 @@ def _limit_event(entry: _NumberedEvent, limit: JobLimit) -> _NumberedEvent | Non
         case RemoteChange(job):
             return entry if job in limit else None
         case Reloaded():
-            return _NumberedEvent(entry.number, entry.kind, replace(event, error=event.error and HIDDEN_ERROR))
+            return _NumberedEvent(entry.number, entry.kind, replace(event, error=hide_error(event.error)))
         case LeaderChanged() | QuorumChanged() | ClusterState():
             return entry
 
 
 class EventReader:
-    """The ``Source`` for one client of GET /events."""
+    """The ``StreamSource`` for one client of GET /events."""
 
     def __init__(
         self, log: EventLog, after: int, kinds: frozenset[str], limit: JobLimit | None, reset_reason: str
@@ -248,14 +257,25 @@ class EventReader:
         while not chunk:
             await self._log.wait_after(self._after)
             entries, lost = self._log.read_after(self._after)
-            shown = entries if self._limit is None else filter(None, (_limit_event(e, self._limit) for e in entries))
-            wanted = [self._log.encode(e) for e in shown if not self._kinds or e.kind in self._kinds]
-            chunk = (self._encode_reset("events were missed") if lost else b"") + b"".join(wanted)
+            chunk = self._encode_wanted(entries)
+            if lost:
+                chunk = self._encode_reset("events were missed") + chunk
             self._after = entries[-1].number
         return chunk
 
+    def _encode_wanted(self, entries: list[_NumberedEvent]) -> bytes:
+        """Encode the events that the client has asked for, and that its token may see."""
+        encoded = []
+        for entry in entries:
+            if self._kinds and entry.kind not in self._kinds:
+                continue
+            shown = entry if self._limit is None else _limit_event(entry, self._limit)
+            if shown is not None:
+                encoded.append(self._log.encode(shown))
+        return b"".join(encoded)
+
     def _encode_reset(self, reason: str) -> bytes:
-        """Return a ``reset_reason`` event, which tells the client to fetch its state again."""
+        """Return a ``reset`` event, which tells the client to fetch its state again."""
         return encode_event("reset", ResetJson(reason=reason), self._log.format_id(self._after))
 
 

@@ -44,8 +44,8 @@ class _Listener(Struct, frozen=True):
     inode: int | None = None
 
 
-class Listeners:
-    """The listeners of the web service."""
+class ListenerManager:
+    """Opens and closes the listeners of the web service, and renews their certificate."""
 
     def __init__(self, settings: WebSettings, server: web.Server, host: Host, tls_contexts: TlsContexts) -> None:
         self._settings = settings
@@ -88,9 +88,10 @@ class Listeners:
             if listen in self._open:
                 continue
             try:
-                self._open[listen] = await (
-                    self._open_tcp(listen) if isinstance(listen, Tcp) else self._open_unix(listen)
-                )
+                if isinstance(listen, Tcp):
+                    self._open[listen] = await self._open_tcp(listen)
+                else:
+                    self._open[listen] = await self._open_unix(listen)
             except (OSError, ValueError) as error:  # ValueError: the host name cannot be encoded
                 reason = str(error) or type(error).__name__
                 if self._logged_errors.get(listen) != reason:
@@ -103,8 +104,9 @@ class Listeners:
             self._log.error("web: no address could be opened, the API is unreachable; trying again in 60 s")
 
     async def _rotate_tls(self) -> bool:
-        """Serve the https sockets with the certificate files, and return True, if those have changed and are valid."""
-        tls, old = self._settings.tls, self._tls
+        """If the certificate files have changed and are valid, serve the https sockets with them and return True."""
+        tls = self._settings.tls
+        old = self._tls
         if tls is None or old is None:
             return False
         try:
@@ -114,7 +116,8 @@ class Listeners:
         except (OSError, ValueError) as error:
             self._log.warning("web: the changed certificate does not load, the old one stays in use: %s", error)
             return False
-        for listen in [item for item in self._open if isinstance(item, Tcp) and item.tls]:
+        https = [item for item in self._open if isinstance(item, Tcp) and item.tls]
+        for listen in https:
             with anyio.CancelScope(shield=True):  # Nothing waits here, and a stop must find every socket.
                 await self._switch_context(listen, new.context)
         return True

@@ -129,7 +129,8 @@ def accepts_gzip(request: web.Request) -> bool:
 
 def has_etag(request: web.Request, etag: str) -> bool:
     """Return True if ``If-None-Match`` contains this entity tag (weak comparison, RFC 9110 13.1.2)."""
-    tags = [tag.strip().removeprefix("W/") for tag in ",".join(request.headers.getall("If-None-Match", ())).split(",")]
+    listed = ",".join(request.headers.getall("If-None-Match", ()))
+    tags = [tag.strip().removeprefix("W/") for tag in listed.split(",")]
     return "*" in tags or etag.removeprefix("W/") in tags
 
 
@@ -151,7 +152,12 @@ def _split_header(request: web.Request, header: str) -> list[str]:
     entries: list[str] = []
     for part in ",".join(request.headers.getall(header, ())).lower().split(","):
         value, *parameters = (piece.strip() for piece in part.split(";"))
-        weights = [p.partition("=")[2].strip() for p in parameters if p.partition("=")[0].strip() == "q"]
-        if value and not any(w.strip("0.") == "" for w in weights):
+        if value and not any(map(_is_zero_weight, parameters)):
             entries.append(value)
     return entries
+
+
+def _is_zero_weight(parameter: str) -> bool:
+    """Return True for ``q=0``, also as ``q=0.000``."""
+    name, _, weight = parameter.partition("=")
+    return name.strip() == "q" and set(weight.strip()) <= {"0", "."}

@@ -15,7 +15,7 @@ from cronstable_builtin.web.server.auth import AccessControl
 from cronstable_builtin.web.server.connection import Connection
 from cronstable_builtin.web.server.declining import decline_unless_ready
 from cronstable_builtin.web.server.responses import ApiError
-from cronstable_builtin.web.server.streams import Streams
+from cronstable_builtin.web.server.streams import StreamSender
 from cronstable_builtin.web.settings import VIEW, Token
 
 CHECK_INTERVAL: Final[Seconds] = 30.0
@@ -23,10 +23,10 @@ MAX_PROXIED_AGE: Final[Seconds] = 300.0
 """How long a stream of a caller with ``userHeader`` lasts at most."""
 
 
-class Revocation:
+class AccessRevoker:
     """Reads the token files again, and ends the streams that have lost their access."""
 
-    def __init__(self, host: Host, guard: AccessControl, streams: Streams) -> None:
+    def __init__(self, host: Host, guard: AccessControl, streams: StreamSender) -> None:
         self._host = host
         self._guard = guard
         self._streams = streams
@@ -48,7 +48,8 @@ class Revocation:
                     tasks.start_soon(self._read, token)
 
     async def _read(self, token: Token) -> None:
-        secret, change = b"", "has a new value"
+        secret = b""
+        change = "has a new value"
         try:
             secret = (await SecretSource(from_file=token.file).reveal(self._host)).encode()
         except InvalidSettings as error:
@@ -74,4 +75,4 @@ class Revocation:
             return True
         if caller.jobs != cast("Connection", request.protocol).caller_jobs:
             return True
-        return bool(caller.user) and age > MAX_PROXIED_AGE - CHECK_INTERVAL
+        return bool(caller.user) and age > MAX_PROXIED_AGE - CHECK_INTERVAL  # The next check would be too late.

@@ -44,8 +44,8 @@ def encode_event(event: str, data: Answer, event_id: str = "") -> bytes:
     return f"{head}event: {event}\ndata: {json.dumps(data, separators=(',', ':'))}\n\n".encode()
 
 
-class Streams:
-    """The open streams of the web service."""
+class StreamSender:
+    """Sends the streams and downloads of the web service, counts them, and ends them."""
 
     def __init__(self, clock: Clock, log: logging.Logger, tls_contexts: TlsContexts, max_connections: int) -> None:
         # Reserve a quarter of the connections for other requests, such as health checks.
@@ -75,8 +75,10 @@ class Streams:
 
     def check_capacity(self) -> None:
         """Fail with 503 if the service is stopping or the stream limit is reached."""
-        if self._ended or self.count >= self._limit:
-            fail(503, "the service is stopping" if self._ended else f"the limit of {self._limit} streams is reached")
+        if self._ended:
+            fail(503, "the service is stopping")
+        if self.count >= self._limit:
+            fail(503, f"the limit of {self._limit} streams is reached")
 
     async def serve(self, request: web.Request, source: StreamSource) -> web.StreamResponse:
         """Stream ``source`` until it ends, the client disconnects or stops reading, or the service stops.
@@ -107,9 +109,10 @@ class Streams:
         if request.method == "HEAD":
             return web.Response(headers=headers)
         self.check_capacity()
-        response, is_sent = web.StreamResponse(headers=headers), False
+        response = web.StreamResponse(headers=headers)
+        is_sent = False
         with anyio.CancelScope() as scope:
-            self._scopes[scope] = request, math.inf
+            self._scopes[scope] = request, math.inf  # With this start, ``end_where`` always finds the age 0.
             try:
                 await response.prepare(request)
                 async with aclosing(chunks):

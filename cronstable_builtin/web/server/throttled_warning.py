@@ -24,4 +24,5 @@ class ThrottledWarning:
             self._suppressed += 1
             return
         self._log.warning("%s (%d more since the last such line)", message, self._suppressed)
-        self._suppressed, self._suppress_until = 0, now + LOG_INTERVAL_SECONDS
+        self._suppressed = 0
+        self._suppress_until = now + LOG_INTERVAL_SECONDS

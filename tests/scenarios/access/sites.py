@@ -10,7 +10,7 @@ import anyio
 
 from cronstable_builtin.web import service
 from cronstable_builtin.web.server.connection import Connection
-from cronstable_builtin.web.server.listeners import Listeners
+from cronstable_builtin.web.server.listeners import ListenerManager
 from tests.daemons import DUE, Fleet
 from tests.gossip import Gossip
 
@@ -60,9 +60,9 @@ class Web:
     async def running(self):
         def listen(_settings, server, host, _tls):
             self._servers[host] = server
-            return create_autospec(Listeners, instance=True)
+            return create_autospec(ListenerManager, instance=True)
 
-        with patch.object(service, "Listeners", listen):
+        with patch.object(service, "ListenerManager", listen):
             async with super().running():
                 for label in self.tokens:
                     (self.directory / label).write_text(label)

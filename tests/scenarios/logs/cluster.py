@@ -14,7 +14,7 @@ from cronstable_builtin.web.endpoints.log_pages import LogPageEndpoints
 from cronstable_builtin.web.endpoints.log_streams import LogStreamEndpoints
 from cronstable_builtin.web.server.context import ApiContext
 from cronstable_builtin.web.server.routes import collect_routes
-from cronstable_builtin.web.server.streams import Streams
+from cronstable_builtin.web.server.streams import StreamSender
 from tests.daemons import Fleet, StateStore
 from tests.log_stores import Places, add_plugin
 from tests.scenarios.peers import Peer
@@ -51,7 +51,7 @@ class Member(Peer):
     async def get(self, path, headers=None, **query):
         """Return the JSON of a route below ``/jobs/job/logs``, or else its body and whether it was broken off."""
         context = ApiContext(self.host, None, None)
-        streams = Streams(self.clock, self.host.log, Mock(is_outdated=lambda _: False), 100)
+        streams = StreamSender(self.clock, self.host.log, Mock(is_outdated=lambda _: False), 100)
         routes = collect_routes(LogPageEndpoints(context, streams), LogStreamEndpoints(context, streams, None))
         endpoint = next(route.endpoint for route in routes if route.path == f"/jobs/{{name}}/logs{path}")
         writer, transport = AsyncMock(enable_chunking=Mock(), send_headers=Mock()), Mock()

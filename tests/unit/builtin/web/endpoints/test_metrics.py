@@ -41,7 +41,7 @@ from cronstable.api import (
 )
 from cronstable.engine.state.rules.records import WriteKind
 from cronstable_builtin.web.documents import metric_families, metric_samples
-from cronstable_builtin.web.server.certificates import Certificates
+from cronstable_builtin.web.server.certificates import CertificateExpiryReader
 from cronstable_builtin.web.settings import Tls
 
 pytestmark = pytest.mark.anyio
@@ -300,7 +300,7 @@ async def test_certificate_expiry_is_read_from_the_file(host: Any, tmp_path: Pat
     pem = authority.issue_cert("localhost").cert_chain_pems[0].bytes()
     wanted = x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()
     (tmp_path / "cert.pem").write_bytes(pem + authority.cert_pem.bytes())
-    watched = Certificates(host, Tls(str(tmp_path / "cert.pem"), "key.pem"))
+    watched = CertificateExpiryReader(host, Tls(str(tmp_path / "cert.pem"), "key.pem"))
     await watched.refresh()
     assert watched.expiry_times == {("web", str(tmp_path / "cert.pem")): wanted}
     (tmp_path / "cert.pem").unlink()
