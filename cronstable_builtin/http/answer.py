@@ -30,26 +30,28 @@ _BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM
 
 async def copy_answer(response: HttpStream, secrets: Iterable[str], write: Callable[[bytes], Awaitable[None]]) -> None:
     """Read the answer to its end and write it as UTF-8. Raise ``OSError`` if it breaks off."""
-    lines, head = None, b""
+    decoder = None
+    pending = b""  # The first bytes wait here until they show the codec.
     content_type = response.headers.get("content-type", "")
     pieces = response.pieces if isinstance(response, HttpByteStream) else _restore_line_ends(response.lines)
     try:
         async for piece in pieces:
-            if lines is None:
-                head += piece
-                if len(head) < 4 and not head.endswith(b"\n"):  # A byte order mark may be incomplete.
+            pending += piece
+            if decoder is None:
+                if len(pending) < 4 and not pending.endswith(b"\n"):  # A byte order mark may be incomplete.
                     continue
-                lines, piece = _Lines(_choose_codec(content_type, head), secrets), head
-            if text := lines.add(piece):
+                decoder = _MaskingDecoder(_choose_codec(content_type, pending), secrets)
+            if text := decoder.add(pending):
                 await write(text)
+            pending = b""
     except ValueError:
         await write(_UNDECODABLE)
         return
-    if lines is not None:
-        head = b""
-    elif head:
-        lines = _Lines(_choose_codec(content_type, head), secrets)
-    if lines is not None and (text := lines.add(head, final=True)):
+    if decoder is None:
+        if not pending:
+            return
+        decoder = _MaskingDecoder(_choose_codec(content_type, pending), secrets)
+    if text := decoder.add(pending, final=True):
         await write(text)
 
 
@@ -65,14 +67,17 @@ def _choose_codec(content_type: str, head: bytes) -> str:
     return codec
 
 
-class _Lines:
+class _MaskingDecoder:
     """Decodes pieces and holds back an incomplete line, because it may end within a secret."""
 
     def __init__(self, codec: str, secrets: Iterable[str]) -> None:
         self._decoder = codecs.getincrementaldecoder(codec)("replace")
-        forms = (form for secret in secrets for form in _list_forms(secret, codec))
-        self._hidden = {line for form in forms for line in form.splitlines() if len(line) >= _MIN_SECRET_LENGTH}
-        self._rest, self._is_cut = "", False
+        self._hidden: set[str] = set()
+        for secret in secrets:
+            for form in _list_forms(secret, codec):
+                self._hidden.update(line for line in form.splitlines() if len(line) >= _MIN_SECRET_LENGTH)
+        self._rest = ""  # the incomplete line
+        self._is_cut = False  # True if that line has lost its start
 
     def add(self, piece: bytes, *, final: bool = False) -> bytes:
         """Return the lines that ``piece`` completes."""
@@ -84,16 +89,19 @@ class _Lines:
         *whole, rest = decoded.split("\n")
         is_first_cut = self._is_cut
         if whole:
-            whole[0], self._rest, self._is_cut = self._rest + whole[0], "", False
+            whole[0] = self._rest + whole[0]
+            self._rest = ""
+            self._is_cut = False
         self._rest += rest
         if final and self._rest:
             whole.append(self._rest)
         elif len(self._rest) > LONGEST_LINE:
-            self._rest, self._is_cut = self._rest[-LONGEST_LINE // 2 :], True
-        text = "".join(
-            f"{self._keep_end(line) if len(line) > LONGEST_LINE or (is_first_cut and not at) else line}\n"
-            for at, line in enumerate(whole)
-        )
+            self._rest = self._rest[-LONGEST_LINE // 2 :]
+            self._is_cut = True
+        for index, line in enumerate(whole):
+            if len(line) > LONGEST_LINE or (is_first_cut and index == 0):
+                whole[index] = self._keep_end(line)
+        text = "\n".join([*whole, ""])
         return _mask(text, self._hidden).encode("utf-8", "replace")
 
     def _keep_end(self, line: str) -> str:
@@ -105,7 +113,8 @@ def _list_forms(secret: str, codec: str) -> list[str]:
     """Return the forms in which an answer may quote ``secret``. Error pages often quote the request."""
     if secret.isascii() and secret.isalnum():
         return [secret]
-    data, in_json = secret.encode("utf-8", "replace"), json.dumps(secret)[1:-1]
+    data = secret.encode("utf-8", "replace")
+    in_json = json.dumps(secret)[1:-1]
     return [
         secret,
         data.decode(codec, "replace"),
@@ -128,7 +137,8 @@ def _mask(text: str, hidden: Iterable[str]) -> str:
         while start >= 0:
             spans.append((start, start + len(secret)))
             start = text.find(secret, start + len(secret))
-    kept, position = [], 0
+    kept = []
+    position = 0
     for start, end in sorted(spans):
         if start >= position:
             kept += [text[position:start], "[redacted]"]

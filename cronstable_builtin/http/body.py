@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import cache, lru_cache, partial
 from typing import Final
 from urllib.parse import quote_plus, unquote
@@ -54,18 +54,27 @@ def check_body(body: Body, content_type: str, secrets: tuple[str, ...]) -> tuple
         problems.append(Problem(("body",), message, Severity.ADVISORY, hint=_USE_UTF8))
     for name in sorted(meta.find_undeclared_variables(tree).difference(VARIABLES)):
         problems.append(Problem(("body",), f"unknown variable `{name}`", allowed=VARIABLES))
-    # Only a secret that is always inserted counts, because a template may test whether one exists.
-    inserted = (node for part in tree.body if isinstance(part, nodes.Output) for node in part.nodes)
-    used = {node.attr for node in inserted if isinstance(node, nodes.Getattr) and node.node == _SECRETS}
-    for name in sorted(used.difference(secrets)):
+    for name in sorted(_find_inserted_secrets(tree).difference(secrets)):
         problems.append(Problem(("body",), f"unknown secret `{name}`", hint="add it to `secrets`"))
     if all(kind == "data" for _, kind, _ in environment.lex(body.source)):
         problems += _check_fixed_text(body, content_type)
     return tuple(problems)
 
 
+def _find_inserted_secrets(tree: nodes.Template) -> set[str]:
+    """Return the secrets that a template always inserts. For any other secret, it may first test whether it exists."""
+    names = set()
+    for statement in tree.body:
+        if isinstance(statement, nodes.Output):
+            for node in statement.nodes:
+                if isinstance(node, nodes.Getattr) and node.node == _SECRETS:
+                    names.add(node.attr)
+    return names
+
+
 def _check_fixed_text(body: Body, content_type: str) -> Iterator[Problem]:
-    text, syntax = body.restore(body.source), _find_syntax(content_type)
+    text = body.restore(body.source)
+    syntax = _find_syntax(content_type)
     try:
         _encode(text, syntax, find_body_charset(body, content_type) or "utf-8")
     except UnicodeError:
@@ -79,7 +88,8 @@ def _check_fixed_text(body: Body, content_type: str) -> Iterator[Problem]:
 
 def render_body(body: Body, content_type: str, request: StartRequest, secrets: Mapping[str, str]) -> bytes:
     """Return the body, or raise ``StartRefused``. Values are escaped for JSON, forms and XML, and JSON is checked."""
-    syntax, charset = _find_syntax(content_type), find_body_charset(body, content_type) or "utf-8"
+    syntax = _find_syntax(content_type)
+    charset = find_body_charset(body, content_type) or "utf-8"
     try:
         text = _compile(body, syntax, charset).render(
             name=request.occurrence.job,
@@ -131,9 +141,10 @@ def _compile(body: Body, syntax: Syntax, charset: str) -> Template:
 
 @cache
 def _create_environment(syntax: Syntax, charset: str) -> ImmutableSandboxedEnvironment:
+    escapes: dict[Syntax, Callable[[object], object]] = {"form": partial(_escape_form, charset), "json": _escape_json}
     environment = ImmutableSandboxedEnvironment(
         undefined=StrictUndefined,
-        finalize=partial(_escape_form, charset) if syntax == "form" else _escape_json if syntax == "json" else None,
+        finalize=escapes.get(syntax),
         autoescape=syntax == "xml",
         keep_trailing_newline=True,
     )

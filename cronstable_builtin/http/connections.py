@@ -38,7 +38,7 @@ class _ServerQueue:
         self.spare: list[HttpConnection] = []
 
 
-class Connections:
+class ConnectionPool:
     """Allows ``limit`` open connections, and caches the TLS contexts."""
 
     def __init__(self, host: Host, limit: int) -> None:
@@ -91,7 +91,7 @@ class Connections:
 
 
 @asynccontextmanager
-async def share_connections(host: Host) -> AsyncIterator[Connections]:
+async def share_connections(host: Host) -> AsyncIterator[ConnectionPool]:
     """Yield the runner's shared state. It uses at most a quarter of the open file limit."""
     open_files = os.sysconf("SC_OPEN_MAX")
-    yield Connections(host, min(MAX_CONNECTIONS, open_files // 4) if open_files > 0 else MAX_CONNECTIONS)
+    yield ConnectionPool(host, min(MAX_CONNECTIONS, open_files // 4) if open_files > 0 else MAX_CONNECTIONS)

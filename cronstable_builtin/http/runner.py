@@ -32,7 +32,7 @@ from cronstable.api import (
 )
 from cronstable_builtin.http.answer import copy_answer
 from cronstable_builtin.http.body import render_body
-from cronstable_builtin.http.connections import Connections
+from cronstable_builtin.http.connections import ConnectionPool
 from cronstable_builtin.http.preview import format_request
 from cronstable_builtin.http.settings import HEADER_VALUE, NEEDS_HTTPS, NOT_A_URL, HttpSettings, find_server
 
@@ -40,7 +40,7 @@ from cronstable_builtin.http.settings import HEADER_VALUE, NEEDS_HTTPS, NOT_A_UR
 class HttpRunner:
     """One request, which ``start`` builds and ``follow`` sends. Reasons show only the host and port of the URL."""
 
-    def __init__(self, settings: HttpSettings, host: Host, connections: Connections) -> None:
+    def __init__(self, settings: HttpSettings, host: Host, connections: ConnectionPool) -> None:
         self._settings = settings
         self._host = host
         self._connections = connections
@@ -94,7 +94,8 @@ class HttpRunner:
 
     def _list_hidden(self) -> Iterator[str]:
         """Yield the strings to mask in the answer. Ordinary words of a non-secret URL or header stay visible."""
-        settings, url = self._settings, urlsplit(self._url)
+        settings = self._settings
+        url = urlsplit(self._url)
         for text in (url.path, url.query):
             yield from list_secret_parts(text, keep_words=settings.public_server is not None)
         if url.username is not None:
@@ -142,7 +143,8 @@ class HttpRunner:
                 async with reservation as connection:
                     # The wait for a connection must not shorten the server's time. Until the answer begins, the
                     # client's own timeout applies, because the client can tell a silent proxy from a silent server.
-                    deadline, limit.deadline = anyio.current_time() + settings.timeout, math.inf
+                    deadline = anyio.current_time() + settings.timeout
+                    limit.deadline = math.inf
                     missing = "did not answer"
                     async with connection.stream(
                         settings.method,

@@ -68,14 +68,17 @@ def find_server(url: str) -> str | None:
 
 def parse(section: Mapping[str, Any]) -> HttpSettings:
     """Parse a validated section, or raise ``InvalidSettings``."""
-    url, expected = section["url"], section.get("expectedStatus", [])
+    url = section["url"]
+    expected = section.get("expectedStatus", [])
+    headers = section.get("headers", {})
+    secret_headers = frozenset(name for name, value in headers.items() if not isinstance(value, str))
     problems: list[Problem] = []
     settings = HttpSettings(
         method=section["method"],
         url=SecretSource.of(url) or SecretSource(),
         public_server=find_server(url.strip()) if isinstance(url, str) else None,
-        headers=_parse_sources(section.get("headers", {})),
-        secret_headers=frozenset(k for k, v in section.get("headers", {}).items() if not isinstance(v, str)),
+        headers=_parse_sources(headers),
+        secret_headers=secret_headers,
         secrets=_parse_sources(section.get("secrets", {})),
         content_type=section["contentType"].strip(),
         body=_parse_body(section["body"]) if "body" in section else None,

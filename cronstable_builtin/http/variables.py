@@ -51,11 +51,15 @@ def mark_variables(text: str) -> Body:
     prefix = "Variable"
     while prefix in text:
         prefix += "X"
-    source, variables, position = "", list[tuple[str, str, str]](), 0
-    for name, start, end in text.variables if isinstance(text, ExpandedText) else ():
+    source = ""
+    variables: list[tuple[str, str, str]] = []
+    position = 0
+    expansions = text.variables if isinstance(text, ExpandedText) else ()
+    for name, start, end in expansions:
         marker = f"{prefix}{len(variables)}_{name}_"
         variables.append((marker, name, text[start:end]))
-        source, position = source + text[position:start] + marker, end
+        source += text[position:start] + marker
+        position = end
     return Body(source + text[position:], tuple(variables))
 
 
@@ -65,9 +69,11 @@ def parse_template(body: Body, environment: Environment) -> nodes.Template:
     Within a tag and outside quotes, a value has to be part of the code. Only a word or a literal is accepted there.
     """
     source = body.source
-    code = [token for _, kind, token in environment.lex(source) if kind == "name"] if body.variables else []
+    names_in_tags = []
+    if body.variables:
+        names_in_tags = [token for _, kind, token in environment.lex(source) if kind == "name"]
     for marker, name, value in body.variables:
-        if any(marker in token for token in code):
+        if any(marker in token for token in names_in_tags):
             if not _is_word_or_literal(value):
                 message = f"the variable {name} is inside a template tag, and its value would be evaluated"
                 raise InvalidSettings([Problem(("body",), message, hint=f'put it in quotes: "${{{name}}}"')])
@@ -114,13 +120,13 @@ def check_variables(body: Body, syntax: Syntax, environment: Environment) -> Ite
 def _can_break(syntax: Syntax, before: str, value: str) -> bool:
     """Return True if ``value`` can break the body's syntax after the text ``before``. A whole document passes."""
     match syntax:
-        case "json" if _JSON_ESCAPE.sub("", before).count('"') % 2:
+        case "json" if _JSON_ESCAPE.sub("", before).count('"') % 2:  # within a string
             return _JSON_SPECIAL.search(value) is not None
         case "json":
             return bool(value.strip()) and not value.isdigit() and not _is_json(value)
         case "form":
             return "=" in before.rpartition("&")[2] and _FORM_SPECIAL.search(value) is not None
-        case "xml" if before.rfind("<") > before.rfind(">"):
+        case "xml" if before.rfind("<") > before.rfind(">"):  # within a tag
             return any(character in value for character in "<&\"'")
         case "xml":
             return bool(before.strip()) and _XML_SPECIAL.search(value) is not None

@@ -24,7 +24,7 @@ from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.host import FakeHost
 from cronstable.testing.runner_contract import RunnerContract
 from cronstable_builtin.http import cronstable_runners
-from cronstable_builtin.http.connections import MAX_CONNECTIONS, SERVER_SHARES, Connections, share_connections
+from cronstable_builtin.http.connections import MAX_CONNECTIONS, SERVER_SHARES, ConnectionPool, share_connections
 from cronstable_builtin.http.runner import HttpRunner
 from cronstable_builtin.http.settings import parse
 
@@ -90,7 +90,7 @@ def limit():
 @pytest.fixture
 async def run(output, limit):
     host = FakeHost(VirtualClock(), http=HttpxClient())
-    connections = Connections(host, limit)
+    connections = ConnectionPool(host, limit)
 
     async def write(stream, data):
         output.extend(data)
