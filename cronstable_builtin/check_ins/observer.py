@@ -55,13 +55,20 @@ def build_url(url: str, signal: str, run_id: str) -> str:
 def build_body(record: RunRecord) -> bytes:
     """Return a run's failure reason, followed by as much of the end of each stream as fits."""
     reason = (record.fail_text or "")[:MAX_REASON_LENGTH].encode("utf-8", "replace")
-    room = MAX_BODY_BYTES - (len(reason) + 1 if reason else 0)
-    stdout, stderr = ((text or "")[-room:].encode("utf-8", "replace") for text in (record.stdout, record.stderr))
-    room -= bool(stdout and stderr)
+    room = MAX_BODY_BYTES
+    if reason:
+        room -= len(reason) + len(b"\n")
+    stdout = (record.stdout or "")[-room:].encode("utf-8", "replace")
+    stderr = (record.stderr or "")[-room:].encode("utf-8", "replace")
+    if stdout and stderr:
+        room -= len(b"\n")
     # Each stream gets at least half of the room.
-    stderr = stderr[-max(room // 2, room - len(stdout)) :]
+    stderr_room = max(room // 2, room - len(stdout))
+    stderr = stderr[-stderr_room:]
+    stdout_room = room - len(stderr)
+    stdout = stdout[-stdout_room:]
     # Cutting may split a character, and a service may refuse invalid UTF-8.
-    tails = (data.decode("utf-8", "ignore").encode() for data in (stdout[len(stderr) - room :], stderr))
+    tails = (data.decode("utf-8", "ignore").encode() for data in (stdout, stderr))
     return b"\n".join(filter(None, (reason, *tails)))
 
 
@@ -86,11 +93,11 @@ def describe_run(key: RunKey, record: RunRecord | None) -> RunVariables:
 async def observe(context: ObserverContext) -> AsyncIterator[Observer]:
     """Provide the observer, and wait briefly for queued check-ins at shutdown."""
     queue = context.make_queue("check-in", TIMEOUT + SECRET_READ_TIMEOUT)
-    yield CheckIns(queue, context.host)
+    yield CheckInSender(queue, context.host)
     await queue.finish(FLUSH_TIMEOUT)
 
 
-class CheckIns(Observer):
+class CheckInSender(Observer):
     """Sends the check-ins of runs. A cancelled run sends none at its end."""
 
     def __init__(self, queue: Deliveries, host: Host) -> None:
@@ -100,16 +107,17 @@ class CheckIns(Observer):
     def on_started(self, job: Job, run: LiveRun) -> None:
         monitor = parse_monitor(job.options.raw)
         if monitor is not None:
-            self._submit(monitor, "start", describe_run(run.key, None), b"")
+            self._submit(monitor, "start", describe_run(run.key, record=None), body=b"")
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
         monitor = parse_monitor(job.options.raw)
         if monitor is None or record.outcome in (Outcome.CANCELLED, Outcome.SKIPPED):
             return
-        run, body = describe_run(record.key, record), build_body(record)
+        run = describe_run(record.key, record)
+        body = build_body(record)
         self._submit(monitor, "log", run, body)
         if record.outcome is Outcome.SUCCESS and monitor.until_repaired:
-            self._enqueue(job.name, partial(self._send_by_list, monitor, job, record))
+            self._enqueue(job.name, partial(self._send_success_if_repaired, monitor, job, record))
         elif record.outcome is Outcome.SUCCESS:
             self._submit(monitor, "success", run, b"")
         else:
@@ -135,12 +143,14 @@ class CheckIns(Observer):
             except NotDelivered:
                 if until is None:
                     snapshot = self._host.snapshot()
-                    until = (snapshot.election_configured and snapshot.next_fires.get(job)) or math.inf
+                    next_time = snapshot.next_fires.get(job) if snapshot.election_configured else None
+                    until = next_time or math.inf
                 raise
 
         self._queue.submit(job, deliver, retries=True)
 
-    async def _send_by_list(self, monitor: Monitor, job: Job, success: RunRecord) -> None:
+    async def _send_success_if_repaired(self, monitor: Monitor, job: Job, success: RunRecord) -> None:
+        """Check a success in as a failure while the job has something to repair."""
         run = describe_run(success.key, success)
         if count := await self._count_to_repair(job, success):
             text = f"{count:,} to repair"
@@ -152,13 +162,18 @@ class CheckIns(Observer):
     async def _count_to_repair(self, job: Job, success: RunRecord) -> int:
         if (runs := self._host.snapshot().cluster_runs) is not None:
             await runs.refresh(job.name)
-        health, at = make_judge(self._host.snapshot()).judge(job), success.key.scheduled_at or 0
-        # With a slow store, the list still has the time that this run has repaired.
+        health = make_judge(self._host.snapshot()).judge(job)
+        at = success.key.scheduled_at or 0
         own = (series for node, series in health.undone if node in (None, success.node))
-        return health.to_repair - any(each.first <= at <= each.last for each in own)
+        if any(series.first <= at <= series.last for series in own):
+            return health.to_repair - 1  # With a slow store, the list still has the time that this run has repaired.
+        return health.to_repair
 
     async def _send(self, monitor: Monitor, signal: str, run: RunVariables, body: bytes) -> None:
-        if not monitor.signals[signal] or not (url := await self._find_url(monitor, signal, run)):
+        if not monitor.signals[signal]:
+            return
+        url = await self._find_url(monitor, signal, run)
+        if not url:
             return
         headers = {"content-type": "text/plain; charset=utf-8"}
         content = body if monitor.method == "POST" else b""
@@ -177,4 +192,6 @@ class CheckIns(Observer):
         template = monitor.signals[signal]
         if isinstance(template, str):
             return join_url(base, render_template(template, run))
-        return base and build_url(base, "" if signal == "success" else signal, run.run_id)
+        if not base:
+            return None
+        return build_url(base, "" if signal == "success" else signal, run.run_id)

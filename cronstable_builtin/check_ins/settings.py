@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 _TRUE: Final = frozenset({"true", "yes", "on", "y", "1"})
 _FALSE: Final = frozenset({"false", "no", "off", "n", "0"})
 _SCHEMES: Final = ("http://", "https://")
+_SIGNAL_DEFAULTS: Final = {"start": True, "success": True, "fail": True, "log": False}
 
 
 class Monitor(Struct, frozen=True):
@@ -53,10 +54,12 @@ def parse_monitor(keys: Mapping[str, Json]) -> Monitor | None:
     section = keys.get("monitor")
     if not isinstance(section, dict):
         return None
-    signals = {key: _parse_signal(section.get(key, key != "log")) for key in ("start", "success", "fail", "log")}
-    url, method = SecretSource.of(section.get("url")), str(section.get("method", "POST"))
     return Monitor(
-        url, method, signals, section.get("untilRepaired") is True, section.get("proxyFromEnvironment") is True
+        url=SecretSource.of(section.get("url")),
+        method=str(section.get("method", "POST")),
+        signals={key: _parse_signal(section.get(key, default)) for key, default in _SIGNAL_DEFAULTS.items()},
+        until_repaired=section.get("untilRepaired") is True,
+        use_proxy=section.get("proxyFromEnvironment") is True,
     )
 
 
@@ -65,7 +68,11 @@ def _parse_signal(value: Json) -> bool | str:
         return value is True
     # A quoted "false" is a switch, not a template.
     text = value.strip()
-    return text.lower() in _TRUE if text.lower() in _TRUE | _FALSE else text
+    if text.lower() in _TRUE:
+        return True
+    if text.lower() in _FALSE:
+        return False
+    return text
 
 
 def check_monitor(section: dict[str, Json]) -> Iterator[Problem]:
@@ -73,7 +80,8 @@ def check_monitor(section: dict[str, Json]) -> Iterator[Problem]:
     monitor = parse_monitor({"monitor": section})
     assert monitor is not None
     templates = {key: text for key, text in monitor.signals.items() if isinstance(text, str)}
-    if "url" not in section and all(text and not text.startswith(_SCHEMES) for text in templates.values()):
+    needs_url = all(text and not text.startswith(_SCHEMES) for text in templates.values())
+    if needs_url and "url" not in section:
         yield Problem((), "the key `url` is missing", hint="add `url`, or give each check-in a whole address")
     for key, text in templates.items():
         problem = _check_template(key, text) if text else None
@@ -84,7 +92,8 @@ def check_monitor(section: dict[str, Json]) -> Iterator[Problem]:
 def _check_template(key: str, text: str) -> Problem | None:
     from jinja2 import TemplateSyntaxError, meta
 
-    path, known = (key,), RunVariables.__struct_fields__
+    path = (key,)
+    known = RunVariables.__struct_fields__
     if not text.startswith(("/", "?", *_SCHEMES)):
         hint = "write true, false, an addition to `url` such as /complete or ?status=up, or a whole https:// address"
         return Problem(path, "is neither a switch nor an address", hint=hint)

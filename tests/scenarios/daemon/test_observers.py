@@ -19,7 +19,7 @@ from cronstable.plugin.contract.system import HttpResponse
 from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.check_ins.observer import MAX_BODY_BYTES, CheckIns, build_url, make_run_uuid
+from cronstable_builtin.check_ins.observer import MAX_BODY_BYTES, CheckInSender, build_url, make_run_uuid
 from cronstable_builtin.check_ins.settings import parse_monitor
 from cronstable_builtin.resources.observer import SamplingSettings, Usage, parse_sampling
 from cronstable_builtin.statsd.observer import Statsd, encode_end, encode_start, parse_target
@@ -141,7 +141,7 @@ def check_in(monitor: Json, *ends: RunRecord, switch: FakeMonitor | None = None)
         host = FakeHost(VirtualClock.of_loop(), http=to)
         async with anyio.create_task_group() as tasks:
             queue = DeliveryQueue("check-in", tasks=tasks, clock=host.clock, log=host.log, deadline=15)
-            listener = CheckIns(queue, host)
+            listener = CheckInSender(queue, host)
             listener.on_started(job(monitor=monitor), LIVE)
             for end in ends:
                 listener.on_finished(job(monitor=monitor), end)

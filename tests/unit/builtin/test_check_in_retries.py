@@ -11,7 +11,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.system.delivery_queue import DeliveryQueue
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.check_ins.observer import CheckIns
+from cronstable_builtin.check_ins.observer import CheckInSender
 
 OPTIONS = JobOptions(raw={"monitor": {"url": {"value": "https://h/sesame"}}})
 JOB = Job("a", "true", Schedule.parse("@daily", job_name="a", zone=UTC), OPTIONS)
@@ -47,7 +47,7 @@ def test_a_passing_failure_is_retried(answers, is_cluster, tries):
         host.snapshot = lambda: snapshot
         async with anyio.create_task_group() as tasks:
             queue = DeliveryQueue("check-in", tasks=tasks, clock=host.clock, log=host.log, deadline=15)
-            CheckIns(queue, host).on_started(JOB, LiveRun(RunKey("0123456789abcdef", "a", 60), 4711, 100.0))
+            CheckInSender(queue, host).on_started(JOB, LiveRun(RunKey("0123456789abcdef", "a", 60), 4711, 100.0))
         return host.log_lines
 
     assert "sesame" not in str(run_virtual(main))
