@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from cronstable.api import Job, LiveRun, Observer, ObserverContext, RunKey, RunRecord, Seconds
 from cronstable_builtin.resources import SIZE_PATTERN
-from cronstable_builtin.resources.memory_use import RunProcesses, exceeds
+from cronstable_builtin.resources.memory_use import ProcessTracker, exceeds
 
 CHECK_INTERVAL: Final[Seconds] = 0.2
 SAMPLES: Final = 3
@@ -36,13 +36,16 @@ class MemoryLimit(Struct, frozen=True):
 def parse_limit(job: Job) -> MemoryLimit | None:
     """Return the limit of a command. ``G`` and ``GiB`` are powers of 1024, and ``GB`` is a power of 1000."""
     value = job.options.raw.get("memoryLimit")
-    is_ours = value is not None and job.runner is None and "memoryLimit" not in job.options.overridden
-    if not is_ours or (match := re.fullmatch(SIZE_PATTERN, str(value))) is None:
+    applies = value is not None and job.runner is None and "memoryLimit" not in job.options.overridden
+    match = re.fullmatch(SIZE_PATTERN, str(value)) if applies else None
+    if match is None:
         return None
     number, unit = match["number"], match["unit"].upper()
-    is_decimal, power = unit[1:] == "B", "BKMGT".index(unit[0])
-    name = unit if is_decimal or not power else f"{unit[0]}iB"
-    return MemoryLimit(int(float(number) * (1000 if is_decimal else 1024) ** power), f"{number} {name}")
+    is_decimal = unit[1:] == "B"
+    power = "BKMGT".index(unit[0])
+    base = 1000 if is_decimal else 1024
+    name = unit if is_decimal or power == 0 else f"{unit[0]}iB"
+    return MemoryLimit(int(float(number) * base**power), f"{number} {name}")
 
 
 class _LimitedRun(Struct):
@@ -53,7 +56,7 @@ class _LimitedRun(Struct):
     samples_over: int = 0
 
 
-def _find_exceeding(processes: RunProcesses, runs: list[_LimitedRun]) -> dict[str, list[int]]:
+def _find_exceeding(processes: ProcessTracker, runs: list[_LimitedRun]) -> dict[str, list[int]]:
     """Return the pids of each run that uses more than its limit, by run id. Blocks."""
     limits = {limited.run.key.run_id: limited.limit.size for limited in runs}
     found = processes.find({limited.run.pid: limited.run.key.run_id for limited in runs})
@@ -64,11 +67,11 @@ def _find_exceeding(processes: RunProcesses, runs: list[_LimitedRun]) -> dict[st
 async def observe(context: ObserverContext) -> AsyncIterator[Observer]:
     """Provide the observer and the task group in which it checks."""
     async with anyio.create_task_group() as tasks:
-        yield MemoryLimits(tasks, context)
+        yield MemoryLimitEnforcer(tasks, context)
         tasks.cancel_scope.cancel()
 
 
-class MemoryLimits(Observer):
+class MemoryLimitEnforcer(Observer):
     """Checks all limited runs in one scan. Without such a run, it does nothing."""
 
     def __init__(self, tasks: TaskGroup, context: ObserverContext) -> None:
@@ -88,7 +91,9 @@ class MemoryLimits(Observer):
         self._runs.pop(key.run_id, None)
 
     async def _check_all(self) -> None:
-        host, processes, has_warned = self._context.host, RunProcesses(), False
+        host = self._context.host
+        processes = ProcessTracker()
+        has_warned = False
         while runs := [*self._runs.values()]:
             find = partial(_find_exceeding, processes, runs)
             try:
@@ -96,7 +101,8 @@ class MemoryLimits(Observer):
             except Exception as error:  # noqa: BLE001 - unexpected content in /proc must not stop the daemon
                 if not has_warned:
                     host.log.warning("memoryLimit cannot be checked: %s", type(error).__name__)
-                found, has_warned = {}, True
+                found = {}
+                has_warned = True
             for limited in runs:
                 pids = found.get(limited.run.key.run_id, [])
                 limited.samples_over = limited.samples_over + 1 if pids else 0

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -19,7 +19,7 @@ _FORKED_WITHOUT_EXEC: Final = 0x40
 """Linux's ``PF_FORKNOEXEC``, in the flags of /proc/PID/stat."""
 
 
-class RunProcesses:
+class ProcessTracker:
     """Tells which processes belong to which run. A process stays with its run when its parent exits."""
 
     def __init__(self) -> None:
@@ -29,12 +29,12 @@ class RunProcesses:
 
     def find(self, runs: Mapping[int, str]) -> dict[str, list[int]]:
         """Return the pids of each run, by run id. ``runs`` has the run id for the pid of each command."""
-        sessions, run_ids = self._list_sessions(), set(runs.values())
+        sessions = self._list_sessions()
+        run_ids = set(runs.values())
         self._add_new(sessions, runs)
-        in_use = set(sessions.values())
-        self._sessions = {key: run for key, run in self._sessions.items() if key in in_use and run in run_ids}
+        self._sessions = _drop_ended(self._sessions, set(sessions.values()), run_ids)
         self._sessions.update(runs)
-        self._owners = {pid: run for pid, run in self._owners.items() if pid in sessions and run in run_ids}
+        self._owners = _drop_ended(self._owners, sessions.keys(), run_ids)
         found: dict[str, list[int]] = {}
         for pid, session in sessions.items():
             if (run_id := self._find_owner(pid, sessions)) is not None:
@@ -46,7 +46,8 @@ class RunProcesses:
         """Return the session of each process, by pid. The daemon's own session is left out."""
         import psutil
 
-        sessions, own = {}, os.getsid(0)
+        sessions = {}
+        own = os.getsid(0)
         for pid in psutil.pids():
             with suppress(OSError):
                 if (session := os.getsid(pid)) not in (0, own):
@@ -57,21 +58,26 @@ class RunProcesses:
         """Note the parent of each new process, and the run of each new process that has lost its parent."""
         import psutil
 
-        self._parents = {pid: up if up in sessions else 0 for pid, up in self._parents.items() if pid in sessions}
-        if not (new := sessions.keys() - self._parents.keys()):
+        alive = {pid: parent for pid, parent in self._parents.items() if pid in sessions}
+        self._parents = {pid: parent if parent in sessions else 0 for pid, parent in alive.items()}
+        new = sessions.keys() - self._parents.keys()
+        if not new:
             return
-        reapers, commands = {1, os.getpid()}, {run_id: pid for pid, run_id in runs.items()}
+        commands = {run_id: pid for pid, run_id in runs.items()}
+        reapers = {1, os.getpid()}  # the processes that can adopt an orphan
         with suppress(psutil.Error):
             reapers.update(process.pid for process in psutil.Process().parents())
         for pid in new:
             if (parent := read_parent(pid)) is None:
                 continue
             self._parents[pid] = parent  # If the trace hangs, the next scan leaves this process out.
+            is_orphan = parent in reapers and pid not in runs
             with suppress(psutil.Error):
-                if parent in reapers and pid not in runs and (run_id := _trace_orphan(pid, sessions, commands)):
+                if is_orphan and (run_id := _trace_orphan(pid, sessions, commands)):
                     self._owners[pid] = run_id
 
     def _find_owner(self, pid: int, sessions: Mapping[int, int]) -> str | None:
+        """Return the run of the process or of its session, or else the run of its nearest ancestor that has one."""
         seen = set[int]()
         while pid in sessions and pid not in seen:
             seen.add(pid)
@@ -79,6 +85,11 @@ class RunProcesses:
                 return run_id
             pid = self._parents.get(pid, 0)
         return None
+
+
+def _drop_ended(owners: Mapping[int, str], alive: Container[int], run_ids: Container[str]) -> dict[int, str]:
+    """Keep the entries whose process or session is still ``alive``, and whose run is still active."""
+    return {key: run_id for key, run_id in owners.items() if key in alive and run_id in run_ids}
 
 
 def _trace_orphan(pid: int, sessions: Mapping[int, int], commands: Mapping[str, int]) -> str | None:
@@ -103,7 +114,7 @@ def _trace_orphan(pid: int, sessions: Mapping[int, int], commands: Mapping[str, 
 
 def exceeds(pids: Sequence[int], limit: int) -> bool:
     """Return True if the processes together use more than ``limit`` bytes."""
-    sizes = [size for pid in pids if (size := read_sizes(pid)) is not None]
+    sizes = [size for size in map(read_sizes, pids) if size is not None]
     # The resident size is quick to read, but counts a page once for each process that shares it.
     if sum(size.resident for size in sizes) <= limit:
         return False
@@ -113,7 +124,8 @@ def exceeds(pids: Sequence[int], limit: int) -> bool:
     if sum(first) <= limit:
         return False
     # When a process exits, its share passes to the others. One pass can count it both before and after that.
-    return sum(map(min, first, (_read_share(pid, pids) for pid in pids))) > limit
+    second = [_read_share(pid, pids) for pid in pids]
+    return sum(map(min, first, second)) > limit
 
 
 def _read_share(pid: int, pids: Sequence[int]) -> int:
@@ -128,7 +140,8 @@ def _read_share(pid: int, pids: Sequence[int]) -> int:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return 0
-    is_forked, parent_pid = int(fields[6]) & _FORKED_WITHOUT_EXEC, int(fields[1])
+    is_forked = int(fields[6]) & _FORKED_WITHOUT_EXEC
+    parent_pid = int(fields[1])
     parent = read_sizes(parent_pid) if is_forked else None
     if own == parent:
         # A child of vfork uses its parent's address space. A child of fork differs at least in its resident files.
@@ -137,7 +150,9 @@ def _read_share(pid: int, pids: Sequence[int]) -> int:
         return share
     if not is_forked:
         return own.anonymous
-    return max(0, own.anonymous - parent.anonymous) if parent is not None and parent_pid in pids else 0
+    if parent is None or parent_pid not in pids:
+        return 0
+    return max(0, own.anonymous - parent.anonymous)
 
 
 def _read_proportional_size(pid: int) -> int | None:

@@ -49,7 +49,8 @@ def parse_sampling(keys: Mapping[str, Json]) -> SamplingSettings | None:
         return SamplingSettings()
     if not isinstance(setting, dict) or setting.get("enabled", True) is not True:
         return None
-    interval, history = setting.get("interval", 1.0), setting.get("history", 120)
+    interval = setting.get("interval", 1.0)
+    history = setting.get("history", 120)
     return SamplingSettings(
         float(interval) if isinstance(interval, int | float) else 1.0, history if isinstance(history, int) else 120
     )
@@ -66,7 +67,8 @@ def sample_tree(pid: int) -> Usage | None:
         if (sizes := read_sizes(member)) is None:
             continue
         try:
-            with (process := psutil.Process(member)).oneshot():
+            process = psutil.Process(member)
+            with process.oneshot():
                 if process.status() == psutil.STATUS_ZOMBIE:
                     continue
                 times = process.cpu_times()
@@ -135,7 +137,8 @@ class ResourceMonitor(Observer):
         now = ResourceSample(self._clock.now().wall, usage.cpu_user + usage.cpu_system, usage.rss)
         watched.samples.append(now)
         before = watched.total or Resources()
-        last, watched.last = watched.last, now
+        last = watched.last
+        watched.last = now
         percent = 0.0
         if last is not None and now.at > last.at:
             percent = max(0.0, 100 * (now.cpu - last.cpu) / (now.at - last.at))

@@ -43,7 +43,8 @@ def read_sizes(pid: int) -> Sizes | None:
         if sys.platform != "linux":
             info = psutil.Process(pid).memory_info()
             return Sizes(info.vms, info.rss, info.rss)
-        pages, size = Path(f"/proc/{pid}/statm").read_bytes().split(), os.sysconf("SC_PAGE_SIZE")
+        pages = Path(f"/proc/{pid}/statm").read_bytes().split()
+        size = os.sysconf("SC_PAGE_SIZE")
         virtual, resident, shared, code, _, data = (int(count) * size for count in pages[:6])
         if code or not data:
             return Sizes(virtual, resident, resident - shared)
@@ -57,8 +58,10 @@ def list_tree(root: int) -> list[int]:
     children: dict[int | None, list[int]] = {}
     for pid in psutil.pids():
         children.setdefault(read_parent(pid), []).append(pid)
-    tree, waiting = [], [root]
+    tree = []
+    waiting = [root]
     while waiting:
-        tree.append(pid := waiting.pop())
+        pid = waiting.pop()
+        tree.append(pid)
         waiting += children.pop(pid, ())
     return tree

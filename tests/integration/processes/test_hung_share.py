@@ -13,7 +13,7 @@ from cronstable.model.runs import Outcome, RunKey
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.spawn import SpawnSpec
 from cronstable.testing.clock import until
-from cronstable_builtin.resources.memory_use import RunProcesses, exceeds
+from cronstable_builtin.resources.memory_use import ProcessTracker, exceeds
 from cronstable_builtin.resources.observer import sample_tree
 from tests.commands import run_command
 from tests.shares import Share
@@ -92,7 +92,7 @@ async def test_measuring_a_run_does_not_read_the_stat_of_another(spawner, monkey
         with monkeypatch.context() as patch:
             patch.setattr("builtins.open", lambda path, *a, **k: opened.append(path) or real_open(path, *a, **k))
             assert sample_tree(own.pid).rss
-            assert exceeds(RunProcesses().find({own.pid: "run"})["run"], 1)
+            assert exceeds(ProcessTracker().find({own.pid: "run"})["run"], 1)
         assert f"/proc/{own.pid}/stat" in opened
         assert f"/proc/{child.pid}/stat" not in opened
     finally:

@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from cronstable_builtin.resources import memory_use
-from cronstable_builtin.resources.memory_use import RunProcesses, exceeds
+from cronstable_builtin.resources.memory_use import ProcessTracker, exceeds
 from cronstable_builtin.resources.process_facts import Sizes
 
 pytestmark = pytest.mark.integration
@@ -67,7 +67,7 @@ def test_shared_memory_counts_once(monkeypatch, program, is_readable):
     if not is_readable:
         monkeypatch.setattr(memory_use, "_read_proportional_size", lambda pid: None)
     with start(python(program)) as (process, run_id, _):
-        pids = RunProcesses().find({process.pid: run_id})[run_id]
+        pids = ProcessTracker().find({process.pid: run_id})[run_id]
         assert len(pids) > 1
         assert (exceeds(pids, 55 * MIB), exceeds(pids, 100 * MIB)) == (True, False)
 
@@ -78,7 +78,7 @@ def test_a_child_of_vfork_does_not_count_its_parents_memory(tmp_path):
     with start(python(VFORK), tmp_path) as (process, run_id, _):
         (tmp_path / "exists").write_text("")
         try:
-            pids = RunProcesses().find({process.pid: run_id})[run_id]
+            pids = ProcessTracker().find({process.pid: run_id})[run_id]
             assert len(pids) == 2
             assert (exceeds(pids, 55 * MIB), exceeds(pids, 100 * MIB)) == (True, False)
         finally:
@@ -99,6 +99,6 @@ def test_a_step_in_another_group_or_session_belongs_to_its_run_only(step):
     step = step.replace("STEP", "/bin/sh -c 'echo $$; read x'")
     argv = ["sh", "-c", f'echo "$({step} | head -1)"; read x' if "-f" in step else f"{step}; :"]
     with start(argv) as (process, run_id, line), start(argv) as (_, _, other):
-        pids = RunProcesses().find({process.pid: run_id})[run_id]
+        pids = ProcessTracker().find({process.pid: run_id})[run_id]
         assert psutil.pid_exists(int(other))
         assert (int(line) in pids, int(other) in pids) == (True, False)
