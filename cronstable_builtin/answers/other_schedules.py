@@ -12,7 +12,8 @@ from cronstable.api import JobHistory
 
 def explain_moved(history: JobHistory, at: int) -> str | None:
     """For a time that was never due, name the time that was due for its date. Return None if there was none."""
-    schedule, version = history.job.schedule, history.former
+    schedule = history.job.schedule
+    version = history.former
     if version is None or at > version.in_force_until:
         return None
     wanted = datetime.fromtimestamp(at, schedule.zone)

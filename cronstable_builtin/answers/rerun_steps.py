@@ -74,7 +74,8 @@ def judge_start(step: RerunStepJson, batch: RerunBatchJson, dry_runs: Sequence[R
 
 def follow(rerun: RerunsJson, paused: Mapping[str, list[str]]) -> RerunStepJson:
     """Return the request that follows an accepted rerun."""
-    job, first = rerun["job"], rerun["occurrences"][0]
+    job = rerun["job"]
+    first = rerun["occurrences"][0]
     times = [(each["job"], each["scheduled_at"]) for each in rerun["occurrences"]]
     return {
         "occurrences": [{"job": job, "scheduledAt": first["scheduled_at"], "node": rerun.get("node")}],
