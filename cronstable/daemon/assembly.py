@@ -178,7 +178,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.lost_group_finder.run,
         parts.cluster_events.watch_leader,
         parts.counter_store.end_restore,
-        parts.downtime_detector.resume_waits,
+        parts.job_visitor.resume_waits,
         parts.downtime_detector.run,
         parts.history_beginning.run,
         parts.log_gaps.run,
@@ -194,7 +194,7 @@ def _list_flush_steps(parts: Components, added: Phases) -> list[Step]:
     return [
         parts.retry_leaving.finish,
         parts.saved_waits.finish,
-        parts.downtime_detector.abandon_backlog,
+        parts.stop_recorder.abandon_backlog,
         parts.plugin_observers.finish,
         parts.result_reporter.finish,
         parts.unstored_runs.finish,

@@ -119,7 +119,7 @@ class LeaselessFeature:
             former_owners=self._former_owners,
             other_owners=self._other_owners,
             history_reader=core.history_reader,
-            downtime=core.downtime_detector,
+            decider=core.lost_times_decider,
             interruptions=core.interruption_resolver,
             retry_ends=core.retry_ends,
             peer_runs=self._peer_runs,

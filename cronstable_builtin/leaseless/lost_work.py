@@ -15,7 +15,7 @@ from attrs import define
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.missed.downtime_detector import DowntimeDetector, LostTimes
+from cronstable.engine.missed.downtime.lost import LostTimes, LostTimesDecider
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.occurrences.ranges import subtract
 from cronstable.engine.recovery.interruptions import InterruptionResolver
@@ -71,7 +71,7 @@ class LostWork:
     _former_owners: FormerOwners
     _other_owners: OtherOwners
     _history_reader: HistoryReader
-    _downtime: DowntimeDetector
+    _decider: LostTimesDecider
     _interruptions: InterruptionResolver
     _retry_ends: RetryEnds
     _peer_runs: PeerRuns
@@ -147,7 +147,7 @@ class LostWork:
             if exchange is None or (answers := await self._ask(exchange, question)) is None:
                 break
             await self._settle(question, answers, view)
-        self._downtime.end_lost()
+        self._decider.end_lost()
 
     async def _list_work(self, occurrence_age: Seconds, orphan_age: Seconds) -> list[OpenWork]:
         """Return the open occurrences and orphans that are at least so many seconds old."""
@@ -221,7 +221,7 @@ class LostWork:
             detail=IN_CHANGE if is_in_change else None,
             unknown_detail=UNCONFIRMED if is_orderly else None,
         )
-        if times and self._downtime.decide_lost(job, lost):
+        if times and self._decider.decide_lost(job, lost):
             self._open.close(job.name, subtract(times, self._open.list_held(job.name)))
 
     def _report_orphan(self, job: Job, orphan: OrphanedRun) -> None:

@@ -36,7 +36,12 @@ from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import CheckpointStore
-from cronstable.engine.missed.downtime_detector import DowntimeDetector
+from cronstable.engine.missed.downtime.detector import DowntimeDetector
+from cronstable.engine.missed.downtime.late import LateGapCollector
+from cronstable.engine.missed.downtime.lost import LostTimesDecider
+from cronstable.engine.missed.downtime.stop import StopRecorder
+from cronstable.engine.missed.downtime.undecided import UndecidedGaps
+from cronstable.engine.missed.downtime.visitor import JobVisitor
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
@@ -222,7 +227,12 @@ class Components:
 
     # missed.build_downtime
     saved_waits: SavedWaits
+    undecided_gaps: UndecidedGaps
+    job_visitor: JobVisitor
     downtime_detector: DowntimeDetector
+    late_gap_collector: LateGapCollector
+    lost_times_decider: LostTimesDecider
+    stop_recorder: StopRecorder
 
     # missed.build_log_gaps
     history_beginning: HistoryBeginning

@@ -6,7 +6,15 @@ from cronstable.daemon.components.components import Components
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import CheckpointStore
-from cronstable.engine.missed.downtime_detector import DowntimeDetector
+from cronstable.engine.missed.downtime.decider import GapDecider
+from cronstable.engine.missed.downtime.detector import DowntimeDetector
+from cronstable.engine.missed.downtime.late import LateGapCollector
+from cronstable.engine.missed.downtime.lost import LostTimesDecider
+from cronstable.engine.missed.downtime.ownership import OwnershipWatch
+from cronstable.engine.missed.downtime.reader import ProgressReader
+from cronstable.engine.missed.downtime.stop import StopRecorder
+from cronstable.engine.missed.downtime.undecided import UndecidedGaps
+from cronstable.engine.missed.downtime.visitor import JobVisitor, UnverifiableGapSkipper
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_gaps import JobGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
@@ -113,26 +121,115 @@ def build_downtime(parts: Components) -> None:
         recorder=parts.run_recorder,
         clock=parts.clock,
     )
-    parts.downtime_detector = DowntimeDetector(
+    parts.undecided_gaps = UndecidedGaps(due=parts.due_queue, clock=parts.clock)
+    woken = EventWakeup()
+    parts.job_visitor = _make_job_visitor(parts, woken)
+    ownership = OwnershipWatch(
+        gaps=parts.undecided_gaps,
         state=parts.state_client,
         cluster=parts.cluster_manager,
+        claims=parts.claim_log_client,
+        gate=parts.gate,
+        checkpoints=parts.checkpoint_store,
+        clock=parts.clock,
+    )
+    parts.downtime_detector = DowntimeDetector(
+        gaps=parts.undecided_gaps,
+        ownership=ownership,
+        visitor=parts.job_visitor,
+        gate=parts.gate,
+        snapshots=parts.job_set_snapshots,
+        checkpoints=parts.checkpoint_store,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+        catch_up=parts.catch_up,
+        woken=woken,
+    )
+    parts.late_gap_collector = LateGapCollector(
+        gaps=parts.undecided_gaps,
+        state=parts.state_client,
         scopes=parts.job_scopes,
         claims=parts.claim_log_client,
         gate=parts.gate,
-        advisers=parts.adviser_registry,
-        pauses=parts.pause_tracker,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
-        waits=parts.saved_waits,
+        checkpoints=parts.checkpoint_store,
+        catch_up=parts.catch_up,
+        woken=woken,
+    )
+    parts.lost_times_decider = _make_lost_times_decider(parts)
+    parts.stop_recorder = _make_stop_recorder(parts)
+
+
+def _make_job_visitor(parts: Components, woken: EventWakeup) -> JobVisitor:
+    decider = GapDecider(
+        gaps=parts.undecided_gaps,
+        scopes=parts.job_scopes,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        checkpoints=parts.checkpoint_store,
+        missed=parts.missed_runs,
+        seen_writes=parts.daemon_host.seen_writes,
+        catch_up=parts.catch_up,
+        clock=parts.clock,
+    )
+    reader = ProgressReader(
+        gaps=parts.undecided_gaps,
+        decider=decider,
+        gate=parts.gate,
+        advisers=parts.adviser_registry,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
         forgotten=parts.forgotten_period,
         checkpoints=parts.checkpoint_store,
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
-        seen_writes=parts.daemon_host.seen_writes,
-        catch_up=parts.catch_up,
-        woken=EventWakeup(),
-        clock=parts.clock,
+    )
+    skipper = UnverifiableGapSkipper(
+        gaps=parts.undecided_gaps,
+        state=parts.state_client,
+        gate=parts.gate,
+        advisers=parts.adviser_registry,
+        missed=parts.missed_runs,
         log=parts.log,
+    )
+    return JobVisitor(
+        gaps=parts.undecided_gaps,
+        skipper=skipper,
+        reader=reader,
+        scopes=parts.job_scopes,
+        claims=parts.claim_log_client,
+        pauses=parts.pause_tracker,
+        snapshots=parts.job_set_snapshots,
+        waits=parts.saved_waits,
+        woken=woken,
+        log=parts.log,
+    )
+
+
+def _make_lost_times_decider(parts: Components) -> LostTimesDecider:
+    return LostTimesDecider(
+        gaps=parts.undecided_gaps,
+        scopes=parts.job_scopes,
+        advisers=parts.adviser_registry,
+        due=parts.due_queue,
+        checkpoints=parts.checkpoint_store,
+        missed=parts.missed_runs,
+        catch_up=parts.catch_up,
+        clock=parts.clock,
+    )
+
+
+def _make_stop_recorder(parts: Components) -> StopRecorder:
+    return StopRecorder(
+        gaps=parts.undecided_gaps,
+        state=parts.state_client,
+        scopes=parts.job_scopes,
+        gate=parts.gate,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        checkpoints=parts.checkpoint_store,
+        missed=parts.missed_runs,
     )
 
 

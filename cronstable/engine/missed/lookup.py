@@ -10,7 +10,7 @@ from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.catch_up import CatchUp
-from cronstable.engine.missed.downtime_detector import DowntimeDetector
+from cronstable.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
@@ -36,7 +36,7 @@ class OccurrenceLookup:
     _claims: ClaimLogClient
     _due: DueQueue
     _snapshots: JobSetSnapshots
-    _downtime: DowntimeDetector
+    _undecided: UndecidedGaps
     _catch_up: CatchUp
     _history: RunHistory
     _history_reader: HistoryReader
@@ -50,7 +50,7 @@ class OccurrenceLookup:
         if job.name not in self._due:
             return False
         is_ahead = self._due.through is None or at > self._due.through
-        return is_ahead or not self._downtime.is_decided(job.name) or self._catch_up.may_start(job, at)
+        return is_ahead or not self._undecided.is_decided(job.name) or self._catch_up.may_start(job, at)
 
     def has_all_rows(self, job: Job) -> bool:
         return self._state.shared or not self._claims.needs_claim(job)

@@ -17,7 +17,8 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.recorder import RunRecorder
-from cronstable.engine.missed.downtime_detector import DowntimeDetector
+from cronstable.engine.missed.downtime.late import LateGapCollector
+from cronstable.engine.missed.downtime.stop import StopRecorder
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import BACKWARD_LIMIT, REPLAY_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable.engine.schedule.early import EarlyStarts
@@ -48,7 +49,8 @@ class Scheduler:
     _cluster: ClusterManager
     _scopes: JobScopes
     _due: DueQueue
-    _downtime: DowntimeDetector
+    _late_gaps: LateGapCollector
+    _stop_recorder: StopRecorder
     _early: EarlyStarts
     _snapshots: JobSetSnapshots
     _recorder: RunRecorder
@@ -96,7 +98,7 @@ class Scheduler:
     async def finish(self) -> None:
         """At the stop, store up to when all occurrences have a run or a row. The clock may have just jumped."""
         self._follow_clock(self._clock.now())
-        await self._downtime.finish()
+        await self._stop_recorder.finish()
 
     async def _start_all(self, due: Sequence[DueOccurrence]) -> list[DueOccurrence]:
         """Start simultaneous occurrences. Return those that a stale view of the election has deferred."""
@@ -120,7 +122,7 @@ class Scheduler:
 
     def start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
         """Make the attempt for a due occurrence."""
-        is_behind = self._downtime.put_behind(job, at)
+        is_behind = self._late_gaps.put_behind(job, at)
         if is_behind:
             # The occurrence follows the job's catch-up of older ones.
             decision = Decision(Verdict.DEFER, Reason.QUEUED)
@@ -155,7 +157,7 @@ class Scheduler:
             decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, MappingProxyType(evidence))
             self._recorder.record(missed.job, missed.last, decision, provisional=True)
         if not self._claims.needs_claim(missed.job):
-            self._downtime.add_late(missed)
+            self._late_gaps.add_late(missed)
 
     def _follow_clock(self, now: Instant) -> bool:
         """Log a step of the wall clock. Return True if the times were recomputed, after a step back."""
@@ -171,6 +173,6 @@ class Scheduler:
             self._due.follow_step_forward(now.wall)
         if step < -BACKWARD_LIMIT:
             # The step happened during the sleep, so what came due in the sleep needs a run or a row too.
-            self._downtime.follow_step_back(before.wall + step, step)
+            self._late_gaps.follow_step_back(before.wall + step, step)
             self._due.reseed(before.wall + step)
         return step < -BACKWARD_LIMIT
