@@ -50,7 +50,7 @@ class ClusterFacts(Struct, frozen=True, kw_only=True):
     def needs_each(self, job: str) -> bool:
         """Return True if the job or an ancestor has ``onMissed: run-all`` now."""
         chain = [job]
-        for name in chain:
+        for name in chain:  # The list grows by the parents of each job.
             if name in self.jobs and self.jobs[name].options.on_missed is OnMissed.RUN_ALL:
                 return True
             chain += [parent for parent in self.list_parents(name) if parent not in chain]

@@ -10,6 +10,7 @@ from cronstable.model.admission import PoolUse, WaitingAttempt
 from cronstable.model.decision import OVERLAP_SKIPS, STUCK
 from cronstable.model.job_state import JobState, judge_job
 from cronstable.model.results import LastRun
+from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord, merge_rows
 
 STUCK_OCCURRENCES: Final = 3
@@ -50,8 +51,10 @@ class JobRuns:
 
         With ``needs_time``, a manual run without a time does not make up for an occurrence.
         """
-        if not (rows := self.deciding):
-            older = [*filter(None, (self.last.judged, self.last.run) if self.last else ())]
+        rows = self.deciding
+        if not rows:
+            kept_apart = (self.last.judged, self.last.run) if self.last else ()
+            older = [row for row in kept_apart if row is not None]
             rows = merge_rows(len(older) + len(self.history), older, self.history)
         return judge_job(rows, needs_time=needs_time, holds=holds)
 
@@ -70,10 +73,7 @@ class JobRuns:
         node, run = self.running[0]
         skips = (row.finished_at for row in self.history if row.skip_reason in OVERLAP_SKIPS)
         held = [at for at in (*skips, *waits) if at > run.started_at]
-        durations = (row.duration or 0.0 for row in self.history if row.outcome is Outcome.SUCCESS)
-        usual = self.usual_duration
-        if usual is None and self.last is not None and (judged := self.last.judged) and not self.last.failing:
-            usual = max((judged.duration or 0.0, *durations))
+        usual = _estimate_duration(self)
         lasts = max(held, default=0.0) - run.started_at
         enough = STUCK_OCCURRENCES_AT_FIRST if usual is None else STUCK_OCCURRENCES
         if len(held) < enough or lasts < max(MIN_STUCK_SECONDS, STUCK_FACTOR * (usual or 0.0)):
@@ -83,6 +83,16 @@ class JobRuns:
         return _make_stuck_row(node, run, max(held), detail)
 
 
+def _estimate_duration(runs: JobRuns) -> float | None:
+    """Return how long a run usually takes. With too few successes for a median, that is the longest success."""
+    if runs.usual_duration is not None:
+        return runs.usual_duration
+    if runs.last is None or runs.last.judged is None or runs.last.failing:
+        return None
+    successes = [row for row in runs.history if row.outcome is Outcome.SUCCESS]
+    return max(row.duration or 0.0 for row in (runs.last.judged, *successes))
+
+
 def describe_unended(run: LiveRun) -> str:
     """Say that a run cannot be ended, and where to look for it."""
     place = run.handle or "the log of its node lists the processes"
@@ -90,13 +100,15 @@ def describe_unended(run: LiveRun) -> str:
 
 
 def _make_stuck_row(node: str, run: LiveRun, at: float, detail: str) -> RunRecord:
-    started = run.started_at
-    return RunRecord(run.key, Outcome.SKIPPED, None, started, at, None, None, STUCK, node=node, skip_detail=detail)
+    return make_skipped_row(run.key, at=at, reason=STUCK, detail=detail, node=node, started_at=run.started_at)
 
 
 def _format_span(seconds: float) -> str:
-    size, unit = (3600, "h") if seconds >= 7200 else (60, "min") if seconds >= 120 else (1, "s")
-    return f"{max(1, int(seconds // size))} {unit}"
+    if seconds >= 7200:
+        return f"{int(seconds // 3600)} h"
+    if seconds >= 120:
+        return f"{int(seconds // 60)} min"
+    return f"{max(1, int(seconds))} s"
 
 
 @dataclass(frozen=True, slots=True)

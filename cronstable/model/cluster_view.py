@@ -156,8 +156,11 @@ class JobDifference:
             ("they differ in", self.different),
         )
         details = "; ".join(f"{words} {', '.join(names)}" for words, names in lists if names)
+        sentence = f"{here} and {self.node} have different jobs"
+        if not details:
+            return sentence
         more = "" if self.is_complete else "; there may be more"
-        return f"{here} and {self.node} have different jobs{f': {details}{more}' if details else ''}"
+        return f"{sentence}: {details}{more}"
 
 
 def quorum_size(n: int) -> int:

@@ -26,8 +26,11 @@ class ConfirmationPlanner:
     """Plans the confirmations from ``first`` to ``last``. Of what is to repair, each job gets at most ``limit``."""
 
     def __init__(self, facts: ClusterFacts, first: EpochSeconds, last: EpochSeconds, limit: int) -> None:
-        self._facts, self._advisor = facts, RepairAdvisor(facts)
-        self._first, self._last, self._limit = first, last, limit
+        self._facts = facts
+        self._advisor = RepairAdvisor(facts)
+        self._first = first
+        self._last = last
+        self._limit = limit
         self._planned: list[RepairEntry] = []
         self._left_out: list[tuple[RepairEntry, str]] = []
         self._failed: dict[tuple[str, str | None], set[EpochSeconds | None]] = {}  # by job and node
@@ -51,7 +54,8 @@ class ConfirmationPlanner:
 
     def plan(self, incidents: Sequence[RepairEntry]) -> RepairPlan:
         """Return the plan, whose steps have one entry each. ``incidents`` are to repair, but no history has them."""
-        ranks, chains = rank_jobs(self._facts), name_chains(self._facts)
+        ranks = rank_jobs(self._facts)
+        chains = name_chains(self._facts)
 
         def get_order(entry: RepairEntry) -> tuple[int, int]:
             return entry.series.first, ranks.get(entry.job.name, 0)
@@ -61,7 +65,8 @@ class ConfirmationPlanner:
             chain = chains.get(entry.job.name, entry.job.name)
             queues.setdefault((chain, entry.node), []).append([entry])
         left_out = [*self._left_out, *((each, each.text) for each in incidents)]
-        return RepairPlan([*queues.values()], sorted(left_out, key=lambda pair: get_order(pair[0])), {})
+        left_out.sort(key=lambda pair: get_order(pair[0]))
+        return RepairPlan([*queues.values()], left_out, paused={})
 
     def _clip(self, history: JobHistory, series: Series) -> Iterator[Series]:
         """Yield the parts of a series that are in the period, and that are neither done nor being repaired."""
@@ -79,8 +84,10 @@ class ConfirmationPlanner:
         """Yield what may have run but is not to repair, because a later run makes up for it."""
         if not self._first:
             return  # Without a beginning, that would reach back through the whole history.
-        starts, ends = [each.first for each in listed], [each.last + 1 for each in listed]
+        starts = [each.first for each in listed]
+        ends = [each.last + 1 for each in listed]
         for series in filter(is_repairable, history.judge(self._first, self._last, [*starts, *ends])):
+            # A time lies within a listed series if more of them have begun than have ended.
             is_listed = bisect_right(starts, series.first) > bisect_right(ends, series.first)
             if series.may_have_run and not is_listed:
                 yield series
@@ -90,7 +97,8 @@ class ConfirmationPlanner:
         if reason := _explain_omission(history, series):
             self._leave_out(history, series, reason)
             return 0
-        before, times = len(self._planned), _list_times(history, series, limit + 1)
+        planned_before = len(self._planned)
+        times = _list_times(history, series, limit + 1)  # One more shows where the rest begins.
         for at in times[:limit]:
             single = replace(series, first=at, last=at, count=1)
             if ancestor := self._find_undone_ancestor(history, at):
@@ -101,11 +109,12 @@ class ConfirmationPlanner:
                 self._planned.append(self._advisor.advise(history, single))
         if len(times) > limit:
             self._leave_out(history, replace(series, first=times[limit], count=series.count - limit), _TOO_MANY)
-        return len(self._planned) - before
+        return len(self._planned) - planned_before
 
     def _find_undone_ancestor(self, history: JobHistory, at: EpochSeconds) -> str | None:
         """Return an ancestor that has failed or has not run for a time. The job then cannot have run by itself."""
-        queue, seen = [(history, at)], {history.job.name}
+        queue = [(history, at)]
+        seen = {history.job.name}
         for child, time in queue:
             for parent in child.get_version(time).parents:
                 if parent.job.name in seen:
@@ -131,8 +140,9 @@ class ConfirmationPlanner:
 
 
 def _explain_omission(history: JobHistory, series: Series) -> str | None:
-    if (root := series.blocked_by) is not None:
-        return f"it was blocked by {root.job}"
+    """Return why a series cannot be confirmed, or None if it can."""
+    if series.blocked_by is not None:
+        return f"it was blocked by {series.blocked_by.job}"
     if not series.may_have_run:
         return series.text
     if series.row is None and history.problems:

@@ -11,9 +11,11 @@ have two versions of the file, that line can run twice for one time.
 from __future__ import annotations
 
 import hashlib
+import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from typing import Final, TypeAlias
 
 from cronstable.model.job import Job
@@ -46,20 +48,29 @@ def identify_lines(jobs: Iterable[Job]) -> dict[str, str]:
     A key has hashes of the file's name with the command, of the schedule and of the variables. Then follow the line's
     position among equal lines, and the number of hashes that are needed to tell it from the other lines.
     """
-    hashes, variables = {}, dict[int, str]()
-    for job in (job for job in jobs if job.options.from_crontab):
+    hashes_by_name = _hash_lines(job for job in jobs if job.options.from_crontab)
+    lines_with = Counter(hashes[:length] for hashes in hashes_by_name.values() for length in (1, 2, 3))
+    keys = {}
+    seen: Counter[tuple[str, str, str]] = Counter()
+    for name, hashes in hashes_by_name.items():
+        # The shortest prefix that only equal lines have.
+        needed = next(length for length in (1, 2, 3) if lines_with[hashes[:length]] == lines_with[hashes])
+        keys[name] = ".".join((*hashes, str(seen[hashes]), str(needed)))
+        seen[hashes] += 1
+    return keys
+
+
+def _hash_lines(lines: Iterable[Job]) -> dict[str, tuple[str, str, str]]:
+    """Return the hashes of each line's command, schedule and variables, by the line's name."""
+    hashes = {}
+    variables: dict[int, str] = {}  # by the id of the options, which many lines share
+    for job in lines:
         if id(job.options) not in variables:
             public = [pair for pair in job.options.environment if not is_secret_variable(*pair)]
             variables[id(job.options)] = _hash(sorted(public), 2)
         file = _get_place(job).rpartition(":")[0]
         hashes[job.name] = (_hash((file, job.command), 6), _hash(job.schedule.text, 3), variables[id(job.options)])
-    counts = Counter(each[:length] for each in hashes.values() for length in (1, 2, 3))
-    keys, seen = {}, Counter[tuple[str, str, str]]()
-    for name, each in hashes.items():
-        needed = next(length for length in (1, 2, 3) if counts[each[:length]] == counts[each])
-        keys[name] = ".".join((*each, str(seen[each]), str(needed)))
-        seen[each] += 1
-    return keys
+    return hashes
 
 
 class CrontabLines:
@@ -74,13 +85,14 @@ class CrontabLines:
         self.history: dict[str, KeyHistory] = {}
         self.moves: Mapping[str, str | None] = {}
         self.version = 0
-        self._lasting: frozenset[str] = frozenset()
+        self._lasting: frozenset[str] = frozenset()  # the names that do not depend on a line's number
         self._by_prefix: dict[tuple[str, ...], str] = {}
         self._former_names: dict[str, list[str]] | None = None
 
     def load(self, jobs: Mapping[str, Job], now: float) -> None:
         """Put the jobs of a configuration into force."""
-        before, self.keys = self.keys, identify_lines(jobs.values())
+        before = self.keys
+        self.keys = identify_lines(jobs.values())
         if not (before or self.keys):
             self.moves = {}
             return
@@ -89,24 +101,29 @@ class CrontabLines:
             known = tuple((min(since, now), each) for since, each in self.history.get(name, ()))
             self.history[name] = _shorten((*known, (now, key)))
         self._index()
-        self.moves = {name: new for name, key in before.items() if (new := self.find_job(name, key)) != name}
+        new_names = {name: self.find_job(name, key) for name, key in before.items()}
+        self.moves = {name: new for name, new in new_names.items() if new != name}
 
     def restore(self, stored: Mapping[str, KeyHistory]) -> None:
         """Add what earlier daemons have loaded."""
         for name, keys in stored.items():
             own = self.history.get(name, ())
-            if merged := _shorten((*(each for each in keys if not own or each[0] < own[0][0]), *own)):
+            own_since = own[0][0] if own else math.inf
+            older = [(since, key) for since, key in keys if since < own_since]
+            if merged := _shorten((*older, *own)):
                 self.history[name] = merged
         self._index()
 
     def _index(self) -> None:
         """Index the loaded lines. A line with a lasting name also owns its former commands, unless a line has them."""
-        former = [(name, key) for name in self.keys if name in self._lasting for _, key in self.history[name]]
+        lasting = [name for name in self.keys if name in self._lasting]
+        former = [(name, key) for name in lasting for _, key in self.history[name]]
         self._by_prefix = {}
         for name, key in (*self.keys.items(), *former):
             for length in (1, 2, 3, 4):
                 self._by_prefix.setdefault(tuple(key.split(".")[:length]), name)
-        self.version, self._former_names = self.version + 1, None
+        self.version += 1
+        self._former_names = None
 
     def get_named_at(self, name: str) -> float | None:
         """Return the wall time at which a loaded line got its name, or None for any other job."""
@@ -115,7 +132,10 @@ class CrontabLines:
     def find_key(self, name: str, at: float) -> str | None:
         """Return the line key that a name had at a wall time. The first known key covers all earlier times."""
         keys = self.history.get(name)
-        return next((key for since, key in reversed(keys) if since <= at), keys[0][1]) if keys else None
+        if not keys:
+            return None
+        _, first_key = keys[0]
+        return next((key for since, key in reversed(keys) if since <= at), first_key)
 
     def find_job(self, name: str, key: str | None) -> str | None:
         """Return the job that owns a record with this name and line key.
@@ -125,7 +145,8 @@ class CrontabLines:
         if not key or name in self._lasting or self.keys.get(name) == key:
             return name
         *parts, needed = key.split(".")
-        for length in range(len(parts), int(needed) - 1 if needed in ("1", "2", "3") else 0, -1):
+        shortest = int(needed) if needed in ("1", "2", "3") else 1
+        for length in reversed(range(shortest, len(parts) + 1)):  # The line that matches the most parts wins.
             if (found := self._by_prefix.get(tuple(parts[:length]))) is not None:
                 return found
         return None if name in self.keys else name
@@ -169,5 +190,8 @@ class CrontabLines:
 
 def _shorten(keys: KeyHistory) -> KeyHistory:
     """Drop repeats. Keep the newest keys, and the first, which owns the records that older versions have stored."""
-    changes = [each for i, each in enumerate(keys) if not i or each[1] != keys[i - 1][1]]
+    changes = list(keys[:1])
+    for (_, previous), (since, key) in pairwise(keys):
+        if key != previous:
+            changes.append((since, key))
     return (*changes[:1], *changes[1:][1 - KEYS_PER_NAME :])

@@ -59,12 +59,13 @@ class Day:
         """
         current = to_quarter(now.wall)
         at = min(to_quarter(record.finished_at), current)
-        end = len(self.packed) - _ROW.size
-        last = _AT.unpack_from(self.packed, end)[0] if self.packed else _NEVER
-        if last < at or not self.packed:
+        last_offset = len(self.packed) - _ROW.size
+        last_quarter = _AT.unpack_from(self.packed, last_offset)[0] if self.packed else _NEVER
+        # The two usual cases need no unpacking: the record begins a new quarter, or belongs to the newest.
+        if last_quarter < at or not self.packed:
             return self._trim(self.packed + _ROW.pack(at, *_count_row(record)), self.dropped)
-        if last == at:
-            index = end + _AT.size + _COUNT.size * _OUTCOME_INDEX[record.outcome]
+        if last_quarter == at:
+            index = last_offset + _AT.size + _COUNT.size * _OUTCOME_INDEX[record.outcome]
             count = _COUNT.pack(min(_MAX_COUNT, _COUNT.unpack_from(self.packed, index)[0] + record.occurrences))
             packed = self.packed[:index] + count + self.packed[index + _COUNT.size :]
             return Day(self.begun, self.recalled, self.dropped, packed)
@@ -74,7 +75,8 @@ class Day:
 
     def recalling(self, rows: Iterable[RunRecord], now: Instant) -> Day:
         """Return a copy that also counts history records from before ``begun``. Pass only records not counted yet."""
-        current, begins = to_quarter(now.wall), self.since(now)
+        current = to_quarter(now.wall)
+        begins = self.since(now)
         before = [row for row in rows if row.finished_at < begins]
         if self.recalled is not None or not before:
             return self
@@ -98,13 +100,15 @@ class Day:
 
     def since(self, now: Instant) -> float:
         """Return the wall time since which the counts are complete, adjusted for clock jumps and at most ``now``."""
-        ago = now.wall - (now.boot - self.begun.boot)
-        begins = ago if ago < self.begun.wall - _JUMP_THRESHOLD else self.begun.wall
+        begun_by_present_clock = now.wall - (now.boot - self.begun.boot)
+        was_set_back = begun_by_present_clock < self.begun.wall - _JUMP_THRESHOLD
+        begins = begun_by_present_clock if was_set_back else self.begun.wall
         if self.recalled is not None:
             begins = min(begins, self.recalled)
         return min(now.wall, max(begins, float(self.dropped * QUARTER)))
 
     def _unpack(self, current: int) -> Iterator[tuple[int, Counts]]:
+        """Yield each quarter with its counts. Quarters after the ``current`` one are added to the current one."""
         ahead: Counts | None = None
         for at, a, b, c, d, e in _ROW.iter_unpack(self.packed):
             if at < current:
@@ -119,7 +123,8 @@ class Day:
         if surplus > 0:
             # 96 newer quarters exist, so the dropped one is more than 24 hours old.
             (last_dropped,) = _AT.unpack_from(packed, surplus - _ROW.size)
-            packed, dropped = packed[surplus:], max(dropped, last_dropped + 1)
+            packed = packed[surplus:]
+            dropped = max(dropped, last_dropped + 1)
         return replace(self, packed=packed, dropped=dropped)
 
 
@@ -141,9 +146,12 @@ def to_quarter(wall: float) -> int:
     return int(max(_NEVER, min(wall // QUARTER, -_NEVER - 1)))
 
 
-def _count_row(record: RunRecord) -> Counts:
-    index, count = _OUTCOME_INDEX[record.outcome], min(_MAX_COUNT, record.occurrences)
-    return (index == 0, index == 1, index == 2, index == 3, count if index == 4 else 0)
+def _count_row(record: RunRecord) -> list[int]:
+    """Return the counts of one record. Only a skip can stand for several occurrences."""
+    count = min(_MAX_COUNT, record.occurrences) if record.outcome is Outcome.SKIPPED else 1
+    counts = list(_ZERO_COUNTS)
+    counts[_OUTCOME_INDEX[record.outcome]] = count
+    return counts
 
 
 def _sum(left: Iterable[int], right: Iterable[int]) -> Counts:

@@ -243,8 +243,9 @@ def finalise_old_skip(record: DecisionRecord, wall: float, window: Seconds) -> D
 
     Within the catch-up window, a leader may still start the occurrence late.
     """
-    waits = record.decision.verdict is not Verdict.SKIP or record.scheduled_at is None
-    if not record.provisional or waits or wall - (record.scheduled_at or 0) <= window:
+    if not record.provisional or record.decision.verdict is not Verdict.SKIP:
+        return record
+    if record.scheduled_at is None or wall - record.scheduled_at <= window:
         return record
     return replace(record, provisional=False)
 

@@ -23,13 +23,9 @@ from cronstable.model.job_keys import FAILS_WHEN_FIELDS, JOB_KEYS
 from cronstable.model.policies import RETRY_DEFAULTS, FailsWhen
 from cronstable.model.redaction import contains_secret, is_secret_path, looks_secret
 
+_PLAIN_KEYS: Final = {key.field: key.name for key in JOB_KEYS.values() if key.name not in ("failsWhen", "environment")}
 KEY_OF_FIELD: Final[Mapping[str, str]] = MappingProxyType(
-    {
-        option.name: key.name
-        for option in fields(JobOptions)
-        for key in JOB_KEYS.values()
-        if key.field == option.name and key.name not in ("failsWhen", "environment")
-    }
+    {option.name: _PLAIN_KEYS[option.name] for option in fields(JobOptions) if option.name in _PLAIN_KEYS}
 )
 """The configuration key for each ``JobOptions`` field that holds its value unchanged, in the order of the fields."""
 _HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
@@ -67,7 +63,8 @@ def definitions(jobs: Iterable[Job]) -> Iterator[tuple[Job, Definition]]:
         own: dict[str, Json] = {"command": command, "schedule": schedule}
         if job.runner is not None:
             del own["command"]  # only a summary of the runner's section
-        yield job, Definition({**own, **entry[1].keys}, entry[1].hidden)
+        _, shared = entry
+        yield job, Definition({**own, **shared.keys}, shared.hidden)
 
 
 def define_calendars(calendars: Iterable[NamedCalendar]) -> dict[str, Json]:
@@ -84,7 +81,8 @@ def define_calendars(calendars: Iterable[NamedCalendar]) -> dict[str, Json]:
 def get_default(path: tuple[str, ...]) -> Json:
     """Return the default value of the key at ``path``, or None if it has none."""
     if len(path) == 2 and path[0] == "failsWhen":
-        return next((getattr(FailsWhen(), field) for key, field in FAILS_WHEN_FIELDS.items() if key == path[1]), None)
+        name = FAILS_WHEN_FIELDS.get(path[1])
+        return None if name is None else getattr(FailsWhen(), name)
     found = next((getattr(_DEFAULTS, field) for field, key in KEY_OF_FIELD.items() if (key,) == path), None)
     return _to_json(found)
 
@@ -165,12 +163,19 @@ def _mask(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *,
     if isinstance(value, Mapping):
         if value and value.keys() <= SECRET_SOURCES:
             return {k: _mask_leaf((*path, k), v, masked, hide=k == "value") for k, v in value.items()}
-        names = [name for key in _NAME_KEYS if isinstance(name := value.get(key), str)]
-        in_secret = in_secret or value.get("secret") is True or any(map(looks_secret, names))
+        in_secret = in_secret or _is_secret_pair(value)
         return {k: _mask((*path, k), v, masked, in_secret=in_secret) for k, v in value.items()}
     if isinstance(value, list):
         return [_mask((*path, str(i)), item, masked, in_secret=in_secret) for i, item in enumerate(value)]
     return _mask_leaf(path, value, masked, hide=in_secret or is_secret_path(path))
+
+
+def _is_secret_pair(pair: Mapping[str, Json]) -> bool:
+    """Return True for a mapping that is marked as secret, or whose name suggests a secret."""
+    if pair.get("secret") is True:
+        return True
+    names = map(pair.get, _NAME_KEYS)
+    return any(looks_secret(name) for name in names if isinstance(name, str))
 
 
 def _mask_leaf(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *, hide: bool) -> Json:

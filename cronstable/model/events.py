@@ -76,9 +76,9 @@ class UndeliveredReport:
 
     def describe(self) -> str:
         """Return the text that ``cronstable status`` shows."""
-        subject = f"the {self.event} report{f' of job {self.job}' if self.job else ''}"
+        of_job = f" of job {self.job}" if self.job else ""
         again = " and is still being tried" if self.is_retrying else ""
-        return f"{subject} could not be delivered by {self.reporter}{again}: {self.error}"
+        return f"the {self.event} report{of_job} could not be delivered by {self.reporter}{again}: {self.error}"
 
 
 Event: TypeAlias = RunStarted | RunFinished | Decided | LeaderChanged | QuorumChanged | Reloaded

@@ -75,7 +75,8 @@ def list_digests(jobs: Iterable[Job], env_names: EnvNames | None = None) -> list
         if entry is None:
             dumped = _dump_options(options, _list_env_names(job, None), options.rule_keys)
             entry = cache[id(options)] = (options, dumped)
-        digests.append(_hash_document(job, entry[1]))
+        _, dumped = entry
+        digests.append(_hash_document(job, dumped))
     return digests
 
 
@@ -88,18 +89,20 @@ def read_schedule(
     definition: str, job: Job, find_zone: Callable[[str], tzinfo | None]
 ) -> tuple[Schedule, list[str]] | None:
     """Reverse ``identify_schedule``. Return the schedule without calendars and their names, or else None."""
-    if (found := re.fullmatch(r"(.+?)(?: except (.+))?\|(any|all)\|([^|]+)", definition)) is None:
+    found = re.fullmatch(r"(.+?)(?: except (.+))?\|(any|all)\|([^|]+)", definition)
+    if found is None:
         return None
-    zone = job.schedule.zone if found[4] == get_zone_name(job.schedule) else find_zone(found[4])
+    text, calendars, day_match, zone_name = found.groups()
+    zone = job.schedule.zone if zone_name == get_zone_name(job.schedule) else find_zone(zone_name)
     if zone is None:
         return None
     try:
         schedule = parse_schedule_text(
-            found[1], job_name=job.name, zone=zone, day_match="all" if found[3] == "all" else "any"
+            text, job_name=job.name, zone=zone, day_match="all" if day_match == "all" else "any"
         )
     except ScheduleError:
         return None
-    return schedule, found[2].split(", ") if found[2] else []
+    return schedule, calendars.split(", ") if calendars else []
 
 
 def _hash_document(job: Job, options: str) -> str:
@@ -129,7 +132,10 @@ def _list_env_names(job: Job, env_names: EnvNames | None) -> list[str]:
 
 def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, Json]) -> str:
     document: dict[str, Json] = {key.name: read_key(options, key) for key in _ALWAYS}
-    document |= {key.name: value for key in _UNLESS_DEFAULT if (value := read_key(options, key)) != key.default}
+    for key in _UNLESS_DEFAULT:
+        value = read_key(options, key)
+        if value != key.default:
+            document[key.name] = value
     if options.is_stdout_implied:
         # Nodes agree on their jobs while a log store is added to one after the other, and stored retries stay valid.
         document["captureStdout"] = False
@@ -214,14 +220,17 @@ def _normalise_reporter(name: str, block: Json) -> Json:
 
 def drop_defaults(block: Mapping[str, Json], defaults: Mapping[str, Json]) -> dict[str, Json]:
     """Return the entries of ``block`` that are neither None nor equal to their default."""
-    return {key: value for key, value in block.items() if value is not None and value != defaults.get(key)}
+    return {key: value for key, value in block.items() if value not in (None, defaults.get(key))}
 
 
 def _redact_sources(value: Json) -> Json:
     """Redact literal secrets. The names of the files and variables that hold secrets are kept."""
     if isinstance(value, Mapping):
         if value and SECRET_SOURCES.issuperset(value):
-            return {key: REDACTED if key == "value" else item for key, item in value.items() if item is not None}
+            source: dict[str, Json] = {key: item for key, item in value.items() if item is not None}
+            if "value" in source:
+                source["value"] = REDACTED
+            return source
         return {key: _redact_sources(item) for key, item in value.items()}
     if isinstance(value, list):
         return [_redact_sources(item) for item in value]

@@ -66,7 +66,10 @@ def _split_by_node(runs: JobRuns) -> Iterable[tuple[str | None, JobRuns]]:
 
 def judge_incident(row: RunRecord) -> Series | None:
     """Return the occurrence whose repair closes a row, if any. The newest time of a gap makes up for the others."""
-    return replace(judge_row(row), first=at, last=at, count=1) if (at := get_failed_time(row)) else None
+    at = get_failed_time(row)
+    if not at:
+        return None
+    return replace(judge_row(row), first=at, last=at, count=1)
 
 
 class HealthJudge:
@@ -106,6 +109,7 @@ class HealthJudge:
         return next((self.advise(job, *each) for each in own), None)
 
     def _list_occurrences(self, job: Job) -> list[PlacedSeries]:
+        """Return the job's undone series, and the occurrence of each incident that a rerun would close."""
         health = self.judge(job)
         found = [PlacedSeries(*each) for each in health.undone]
         if health.name not in ("stuck", "retrying", "blocked"):
@@ -121,6 +125,7 @@ class HealthJudge:
         return self._entries.get((name, node), [])
 
     def _advise_own(self, job: Job, node: str | None, series: Series) -> RepairEntry:
+        """Return a series with its repair, from histories without rows. Of the ancestors, only its blocker counts."""
         jobs = self._facts.jobs
         root = None if series.blocked_by is None else jobs.get(series.blocked_by.job)
         parents = () if root is None else [JobHistory(root, (), node)]
@@ -160,14 +165,15 @@ class HealthJudge:
         times = {each.scheduled_at for member in members for each in member.waiting.get(job.name, ())}
         running = self._facts.get_runs(job, self._node).running
         times |= {run.key.scheduled_at for place, run in running if node in (None, place)}
-        return len([at for at in times if at and series.first <= at <= series.last]) >= series.count
+        resumed = [at for at in filter(None, times) if series.first <= at <= series.last]
+        return len(resumed) >= series.count
 
     def _has_lost_run_all(self, job: Job) -> bool:
         """Return True for a job with undone work whose newer failures count like those of any other job."""
         return job.options.enabled and not self._facts.needs_each(job.name)
 
     def _needs_time(self, job: Job) -> bool:
-        """Return the argument of ``covers``."""
+        """Return True if a run without a time repairs nothing, because a child or ``run-all`` needs each time."""
         return job.name in self._required or (job.name in self._facts.undone and not self._has_lost_run_all(job))
 
     def _list_retried(self, job: Job, node: str | None, runs: JobRuns) -> set[EpochSeconds | None]:
@@ -191,7 +197,8 @@ class HealthJudge:
             if series.row is None or (node in rows and rows[node].order > series.row.order):
                 continue
             if series.standing is Standing.UNKNOWN:  # No rerun can find the parent's result.
-                rows[node], health = series.row, replace(health, incident=health.incident or series.row)
+                rows[node] = series.row
+                health = replace(health, incident=health.incident or series.row)
             else:
                 rows.pop(node, None)
                 blocked.append(PlacedSeries(node, series))
@@ -206,7 +213,7 @@ class HealthJudge:
         for node, part in _split_by_node(runs):
             state = self._judge_state(job, part)
             is_worst = node in (None, health.incident.node)
-            row = health.incident if is_worst else state.failure or state.missed
+            row = health.incident if is_worst else (state.failure or state.missed)
             if row is None:
                 continue
             is_retrying = bool(self._list_retried(job, node, runs))
@@ -232,10 +239,9 @@ class HealthJudge:
         for node, alerts in self._facts.alerts[job.name].items():
             if node is not None and not self._is_counted_node(job, runs, node):
                 continue
+            own_runs = runs.nodes.get(node or "", runs)
             for alert in alerts:
-                if alert.row is not None and not self._has_ended(
-                    job, runs.nodes.get(node or "", runs), alert.row, alert.last
-                ):
+                if alert.row is not None and not self._has_ended(job, own_runs, alert.row, alert.last):
                     found[node if runs.nodes else None] = alert.row
         return found
 
@@ -246,11 +252,12 @@ class HealthJudge:
         return job.options.runs_on(node) and node in (self._facts.node, *runs.nodes, *job.options.on_nodes)
 
     def _has_ended(self, job: Job, runs: JobRuns, row: RunRecord, failed_time: EpochSeconds) -> bool:
-        """Return True if the rows show the end of an alert. This node's copy of the alert may be older than they."""
+        """Return True if the rows show the end of an alert. This node's copy of the alert may lag behind them."""
         to_cover = failed_time or get_failed_time(row)
         for closing in (each for each in runs.deciding if each.kind in CLOSING):
+            is_same_run = bool(row.key.run_id) and closing.key.run_id == row.key.run_id
+            is_later = closing.finished_at >= row.finished_at or is_same_run
             # A miss or an interruption can be recorded after the success that makes up for it.
-            is_later = closing.finished_at >= row.finished_at or closing.key.run_id == row.key.run_id != ""
             is_newer = 0 < failed_time < (closing.key.nominal_time or 0)
             if (is_later or is_newer) and covers(closing, to_cover, needs_time=self._needs_time(job)):
                 return True
@@ -259,6 +266,7 @@ class HealthJudge:
     # -- the condition ------------------------------------------------------------------------------------------------
 
     def _find_condition(self, job: Job, runs: JobRuns, undone: tuple[PlacedSeries, ...]) -> JobHealth | None:
+        """Return the worst thing that is wrong with the job, or None if the job is healthy."""
         is_active = job.options.enabled or job.name in self._facts.only_elsewhere
         is_stuck = any(run.stuck_since is not None for _, run in runs.running)
         trouble = self._find_trouble(job, runs) if is_active or is_stuck else None
@@ -276,7 +284,10 @@ class HealthJudge:
         return self._judge_by_alert(job, runs)
 
     def _judge_by_alert(self, job: Job, runs: JobRuns) -> JobHealth | None:
-        """Some alerts have no row in the history, such as that of a stuck run which was then cancelled."""
+        """Return the condition that an open alert shows, or None.
+
+        Some alerts have no row in the history, such as the alert about a stuck run which was then cancelled.
+        """
         row = next(iter(self._find_alerts(job, runs).values()), None)
         if row is None:
             return None
@@ -285,6 +296,7 @@ class HealthJudge:
         return JobHealth("missed" if row.missed else "failing", row)
 
     def _find_trouble(self, job: Job, runs: JobRuns) -> JobHealth | None:
+        """Return the condition that the job's own runs show: stuck, retrying, missed or failing."""
         if runs.running:
             for node, part in _split_by_node(runs):
                 if (stuck := part.find_stuck(self._list_pool_waits(job, node))) is not None:
@@ -300,9 +312,11 @@ class HealthJudge:
         """Return since when each attempt has waited for a pool. In a handover, two nodes have the same one."""
         members = (member for member in self._members if node in (None, member.name))
         waiting = (each for member in members for each in member.waiting.get(job.name, ()))
-        return [*{(each.scheduled_at, each.attempt): each.since for each in waiting if each.pool is not None}.values()]
+        by_attempt = {(each.scheduled_at, each.attempt): each.since for each in waiting if each.pool is not None}
+        return list(by_attempt.values())
 
     def _is_blocked(self, job: Job, runs: JobRuns) -> bool:
+        """Return True if the job cannot start, for lack of a leader or of a parent's success."""
         is_due = job.schedule.timed and job.name not in self._facts.paused and not runs.running
         if is_due and job.options.cluster_policy in self._facts.stopped_policies:
             return True
@@ -324,7 +338,8 @@ class HealthJudge:
             return whole
         parts = sorted(runs.nodes.values(), key=lambda part: part.failing_since or math.inf)
         # With a shared store, the runs of all nodes count for the hold of each.
-        by_node = [part.judge(needs_time=needs_time, holds=holds and self._facts.source != "store") for part in parts]
+        holds_each = holds and self._facts.source != "store"
+        by_node = [part.judge(needs_time=needs_time, holds=holds_each) for part in parts]
         failures = (each.failure for each in (*by_node, whole) if each.failure)
         misses = filter(None, (each.missed for each in by_node or [whole]))
         missed = next((row for row in misses if not self._is_given_up(job, runs, row)), None)
@@ -335,7 +350,10 @@ class HealthJudge:
 
     def _lacks_parent(self, job: Job, runs: JobRuns) -> bool:
         """Return True if the job's latest occurrence was skipped, and a parent that it needs has no success for it."""
-        if not runs.history or runs.running or (skip := runs.history[-1]).skip_reason != Reason.NOT_ADMITTED:
+        if not runs.history or runs.running:
+            return False
+        skip = runs.history[-1]
+        if skip.skip_reason != Reason.NOT_ADMITTED:
             return False
         names = self._facts.list_required(job.name)
         for parent in filter(None, map(self._facts.jobs.get, names)):
@@ -346,15 +364,17 @@ class HealthJudge:
 
     def _is_given_up(self, job: Job, runs: JobRuns, row: RunRecord) -> bool:
         """Return True if an operator has dismissed a row's occurrences, or those for which they were skipped."""
-        parents: dict[str, list[JobHistory]] = {job.name: []}
-        histories = {job.name: JobHistory(job, runs.nodes.get(row.node or "", runs).history, parents=parents[job.name])}
+        parents: dict[str, list[JobHistory]] = {job.name: []}  # Each history holds its list, which the loop fills.
+        own_runs = runs.nodes.get(row.node or "", runs)
+        histories = {job.name: JobHistory(job, own_runs.history, parents=parents[job.name])}
         queue = [job.name] if row.outcome is Outcome.SKIPPED else []  # Only a skip depends on the ancestors.
         for name in queue:
             required = self._facts.list_required(name)
             for parent in filter(None, map(self._facts.jobs.get, required)):
                 if parent.name not in histories:
                     rows = self._facts.get_runs(parent, self._node).history
-                    histories[parent.name] = JobHistory(parent, rows, parents=parents.setdefault(parent.name, []))
+                    parents[parent.name] = []
+                    histories[parent.name] = JobHistory(parent, rows, parents=parents[parent.name])
                     queue.append(parent.name)
                 parents[name].append(histories[parent.name])
         return histories[job.name].is_dismissed(row)
@@ -371,5 +391,6 @@ def _find_newest_result(rows: Iterable[RunRecord], until: EpochSeconds) -> RunRe
 
 
 def _is_among(undone: Iterable[PlacedSeries], node: str | None, row: RunRecord) -> bool:
+    """Return True if one of the node's undone series already has the row's time."""
     at = get_failed_time(row) or 0
     return any(series.first <= at <= series.last for place, series in undone if place in (None, node))

@@ -65,8 +65,13 @@ class JobNames:
         return bool(changed)
 
     def _index(self, uses: Sequence[NameUse]) -> None:
-        self._uses, self._removed_lines, self._present, self._former = {}, {}, {}, {}
-        passed_on = {use.name for use in uses if use.line_key is None and use.job != use.name}
+        """Rebuild the four tables of names from ``uses``, which are oldest first."""
+        self._uses = {}
+        self._removed_lines = {}
+        self._present = {}
+        self._former = {}
+        renames = (use for use in uses if use.job != use.name)
+        passed_on = {use.name for use in renames if use.line_key is None}  # `lines` follows a crontab's lines.
         for use in uses:
             if use.name in passed_on:
                 self._uses.setdefault(use.name, []).append(use)
@@ -75,8 +80,9 @@ class JobNames:
         for name, found in reversed(self._uses.items()):
             for job in {use.job for use in found} - {name}:
                 self._former.setdefault(job, []).append(name)
-            if name not in self.in_use and found[-1].job in self.in_use:
-                self._present[name] = found[-1].job
+            last_user = found[-1].job
+            if name not in self.in_use and last_user in self.in_use:
+                self._present[name] = last_user
 
     def _list_owners(self) -> dict[str, set[str]]:
         return {name: {self.get_present(name), *(use.job for use in uses)} for name, uses in self._uses.items()}
@@ -131,7 +137,7 @@ class JobNames:
         if job == name or job not in self._removed_lines:
             return self.group(name, rows).get(job, ())
         own = (row for row in rows if self._is_removed_line(job, name, self.lines.stamp(row).line_key))
-        return [_give(row, job) for row in own]
+        return [_rename_row(row, job) for row in own]
 
     def group(self, name: str, rows: Sequence[RunRecord]) -> Mapping[str, Sequence[RunRecord]]:
         """Return the rows of ``name`` by the job that owns them now, under that job's name.
@@ -145,7 +151,7 @@ class JobNames:
         groups: dict[str, list[RunRecord]] = {}
         for row in rows:
             owner = self._find_owner(row)
-            groups.setdefault(owner, []).append(_give(row, owner))
+            groups.setdefault(owner, []).append(_rename_row(row, owner))
             if name in self._present and row.former_name is None:
                 groups.setdefault(name, []).append(row)
         return groups
@@ -178,7 +184,7 @@ def _find_time(row: RunRecord) -> float:
     return row.started_at or row.finished_at
 
 
-def _give(row: RunRecord, job: str) -> RunRecord:
+def _rename_row(row: RunRecord, job: str) -> RunRecord:
     """Return a row under the name of its owner."""
     if row.key.job == job:
         return row

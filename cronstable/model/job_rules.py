@@ -29,19 +29,23 @@ class JobRules:
 
     def list_blocked(self, *jobs: str) -> tuple[str, ...]:
         """Return the descendants that cannot run unless the jobs succeed, nearest first."""
-        found, seen = [*jobs], {*jobs}
-        for name in found:
-            found += (new := [child for child in dict.fromkeys(self._dependents.get(name, ())) if child not in seen])
-            seen.update(new)
+        found = list(jobs)
+        seen = set(jobs)
+        for name in found:  # The list grows by the children of each job.
+            for child in self._dependents.get(name, ()):
+                if child not in seen:
+                    seen.add(child)
+                    found.append(child)
         return tuple(found[len(jobs) :])
 
     def list_required(self, jobs: Iterable[str]) -> list[str]:
         """Return the ancestors that must succeed for one of the ``jobs`` to run."""
         found: dict[str, None] = {}
-        for name in (queue := list(jobs)):
-            new = {each: None for scope in self.scopes.get(name, ()) for each in scope.required if each not in found}
-            found |= new
-            queue += new
+        queue = list(jobs)
+        for name in queue:
+            for scope in self.scopes.get(name, ()):
+                queue += [parent for parent in scope.required if parent not in found]
+                found |= dict.fromkeys(scope.required)
         return list(found)
 
     def list_pools(self, job: str) -> tuple[str, ...]:
@@ -56,10 +60,11 @@ class JobRules:
         """Return the wait group, whose jobs share one capacity: the job's pool, or else its first parent's group."""
         seen = {job}
         while not (pools := self.list_pools(job)):
-            parent = next(iter(self.list_parents(job)), job)
-            if parent in seen:
+            parents = self.list_parents(job)
+            if not parents or parents[0] in seen:
                 return f"job {job}"
-            seen.add(job := parent)
+            job = parents[0]
+            seen.add(job)
         return f"pool {pools[0]}"
 
 

@@ -18,6 +18,7 @@ from cronstable.model.runs import Outcome, RowKind, RunRecord, Trigger
 
 CLOSING: Final = frozenset({RowKind.SUCCESS, RowKind.CONFIRMATION, RowKind.DISMISSAL})
 FAILED: Final = frozenset({RowKind.FAILURE, RowKind.LOST, RowKind.INTERRUPTED, RowKind.UNKNOWN})
+_FAILED_OR_CLOSING: Final = FAILED | CLOSING
 _HOLDING: Final = FAILED | {RowKind.CANCELLED, RowKind.REPLACED}
 _DECIDING: Final = CLOSING | _HOLDING | {RowKind.MISSED}
 REPAIRS_KEPT: Final = 20
@@ -67,9 +68,10 @@ def judge_job(rows: Sequence[RunRecord], *, needs_time: bool = False, holds: boo
     ``needs_time`` is as in ``covers``. ``holds``: the job has ``onlyIfLastSucceeded``.
     """
     rows = _skip_to_recovery(rows)
-    failure = _find_open((row for row in rows if row.kind in FAILED or row.kind in CLOSING), needs_time=needs_time)
+    failure = _find_open((row for row in rows if row.kind in _FAILED_OR_CLOSING), needs_time=needs_time)
     missed = _find_open(_iter_for_missed(rows), needs_time=needs_time)
-    return JobState(failure, missed, _find_open(_iter_for_hold(rows), needs_time=False) if holds else None)
+    held = _find_open(_iter_for_hold(rows), needs_time=False) if holds else None
+    return JobState(failure, missed, held)
 
 
 def list_failed(rows: Sequence[RunRecord], *, with_missed: bool = False, needs_time: bool = False) -> list[RunRecord]:
@@ -81,7 +83,8 @@ def list_failed(rows: Sequence[RunRecord], *, with_missed: bool = False, needs_t
     failed_time = None
     for row in rows:
         if row.kind in CLOSING and covers(row, failed_time, needs_time=needs_time):
-            failed, failed_time = [], None
+            failed = []
+            failed_time = None
         elif row.kind in FAILED or (with_missed and row.missed):
             failed_time = add_failed_time(failed_time, row)
             failed.append(row)
@@ -103,14 +106,20 @@ def is_tolerated(options: JobOptions, occurrences: int, runs: int, limit: int | 
     ``occurrences`` counts those that no retry follows. ``runs`` also counts retries, as those may have no limit.
     ``limit`` replaces ``afterFailures``.
     """
-    limit = limit or (1 if (alert := get_alert_policy(options)) is None else alert.after_failures)
-    is_overdue = runs >= limit * (max(0, read_retry_policy(options.raw).maximum) + 1)
-    return occurrences + is_overdue < limit
+    if not limit:
+        alert = get_alert_policy(options)
+        limit = 1 if alert is None else alert.after_failures
+    retries = max(0, read_retry_policy(options.raw).maximum)  # Unlimited retries are -1, and count as none.
+    if runs >= limit * (retries + 1):
+        occurrences += 1  # The occurrence that is still retried counts too, or endless retries would hide it.
+    return occurrences < limit
 
 
 def get_failed_time(failed: RunRecord) -> EpochSeconds | None:
-    """Return the argument of ``covers`` for a row: its last time or 0, or None if it had parameters of its own."""
-    return None if failed.key.params else _get_time(failed) or 0
+    """Return the time that a success must cover: the row's last, or 0 if it has none. None: any success will do."""
+    if failed.key.params:
+        return None
+    return _get_time(failed) or 0
 
 
 def covers(row: RunRecord, failed_time: EpochSeconds | None, *, needs_time: bool = False) -> bool:
@@ -119,12 +128,16 @@ def covers(row: RunRecord, failed_time: EpochSeconds | None, *, needs_time: bool
     With ``needs_time``, a run without a time covers no occurrence. That is for a job whose occurrences each count, or
     start other jobs. A dismissal without a time covers everything.
     """
-    if failed_time is None or row.key.params:
-        return failed_time is None
-    if (at := _get_time(row)) is None:
-        return not (needs_time and failed_time) or row.kind is RowKind.DISMISSAL
+    if failed_time is None:
+        return True
+    if row.key.params:
+        return False
+    at = _get_time(row)
+    if at is None:
+        lacks_time = needs_time and failed_time != 0
+        return not lacks_time or row.kind is RowKind.DISMISSAL
     # A failed time that is later than the row's end comes from a wrong clock.
-    return not at < failed_time <= row.finished_at
+    return at >= failed_time or failed_time > row.finished_at
 
 
 def add_failed_time(failed_time: EpochSeconds | None, failed: RunRecord) -> EpochSeconds | None:
@@ -133,7 +146,10 @@ def add_failed_time(failed_time: EpochSeconds | None, failed: RunRecord) -> Epoc
 
 
 def _find_open(rows: Iterable[RunRecord], *, needs_time: bool) -> RunRecord | None:
-    """One row stands for all that are open, because a row that covers it covers the others too."""
+    """Return the row that went wrong and that no later row has closed, or None.
+
+    One row stands for all that are open, because a row that covers it covers the others too.
+    """
     found = None
     for row in rows:
         closes = row.kind in CLOSING
@@ -143,27 +159,30 @@ def _find_open(rows: Iterable[RunRecord], *, needs_time: bool) -> RunRecord | No
 
 
 def _iter_for_missed(rows: Sequence[RunRecord]) -> Iterable[RunRecord]:
-    """Leave out a gap that was recorded only after a newer occurrence had succeeded."""
-    done = 0
+    """Yield the closing and the missed rows, but no gap that was recorded after a newer occurrence had succeeded."""
+    newest_done = 0
     for row in rows:
         at = _get_time(row)
         if row.outcome is Outcome.SUCCESS and at is not None and not row.key.params and at <= row.order:
-            done = max(done, at)
-        if row.kind in CLOSING or (row.kind is RowKind.MISSED and (at is None or at > done)):
+            newest_done = max(newest_done, at)
+        is_made_up_for = at is not None and at <= newest_done
+        if row.kind in CLOSING or (row.kind is RowKind.MISSED and not is_made_up_for):
             yield row
 
 
 def _iter_for_hold(rows: Sequence[RunRecord]) -> Iterable[RunRecord]:
-    """Leave out an interruption that was noticed only after a newer run had succeeded.
+    """Yield the rows that hold or release a job with ``onlyIfLastSucceeded``.
 
+    An interruption holds no job if it was noticed only after a newer run had succeeded.
     The dismissal of an occurrence releases no job, because the next occurrence may depend on its work.
     """
-    began = -math.inf
+    success_began = -math.inf
     for row in rows:
         if row.outcome is Outcome.SUCCESS:
-            began = began if row.started_at is None or row.key.params else row.started_at
+            if row.started_at is not None and not row.key.params:
+                success_began = row.started_at
             yield row
-        elif row.kind is RowKind.INTERRUPTED and (row.started_at or math.inf) < began <= row.finished_at:
+        elif row.kind is RowKind.INTERRUPTED and (row.started_at or math.inf) < success_began <= row.finished_at:
             continue
         elif row.kind in _HOLDING or (row.kind is RowKind.DISMISSAL and _get_time(row) is None):
             yield row
@@ -174,11 +193,11 @@ def _get_time(row: RunRecord) -> EpochSeconds | None:
 
 
 def _skip_to_recovery(rows: Sequence[RunRecord]) -> Sequence[RunRecord]:
-    """Drop the rows that had ended before an occurrence was due that has then succeeded. It covers them all."""
+    """Return the rows from the last success that fell due after all earlier rows had ended, and so covers them."""
     for index in range(len(rows) - 1, 0, -1):
         row = rows[index]
-        is_whole = row.outcome is Outcome.SUCCESS and not row.key.params
-        if is_whole and rows[index - 1].order < (row.key.scheduled_at or 0):
+        is_plain_success = row.outcome is Outcome.SUCCESS and not row.key.params
+        if is_plain_success and rows[index - 1].order < (row.key.scheduled_at or 0):
             return rows[index:]
     return rows
 
@@ -188,17 +207,24 @@ def select_deciding(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
 
     They also do so together with the rows of other nodes. So a row is dropped only for a later one that covers it.
     """
-    if len(rows := _skip_to_recovery(rows)) == 1:
+    rows = _skip_to_recovery(rows)
+    if len(rows) == 1:
         return tuple(rows)
-    groups: dict[tuple[RowKind, bool, bool], list[RunRecord]] = {}  # each begins with its latest row
+    # By (kind, has a time, has parameters). A group begins with its latest row, and ends with its newest time.
+    groups: dict[tuple[RowKind, bool, bool], list[RunRecord]] = {}
+    timed_success = (RowKind.SUCCESS, True, False)
     for row in reversed(rows):
         if (kind := row.kind) not in _DECIDING:
             continue
-        at, successes = _get_time(row), groups.get((RowKind.SUCCESS, True, False))
+        successes = groups.get(timed_success)
         if kind not in CLOSING and successes and covers(successes[-1], get_failed_time(row)):
             continue
+        at = _get_time(row)
         group = groups.setdefault((kind, at is not None, bool(row.key.params)), [])
-        if not group or (at or 0) > (_get_time(group[-1]) or 0):
-            group[REPAIRS_KEPT:] = [row]
+        if not group:
+            group.append(row)
+        elif (at or 0) > (_get_time(group[-1]) or 0):
+            del group[REPAIRS_KEPT:]
+            group.append(row)
     kept = {id(row) for group in groups.values() for row in group}
     return tuple(row for row in rows if id(row) in kept)

@@ -26,10 +26,15 @@ _CUT_NOTICE: Final = re.compile(r"\[\.\.\. [0-9]{1,20} bytes cut \.\.\.\]\n")
 
 def needs_raw_output(options: JobOptions) -> bool:
     """Return True if the job's archive or one of its reporters takes unmasked output."""
-    hooks = (hook.get("report") for hook in options.raw.values() if isinstance(hook, Mapping))
-    sections = (section for report in hooks if isinstance(report, Mapping) for section in report.values())
-    is_asked = any(isinstance(section, Mapping) and section.get(MASK_KEY) is False for section in sections)
-    return is_asked or (options.archive_output and not options.redact_archived_secrets)
+    if options.archive_output and not options.redact_archived_secrets:
+        return True
+    for hook in options.raw.values():
+        report = hook.get("report") if isinstance(hook, Mapping) else None
+        if not isinstance(report, Mapping):
+            continue
+        if any(isinstance(section, Mapping) and section.get(MASK_KEY) is False for section in report.values()):
+            return True
+    return False
 
 
 def explain_missing_output(options: JobOptions, *, is_empty: bool) -> str | None:
@@ -104,10 +109,13 @@ def truncate_output(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | N
 
     Text that this function has already truncated keeps its notice.
     """
-    data = (text or "").encode("utf-8", "replace")
+    if text is None:
+        return None, False
+    data = text.encode("utf-8", "replace")
     if len(data) <= limit:
         return text, False
-    if (notice := _CUT_NOTICE.match(text or "")) and len(data) - notice.end() <= limit:
+    notice = _CUT_NOTICE.match(text)
+    if notice and len(data) - notice.end() <= limit:
         return text, True
     kept = data[-limit:].decode("utf-8", "ignore")
     return f"[... {len(data) - limit} bytes cut ...]\n{kept}", True
@@ -115,7 +123,8 @@ def truncate_output(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | N
 
 def shorten_output(record: RunRecord) -> RunRecord:
     """Return the record with only the end of each stream."""
-    stdout, stderr = truncate_output(record.stdout)[0], truncate_output(record.stderr)[0]
+    stdout, _ = truncate_output(record.stdout)
+    stderr, _ = truncate_output(record.stderr)
     raw = tuple((stream, truncate_output(text)[0] or "") for stream, text in record.raw_output)
     return replace(record, stdout=stdout, stderr=stderr, raw_output=raw)
 

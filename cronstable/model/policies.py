@@ -93,7 +93,10 @@ class RetryPolicy:
 
     def begin_round(self, last: int) -> int:
         """Return the number of an operator's rerun that follows the attempt ``last``."""
-        return last - self.count_retries(last) + self.maximum + 2 if self.maximum > 0 else last + 1
+        if self.maximum <= 0:
+            return last + 1
+        round_start = last - self.count_retries(last)
+        return round_start + self.maximum + 2  # A round has a first attempt, the retries and one spare number.
 
     def is_repeated(self, attempt: int) -> bool:
         """Return True if ``attempt`` is known to belong to an operator's rerun."""

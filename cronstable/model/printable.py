@@ -30,7 +30,10 @@ def redraw(line: str) -> str:
     if "\r" not in line:
         return line
     states = [state for state in reversed(line.split("\r")) if state]
-    return next((state for state in states if _CONTROL.sub("", state).strip()), states[0] if states else "")
+    for state in states:  # newest first
+        if _CONTROL.sub("", state).strip():
+            return state
+    return states[0] if states else ""
 
 
 def strip_controls(text: str, *, keep_colours: bool = False) -> str:

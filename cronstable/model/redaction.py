@@ -101,16 +101,20 @@ def is_secret_variable(name: str, value: str) -> bool:
     """
     if not _key_looks_secret(name) or _is_plain_setting(name, value):
         return False
-    plain = _PUBLIC_WHEN_PLAIN.sub("", _separate_words(name))
-    return looks_secret(plain) or "://" in value.rpartition("@")[0] or ("://" in value and "?" in value)
+    rest_of_name = _PUBLIC_WHEN_PLAIN.sub("", _separate_words(name))
+    has_user_info = "://" in value.rpartition("@")[0]
+    has_query = "://" in value and "?" in value
+    return looks_secret(rest_of_name) or has_user_info or has_query
 
 
 def is_secret_path(path: Sequence[object]) -> bool:
     """Return True if any key on ``path`` suggests a secret. Reporter names, as in ``report.webhook``, are exempt."""
-    return any(
-        isinstance(part, str) and _key_looks_secret(part) and not (at > 0 and _is_reporter(path[at - 1 : at + 2]))
-        for at, part in enumerate(path)
-    )
+    for at, part in enumerate(path):
+        if isinstance(part, str) and _key_looks_secret(part):
+            is_reporter_name = at > 0 and _is_reporter(path[at - 1 : at + 2])
+            if not is_reporter_name:
+                return True
+    return False
 
 
 def _is_reporter(parts: Sequence[object]) -> bool:
@@ -165,9 +169,10 @@ def list_secret_parts(secret: str, *, keep_words: bool) -> set[str]:
     parts = {secret, *(line.strip() for line in secret.splitlines())}
     text = secret.strip()
     if url := _URL.fullmatch(text):
-        user, _, password = (url[1] or "").partition(":")
-        parts |= {password or user, url[2]}
-        text = f"{user} {url[2]}"
+        login, path_and_query = url.groups("")
+        user, _, password = login.partition(":")
+        parts |= {password or user, path_and_query}
+        text = f"{user} {path_and_query}"
     elif basic := _BASIC_LOGIN.fullmatch(text):
         with suppress(ValueError):  # It is not a login in base64.
             parts.update(b64decode(basic[1], validate=True).decode().split(":", 1))
@@ -199,8 +204,12 @@ class Mask:
         # A substring search is many times faster than a regular expression, and most output has no secret.
         present = [part for part in self._parts if part in text]
         if is_piece and len(text) >= MIN_SECRET_LENGTH:
-            present = _sort_parts({*present, *(each for part in self._parts for each in _find_cut_ends(text, part))})
-        return re.sub("|".join(map(re.escape, [*present, MASK])), MASK, text) if present else text
+            cut_ends = (end for part in self._parts for end in _find_cut_ends(text, part))
+            present = _sort_parts({*present, *cut_ends})
+        if not present:
+            return text
+        # The pattern has the mask too, so that a secret is not found inside an earlier mask.
+        return re.sub("|".join(map(re.escape, [*present, MASK])), MASK, text)
 
 
 def _sort_parts(parts: Iterable[str]) -> list[str]:

@@ -46,7 +46,7 @@ class RepairList:
     ) -> None:
         self._facts = judge._facts
         self._advisor = RepairAdvisor(self._facts)
-        self._each = each
+        self._singles_per_job = each
         self._confirmations: ConfirmationPlanner | None = None
         if confirms is not None:
             self._confirmations = ConfirmationPlanner(self._facts, *confirms, each or 0)
@@ -73,7 +73,8 @@ class RepairList:
             found.sort(key=lambda each: each.first)
         if self._confirmations is not None:
             return self._confirmations.add_history(history, found)
-        self.add(history, found if self._each is None else _split(history, found, self._each))
+        limit = self._singles_per_job
+        self.add(history, found if limit is None else _split(history, found, limit))
         return found
 
     def add(self, history: JobHistory, series: Iterable[Series]) -> None:
@@ -106,7 +107,7 @@ class RepairList:
         return make_plan(self._facts, [retried.get((each.job.name, each.node), each) for each in entries])
 
     def _take_incidents(self, listed: _ListedJob, history: JobHistory) -> list[Series]:
-        """Return each incident that a rerun can end as a series."""
+        """Remove the incidents that a rerun can end from ``listed``, and return them as series."""
         found = []
         for node, row in [*listed.incidents.items()]:
             occurrence = judge_incident(row)
@@ -127,11 +128,16 @@ class RepairList:
         job, health = listed.job, listed.health
         at = row.key.nominal_time or int(row.started_at or row.finished_at)
         series = replace(judge_row(row), job=job.name, first=at, last=at, count=1)
-        action, text, note = "dismiss", series.text, health.note or "run it again, or dismiss it"
+        action = "dismiss"
+        text = series.text
+        note = health.note or "run it again, or dismiss it"
         if health.name == "stuck":
-            action, text, note = "logs", f"stuck: {row.skip_detail}", "cancel it if it hangs"
+            action = "logs"
+            text = f"stuck: {row.skip_detail}"
+            note = "cancel it if it hangs"
         elif health.name == "retrying" or listed.is_in_progress:
-            action, note = "logs", "it is being tried again"
+            action = "logs"
+            note = "it is being tried again"
         elif is_forgotten(row):
             note = f"it may have succeeded, so check that first; {note}"
         return RepairEntry(job, node, series, text, self._advisor.advise_untimed(action, job, node, note))

@@ -38,41 +38,54 @@ def make_plan(facts: ClusterFacts, entries: Sequence[RepairEntry]) -> RepairPlan
     reasons: dict[tuple[str, Repair], str] = {}
     for entry in entries:
         repair = entry.repair
+        # A child is left out together with the parent whose repair it shares.
         inherited = filter(None, (reasons.get((name, repair)) for name in facts.list_parents(entry.job.name)))
-        if reason := _explain_omission(facts, entry) or next(inherited, None):
+        reason = _explain_omission(facts, entry) or next(inherited, None)
+        if reason:
             left_out.append((entry, reason))
             reasons[entry.job.name, repair] = reason
         else:
-            steps = queues.setdefault((chains.get(repair.job, repair.job), repair.node), {})
+            chain = chains.get(repair.job, repair.job)
+            steps = queues.setdefault((chain, repair.node), {})
             steps.setdefault(repair.first, []).append(entry)
     ordered = [[steps[at] for at in sorted(steps)] for steps in queues.values()]
-    rerun = {each.repair.job: None for queue in ordered for step in queue for each in step}
+    all_steps = (step for queue in ordered for step in queue)
+    rerun = dict.fromkeys(entry.repair.job for step in all_steps for entry in step)
     return RepairPlan(ordered, left_out, _find_paused(facts, children, [*rerun]))
 
 
 def _find_paused(facts: ClusterFacts, children: _Links, rerun: Sequence[str]) -> _Links:
-    """Return ``RepairPlan.paused``. The parents that a rerun's own job requires are done, so they hold nothing back."""
-    held = _reach(children, (name for name in _reach(children, rerun) if name in facts.paused))
+    """Return, for each job of a rerun, the jobs from it downwards that are paused or wait for a paused job."""
+    paused = [name for name in _reach(children, rerun) if name in facts.paused]
+    if not paused:
+        return {}
+    held = _reach(children, paused)
     found = {}
-    for job in rerun if held else ():
-        own, first = _reach(children, [job]), []
-        for name in own:
-            awaited = set(facts.list_parents(name)).difference(facts.list_required(job) if name == job else ())
-            if name in facts.paused or any(each in held and each not in own for each in awaited):
-                first.append(name)
-        if first:
-            found[job] = [*_reach(children, first)]
+    for job in rerun:
+        family = _reach(children, [job])
+        stopped = []
+        for name in family:
+            awaited = set(facts.list_parents(name))
+            if name == job:
+                awaited -= set(facts.list_required(job))  # These parents are done, so they hold nothing back.
+            awaits_other_family = any(parent in held and parent not in family for parent in awaited)
+            if name in facts.paused or awaits_other_family:
+                stopped.append(name)
+        if stopped:
+            found[job] = [*_reach(children, stopped)]
     return found
 
 
 def _explain_omission(facts: ClusterFacts, entry: RepairEntry) -> str | None:
+    """Return why the plan must leave an entry to a person, or None if a rerun may repair it."""
     repair = entry.repair
     if repair.job in facts.hidden:
         return repair.note
     if repair.force or repair.confirm:
         return f"{repair.job} may have succeeded, so check that first"
-    if paused := [name for name in (repair.job, entry.job.name) if name in facts.paused]:
-        return f"{paused[0]} is paused"
+    for name in (repair.job, entry.job.name):
+        if name in facts.paused:
+            return f"{name} is paused"
     if repair.action not in ("rerun", "backfill"):
         return f"{entry.text}; {repair.note or 'only a manual run repairs it'}"
     job = facts.jobs.get(repair.job)
@@ -111,7 +124,8 @@ def _list_children(facts: ClusterFacts) -> _Links:
 def _reach(links: _Links, jobs: Iterable[str]) -> dict[str, None]:
     """Return the jobs, and all that the links lead to."""
     found: dict[str, None] = {}
-    for name in (queue := [*jobs]):
+    queue = list(jobs)
+    for name in queue:
         if name not in found:
             found[name] = None
             queue += links.get(name, ())

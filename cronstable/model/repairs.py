@@ -97,13 +97,15 @@ class RepairAdvisor:
 
     def advise_untimed(self, action: str, job: Job, node: str | None, note: str) -> Repair:
         """Return ``logs``, or the ``dismiss`` that closes the job's incident on ``node``."""
-        options = [*(["--reason", "checked"] if action == "dismiss" else []), *_name_node(node)]
+        reason = ["--reason", "checked"] if action == "dismiss" else []
+        options = [*reason, *_build_node_option(node)]
         address = None if node is None or action == "logs" else self._addresses.get(node)
         return Repair(action, job.name, _format_command(action, job, options), note, node, address)
 
     def share_repair(self, entry: RepairEntry, list_entries: _ListEntries) -> RepairEntry:
         """Give an entry that has not started the repair of a listed ancestor, because that repair runs it too."""
-        seen, root = {entry.job.name}, entry
+        root = entry
+        seen = {entry.job.name}
         while (parent := self._find_parent(root, list_entries)) is not None and parent.job.name not in seen:
             root = parent
             seen.add(root.job.name)
@@ -112,6 +114,7 @@ class RepairAdvisor:
         return replace(entry, repair=root.repair)
 
     def _find_parent(self, entry: RepairEntry, list_entries: _ListEntries) -> RepairEntry | None:
+        """Return the entry of a parent for whose occurrence an unstarted ``entry`` would wait."""
         series = entry.series
         if series.blocked_by or _has_started(series):
             return None
@@ -130,7 +133,8 @@ class RepairAdvisor:
     @cached_property
     def _across_teams(self) -> set[str]:
         """The jobs of each chain that has a hidden job. ``backfill`` would have to start or check that job."""
-        found, facts = set(self._facts.hidden), self._facts
+        facts = self._facts
+        found = set(facts.hidden)
         if not found:
             return found
         families = [{child, *facts.list_parents(child)} for child in facts.scopes]
@@ -141,27 +145,37 @@ class RepairAdvisor:
             found.update(*touched)
 
     def _choose(self, history: JobHistory, series: Series) -> Repair:
+        """Return a backfill or a single start for the series or its blocker, or a dismissal if neither can run."""
         root = series.blocked_by
         if root is not None and (ancestor := self._find_ancestor(history, root.job)):
             history, series = ancestor, root
-        job, node = history.job, self._choose_node(history)
+        job = history.job
+        node = self._choose_node(history)
         if job.name in self._facts.hidden:
-            command = _format_command("rerun", job, _name_span(job, series.first, series.first))
+            command = _format_command("rerun", job, _build_time_options(job, series.first, series.first))
             note = f"your token does not reach {job.name}, so ask its owners"
             return Repair("rerun", job.name, command, note, first=series.first, last=series.first)
         if obstacle := self._find_obstacle(history, series, node):
-            span = _name_span(job, series.first, series.last)
+            span = _build_time_options(job, series.first, series.last)
             repair = _Command("dismiss", [*span, "--reason", obstacle.reason], series.last, series.count)
             node = node if node in self._present else None
         else:
             repair = self._choose_backfill(history, series) or self._choose_start(history, series)
         address = None if node is None else self._addresses.get(node)
         # The daemon passes a rerun or a dismissal on to the node that it names, but not a manual run.
-        url = [] if address is None else ["--url", address]
-        where = {"rerun": _name_node(node), "dismiss": _name_node(history.node)}.get(repair.action, url)
+        if repair.action == "rerun":
+            where = _build_node_option(node)
+        elif repair.action == "dismiss":
+            where = _build_node_option(history.node)
+        else:
+            where = [] if address is None else ["--url", address]
         confirm = None
         if series.may_have_run and not obstacle:
-            options = [*_name_span(job, series.first, series.first), "--succeeded", *_name_node(history.node)]
+            options = [
+                *_build_time_options(job, series.first, series.first),
+                "--succeeded",
+                *_build_node_option(history.node),
+            ]
             confirm = _format_command("dismiss", job, options)
         return Repair(
             repair.action,
@@ -187,8 +201,10 @@ class RepairAdvisor:
                     queue.append(parent)
             if each.former is not None:
                 queue.append(each.former)
+        if name in found:
+            return found[name]
         job = self._facts.jobs.get(name)
-        return found.get(name, None if job is None else JobHistory(job, (), history.node))
+        return None if job is None else JobHistory(job, (), history.node)
 
     def _choose_node(self, history: JobHistory) -> str | None:
         """Return the node that must get the command. A job with ``onNodes`` may have moved to another."""
@@ -208,14 +224,16 @@ class RepairAdvisor:
             return _Obstacle("the job was removed", "restore the job")
         if node is not None and not self._can_run(history.job, node):
             return _Obstacle(f"{node} has left", "start that node or give the job another")
-        if (new := ", ".join(_list_new_parents(history, series))) and not self._was_ready(history, series):
+        new = ", ".join(_list_new_parents(history, series))
+        if new and not self._was_ready(history, series):
             return _Obstacle("a parent was added later", f"start {new} for that time with `run --scheduled-at`")
         return None
 
     def _was_ready(self, history: JobHistory, series: Series) -> bool:
         """Return True if the parents that the job needed for the series' first occurrence are known to be done."""
         is_child = self._facts.list_required(history.job.name)
-        if not is_child or _has_started(series) or history.added_at < series.first <= history.joined_at:
+        has_joined_since = history.added_at < series.first <= history.joined_at
+        if not is_child or _has_started(series) or has_joined_since:
             return True
         found = [_judge_parent(parent, series.first) for parent in history.get_version(series.first).parents]
         if not found:
@@ -231,18 +249,19 @@ class RepairAdvisor:
         """
         is_hidden = self._is_hidden_from_rerun(history, series)
         is_manual = _list_new_parents(history, series) or (is_hidden and history.job.name not in self._parents)
-        span = _name_span(history.job, series.first, series.first)
+        span = _build_time_options(history.job, series.first, series.first)
         if is_manual and self._was_ready(history, series):
             force = ["--force"] if series.cause == "interrupted" else []
             return _Command("run", [*span, "--repair", *force], series.first)
-        return _Command("rerun", [*span, *(["--force"] if series.may_have_run or is_hidden else [])], series.first)
+        force = ["--force"] if series.may_have_run or is_hidden else []
+        return _Command("rerun", [*span, *force], series.first)
 
     def _is_hidden_from_rerun(self, history: JobHistory, series: Series) -> bool:
         """Return True if the node that repeats the occurrence would not find its row.
 
         Another node's row counts only if all peers answer, or if this node lists its occurrence as not done.
         """
-        rows, view = history.rows, self._facts.cluster
+        view = self._facts.cluster
         if self._facts.has_history or not history.problems:
             return False  # Each node can read all rows.
         if history.node is not None or view is None or series.row is None:
@@ -250,18 +269,23 @@ class RepairAdvisor:
         listed = self._facts.undone.get(history.job.name, {}).get(None, ())
         if any(each.first <= series.first <= each.last for each in listed):
             return False
-        row = next((row for row in reversed(rows) if row.key.scheduled_at == series.first), series.row)
-        return (row.node or self._facts.node) != (hrw_owner(history.job.name, view.owners) or view.leader)
+        row = next((row for row in reversed(history.rows) if row.key.scheduled_at == series.first), series.row)
+        recorded_on = row.node or self._facts.node
+        repeated_on = hrw_owner(history.job.name, view.owners) or view.leader
+        return recorded_on != repeated_on
 
     def _choose_backfill(self, history: JobHistory, series: Series) -> _Command | None:
         """Return a backfill of the series, or None if ``backfill`` would refuse it."""
         if series.count < 2 or series.may_have_run or history.node is not None or not self._facts.has_history:
             return None
-        kept, rows = self._facts.rows_kept, history.rows
-        is_at_the_end = kept and len(rows) >= kept - kept // 10 and series.first <= rows[-kept:][0].finished_at
-        if is_at_the_end or _list_new_parents(history, series) or history.job.name in self._across_teams:
+        job = history.job
+        if (
+            self._may_be_trimmed(history, series)
+            or _list_new_parents(history, series)
+            or job.name in self._across_teams
+        ):
             return None
-        job, last = history.job, series.last
+        last = series.last
         if series.count > MAX_BACKFILL:
             times = history.get_version(series.first).job.schedule.fires(series.first - 1, last, MAX_BACKFILL)
             last = times[-1] if times else series.first
@@ -269,11 +293,20 @@ class RepairAdvisor:
         span = ["--from", _format_local(job, series.first), "--to", _format_local(job, last)]
         return _Command("backfill", [*span, *children], last, min(series.count, MAX_BACKFILL))
 
+    def _may_be_trimmed(self, history: JobHistory, series: Series) -> bool:
+        """Return True if the history is nine tenths full, and the series reaches back to its oldest kept row."""
+        kept = self._facts.rows_kept
+        if not kept or len(history.rows) < kept - kept // 10:
+            return False
+        oldest_kept = history.rows[-kept:][0]
+        return series.first <= oldest_kept.finished_at
+
     def _explain(
         self, history: JobHistory, series: Series, repair: _Command, obstacle: _Obstacle | None, node: str | None
     ) -> str | None:
         """Return what the operator must know or do before the command. ``node`` must get it, and has no address."""
-        job, notes = history.job, []
+        job = history.job
+        notes = []
         if obstacle:
             notes.append(f"{obstacle.reason}: {obstacle.remedy} to repair it, or give it up")
         if series.count == 1 and series.first in history.active:
@@ -338,11 +371,11 @@ def _format_local(job: Job, at: int) -> str:
     return datetime.fromtimestamp(at, job.schedule.zone).isoformat()
 
 
-def _name_node(node: str | None) -> list[str]:
+def _build_node_option(node: str | None) -> list[str]:
     return [] if node is None else ["--node", node]
 
 
-def _name_span(job: Job, first: int, last: int) -> list[str]:
+def _build_time_options(job: Job, first: int, last: int) -> list[str]:
     begin = _format_local(job, first)
     return ["--scheduled-at", begin] if first == last else ["--from", begin, "--to", _format_local(job, last)]
 

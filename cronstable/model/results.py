@@ -143,6 +143,7 @@ class _SkipRanking:
         self._times = _sort_times(key.scheduled_at for key in keys)
 
     def is_outranked(self, row: RunRecord) -> bool:
+        """Return True for a skip whose times another node or another row has settled."""
         if row.outcome is not Outcome.SKIPPED:
             return False
         if (first := row.key.scheduled_at) is None:
@@ -155,7 +156,8 @@ class _SkipRanking:
             return _count_between(self._times, first, last) > 0 or self._has_gap(first, last)
         if row.occurrences > 1:
             return _count_between(self._first_runs, first, last) >= row.occurrences
-        return self._node_of_run.get((first, row.key.attempt), row.node) != row.node
+        ran_on = self._node_of_run.get((first, row.key.attempt), row.node)
+        return ran_on != row.node
 
     def _has_gap(self, first: EpochSeconds, last: EpochSeconds) -> bool:
         starts = (gap.key.scheduled_at for gap in self._gaps if first <= _get_last(gap))
@@ -189,7 +191,8 @@ class LastRun:
 
 def update_last_run(before: LastRun | None, rows: Iterable[RunRecord]) -> LastRun | None:
     """Return ``before`` updated with ``rows``, which may be in any order."""
-    run, judged = (None, None) if before is None else (before.run, before.judged)
+    run = None if before is None else before.run
+    judged = None if before is None else before.judged
     for row in sorted(rows, key=lambda row: row.order):
         if row.outcome is Outcome.SKIPPED:
             continue
@@ -197,7 +200,8 @@ def update_last_run(before: LastRun | None, rows: Iterable[RunRecord]) -> LastRu
         failed = get_failed_time(judged) if judged is not None and judged.outcome is Outcome.FAILURE else None
         if row.outcome in (Outcome.SUCCESS, Outcome.FAILURE) and covers(row, failed):
             judged = _pick_later(judged, row)
-    if run is None or (before is not None and run is before.run and judged is before.judged):
+    is_unchanged = before is not None and run is before.run and judged is before.judged
+    if run is None or is_unchanged:
         return before
     return LastRun(run, judged)
 

@@ -313,6 +313,7 @@ class Line:
 
 
 RowId: TypeAlias = tuple[str, float | None, str | None, str | None]
+"""(run id, time, skip reason, node). A run needs only its id."""
 
 
 def identify_row(record: RunRecord, own_node: str | None = None) -> RowId:
@@ -328,8 +329,9 @@ def identify_row(record: RunRecord, own_node: str | None = None) -> RowId:
         return "", record.finished_at, None, None
     # An occurrence can be dismissed again after a rerun has failed.
     repeat = record.finished_at if record.kind is RowKind.DISMISSAL else key.attempt
-    reason = f"{record.skip_reason}/{repeat}" if repeat else record.skip_reason or ""
-    return "", key.scheduled_at, reason, None if own_node is None else record.node or own_node
+    reason = f"{record.skip_reason}/{repeat}" if repeat else (record.skip_reason or "")
+    node = None if own_node is None else (record.node or own_node)
+    return "", key.scheduled_at, reason, node
 
 
 def is_interruption(fail_reason: str | None) -> bool:
@@ -344,7 +346,9 @@ def find_own_exit_code(exit_code: int | None, fail_reason: str | None) -> int | 
 
 def rank_certainty(record: RunRecord) -> int:
     """Rank the records of one run: a real outcome is above a presumed failure, which is above "unknown"."""
-    return 0 if record.outcome is Outcome.UNKNOWN else 1 if record.kind is RowKind.LOST else 2
+    if record.outcome is Outcome.UNKNOWN:
+        return 0
+    return 1 if record.kind is RowKind.LOST else 2
 
 
 def merge_rows(limit: int, *sources: Iterable[RunRecord], own_node: str | None = None) -> tuple[RunRecord, ...]:
@@ -361,19 +365,24 @@ def merge_rows(limit: int, *sources: Iterable[RunRecord], own_node: str | None =
             before = merged.get(key)
             merged[key] = record if before is None else _pick_row(before, record)
     rows = _drop_revoked_skips(merged.values())
-    return tuple(sorted(rows, key=lambda record: record.order))[max(0, len(rows) - limit) :]
+    surplus = max(0, len(rows) - limit)
+    return tuple(sorted(rows, key=lambda record: record.order))[surplus:]
 
 
 def _drop_revoked_skips(rows: Collection[RunRecord]) -> Collection[RunRecord]:
+    """Drop the skips of a child that a parent's late success has started after all."""
     late = {row.key.scheduled_at: row.key.attempt for row in rows if row.key.started_by == LATE_SUCCESS}
+    if not late:
+        return rows
 
     def is_revoked(row: RunRecord) -> bool:
         return row.skip_reason == Reason.NOT_ADMITTED and row.key.attempt < late.get(row.key.scheduled_at, 0)
 
-    return [row for row in rows if not is_revoked(row)] if late else rows
+    return [row for row in rows if not is_revoked(row)]
 
 
 def _pick_row(old: RunRecord, new: RunRecord) -> RunRecord:
+    """Choose between two records of one row: the longer or else the earlier skip, or the more certain result."""
     if not old.key.run_id and old.outcome is new.outcome is Outcome.SKIPPED:
         wins = (new.occurrences, -new.finished_at) > (old.occurrences, -old.finished_at)
     else:
@@ -381,7 +390,9 @@ def _pick_row(old: RunRecord, new: RunRecord) -> RunRecord:
     kept, other = (new, old) if wins else (old, new)
     # A row with a future timestamp sorts at the time it was read. Keep the earliest read, which is the most accurate.
     is_dated_better = other.sorts_at is not None and (kept.sorts_at is None or other.sorts_at < kept.sorts_at)
-    return replace(kept, sorts_at=other.sorts_at) if is_dated_better and other.finished_at == kept.finished_at else kept
+    if is_dated_better and other.finished_at == kept.finished_at:
+        return replace(kept, sorts_at=other.sorts_at)
+    return kept
 
 
 def explain_failure(reason: str) -> str:
@@ -397,13 +408,20 @@ def explain_failure(reason: str) -> str:
 
 
 def _explain_rule(rule: str) -> str:
-    if match := re.fullmatch(r"failsWhen=nonzeroReturn and retcode=(-?)(\d{1,10})", rule):
-        sign, code = match.groups()
-        # A shell exits with 128 plus the number of the signal that has ended its command.
-        number = code if sign else str(int(code) - 128) if 128 < int(code) < 160 else None
-        killed = f"killed by signal {number}" + (f" (SIG{_SIGNALS[number]})" if number in _SIGNALS else "")
-        return killed if sign else f"exit {code}" if number is None else f"exit {code}, {killed}"
-    return _RULE_TEXTS.get(rule, rule)
+    match = re.fullmatch(r"failsWhen=nonzeroReturn and retcode=(-?)(\d{1,10})", rule)
+    if match is None:
+        return _RULE_TEXTS.get(rule, rule)
+    minus, code = match.groups()
+    if minus:
+        return _explain_signal(code)
+    if 128 < int(code) < 160:  # A shell exits with 128 plus the number of the signal that has ended its command.
+        return f"exit {code}, {_explain_signal(str(int(code) - 128))}"
+    return f"exit {code}"
+
+
+def _explain_signal(number: str) -> str:
+    name = f" (SIG{_SIGNALS[number]})" if number in _SIGNALS else ""
+    return f"killed by signal {number}{name}"
 
 
 _RULE_TEXTS = {

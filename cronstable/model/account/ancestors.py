@@ -29,12 +29,15 @@ class _Skip(NamedTuple):
 
 
 def follow_parents(history: Past, skipped: Series, seen: set[str]) -> Series:
-    """Judge a series by its ancestors, except the ``seen``, if it depends on them."""
+    """Return a child's skip with the standing that its ancestors give it. Any other series is returned unchanged.
+
+    ``seen`` has the jobs that were already looked at, and gains each further ancestor.
+    """
     if not _depends_on_parents(skipped):
         return skipped
     skips = [_Skip(history, skipped)]
-    settled: list[Series] = []
-    orphans: set[str] = set()
+    settled: list[Series] = []  # the ancestors' occurrences that are done, left out or unknown
+    orphans: set[str] = set()  # the jobs whose parent was removed before it was done
     for skip in skips:  # The list grows by each ancestor that was skipped too.
         at = skip.series.first
         for parent in skip.history.get_version(at).parents:

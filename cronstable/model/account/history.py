@@ -93,7 +93,10 @@ class JobHistory:
             times += (piece.first, *self._list_later_times(piece, limit - len(times)))
             if len(times) >= limit:
                 break
-        return self.judge(first, times[:limit][-1], times)[:limit] if times else []
+        if not times:
+            return []
+        last_wanted = times[:limit][-1]
+        return self.judge(first, last_wanted, cuts=times)[:limit]
 
     @property
     def has_needed_each(self) -> bool:
@@ -120,11 +123,13 @@ class JobHistory:
         if at is None or not self._has_dismissal_in_chain():
             return False
         judged = replace(self, rows=[row, *self.rows]).judge(at, row.skipped_until or at)
-        return {each.standing for each in judged} - {Standing.DONE} == {Standing.LEFT_OUT}
+        not_done = {each.standing for each in judged if each.standing is not Standing.DONE}
+        return not_done == {Standing.LEFT_OUT}
 
     def _has_dismissal_in_chain(self) -> bool:
-        chain, seen = [self], {self.job.name}
-        for history in chain:
+        chain = [self]
+        seen = {self.job.name}
+        for history in chain:  # The list grows by the parents of each job.
             if any(row.kind is RowKind.DISMISSAL for row in history.rows):
                 return True
             chain += (each for each in history.parents if each.job.name not in seen)
@@ -133,12 +138,13 @@ class JobHistory:
 
     @cached_property
     def _index(self) -> RowIndex:
-        """For the rules of this package."""
+        """The rows by their times. The other modules of this package read it too."""
         return RowIndex(self.job, self.rows, self.active)
 
     def _iter_judged(self, first: EpochSeconds, last: EpochSeconds, cuts: Sequence[EpochSeconds]) -> Iterator[Series]:
         """Have each version of the job judge its part of the period."""
-        if self.former is not None and first <= (edited := int(self.former.in_force_until)):
+        if self.former is not None and first <= int(self.former.in_force_until):
+            edited = int(self.former.in_force_until)
             yield from self.former._iter_judged(first, min(last, edited), cuts)
             first = edited + 1
         for piece in iter_pieces(self, first, last, cuts):

@@ -39,7 +39,7 @@ def iter_pieces(
 ) -> Iterator[Series]:
     """Divide the period into ranges in which the same rows and limits apply, and judge each."""
     edges = {first, last + 1, *cuts, *_iter_edges(history)}
-    ahead = history._index.gaps[::-1]
+    ahead = history._index.gaps[::-1]  # the gaps that have not begun, with the next one at the end
     covering: list[Gap] = []
     for start, end in pairwise(sorted(edge for edge in edges if first <= edge <= last + 1)):
         while ahead and ahead[-1].first <= start:
@@ -75,6 +75,7 @@ def judge_time(history: Past, at: EpochSeconds, covering: Sequence[Gap]) -> Seri
 
 
 def _judge_range(history: Past, first: EpochSeconds, last: EpochSeconds, covering: Sequence[Gap]) -> Series | None:
+    """Judge a range in which no time has a row of its own. Return None if nothing was due in it."""
     skips = [gap for gap in covering if gap.row.kind is not RowKind.DISMISSAL]
     if not (skips or _was_due(history, first)):
         return None
@@ -101,9 +102,10 @@ def _fits_schedule(history: Past, gap: Gap) -> bool:
 
 def _decide(history: Past, rows: Sequence[RunRecord], at: EpochSeconds) -> Series | None:
     """Judge an occurrence by the rows that cover it."""
-    name, defaults = history.job.name, history._index.defaults
+    name = history.job.name
+    defaults = history._index.defaults
     own = [row for row in rows if row.kind not in (RowKind.NOT_HERE, RowKind.DISMISSAL)]
-    result = find_result(own, at, (), defaults)
+    result = find_result(own, at, defaults=defaults)
     if is_done(result):
         return Series(name, Standing.DONE, Outcome.SUCCESS.value, at, at, row=result)
     if dismissal := _find_dismissal(rows, result):
@@ -166,18 +168,19 @@ def _is_before_first_start(history: Past, row: RunRecord) -> bool:
 def _find_cause(rows: Sequence[RunRecord], result: RunRecord, at: EpochSeconds, defaults: Params) -> RunRecord:
     """Return ``result``, the failure before it, or a manual run after it that may have done the work."""
     if result.skip_reason not in RULED_OUT and not _is_asked_for(result):
-        last = find_interrupted(rows, at, (), defaults)
+        last = find_interrupted(rows, at, defaults=defaults)
         if last is not None and last.key.requested_for is not None:
             return last
     elif result.key.attempt and result.skip_reason is not None and _is_passed_over(result):
         # A pause that skips a retry does not settle the occurrence.
-        before = find_result((row for row in rows if not _is_passed_over(row)), at, (), defaults)
+        before = find_result((row for row in rows if not _is_passed_over(row)), at, defaults=defaults)
         if before is not None and not is_done(before):
             return before
     return result
 
 
 def _judge_without_result(history: Past, rows: Sequence[RunRecord], at: EpochSeconds) -> Series | None:
+    """Judge a time that has neither a run nor a final skip. Return None if it was not due."""
     name = history.job.name
     # The row of a node that was not allowed to start the occurrence proves that it was due.
     was_refused = any(row.kind is RowKind.NOT_HERE for row in rows)

@@ -44,7 +44,8 @@ class Gap:
 
     def spread(self, first: EpochSeconds, last: EpochSeconds) -> Span:
         """Return the row's times in a range, as if they were evenly spaced."""
-        steps, length = max(1, self.row.occurrences - 1), self.last - self.first
+        steps = max(1, self.row.occurrences - 1)
+        length = self.last - self.first
 
         def count_before(at: EpochSeconds) -> int:
             return -((self.first - at) * steps // length)  # The two negations round up.

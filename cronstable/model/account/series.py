@@ -120,7 +120,9 @@ def _explain_run(row: RunRecord) -> str:
         hint = ", which `failsWhen` counts as a failure" if is_for_output else ""
         return f"failed: {row.fail_text}{hint}" if row.fail_text else "failed"
     if row.outcome is Outcome.CANCELLED:
-        return f"cancelled by {row.cancelled_by}" if row.cancelled_by else row.fail_text or "cancelled"
+        if row.cancelled_by:
+            return f"cancelled by {row.cancelled_by}"
+        return row.fail_text or "cancelled"
     return "interrupted: its result is unknown"
 
 
@@ -175,6 +177,7 @@ def _is_alike(one: Series, other: Series) -> bool:
 
 
 def _name_kind(series: Series) -> object:
+    """Return what two series must have in common to be joined, apart from their blockers."""
     root = series.left_out_with
     return series.job, series.standing, series.cause, series.is_repaired, root and (root.job, root.cause)
 
