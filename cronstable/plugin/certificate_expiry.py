@@ -33,7 +33,8 @@ def _parse_not_after(der: bytes) -> float:
     (_, outer), *_ = _split_der(der)
     (_, inner), *_ = _split_der(outer)
     parts = [value for tag, value in _split_der(inner) if tag != _VERSION]
-    (_, _), (tag, end) = _split_der(parts[3])
+    validity = parts[3]
+    _not_before, (tag, end) = _split_der(validity)
     digits = end.decode("ascii")
     if tag == _UTC_TIME:  # a two-digit year; 50 to 99 mean 1950 to 1999
         digits = ("19" if digits >= "50" else "20") + digits
@@ -44,10 +45,12 @@ def _split_der(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the tag and content of each element of a DER sequence."""
     offset = 0
     while offset < len(data):
-        tag, size, offset = data[offset], data[offset + 1], offset + 2
-        if size & 0x80:
+        tag, size = data[offset], data[offset + 1]
+        offset += 2
+        if size & 0x80:  # The long form: the other bits say how many octets hold the size.
             octets = size & 0x7F
-            size, offset = int.from_bytes(data[offset : offset + octets], "big"), offset + octets
+            size = int.from_bytes(data[offset : offset + octets], "big")
+            offset += octets
         if offset + size > len(data):
             raise ValueError("an element is longer than its container")
         yield tag, data[offset : offset + size]

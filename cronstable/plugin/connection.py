@@ -41,8 +41,10 @@ def redact_url(url: str) -> str:
     """Replace the user, password and query of ``url`` with asterisks. The URL need not be valid."""
     userinfo, at, rest = url.rpartition("@")
     location, question_mark, _ = rest.partition("?")
-    # After a "?", the "@" may be inside a password in the query.
-    rest = "***" if "?" in userinfo else f"{location}?***" if question_mark else location
+    if "?" in userinfo:
+        rest = "***"  # After a "?", the "@" may be inside a password in the query.
+    elif question_mark:
+        rest = f"{location}?***"
     if not at:
         return rest
     scheme, slashes, _ = userinfo.partition("://")

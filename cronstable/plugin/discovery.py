@@ -76,7 +76,9 @@ def discover(disabled: frozenset[str], timer: Callable[[], float] | None = None)
 def _read_metadata(distribution: Distribution | None, *keys: str) -> list[str]:
     """Return metadata fields, with "unknown" for a missing one."""
     # Distribution.metadata would also parse the README, which follows the first blank line.
-    text = distribution.read_text("METADATA") or distribution.read_text("PKG-INFO") if distribution else None
+    text = None
+    if distribution:
+        text = distribution.read_text("METADATA") or distribution.read_text("PKG-INFO")
     headers = HeaderParser().parsestr((text or "").partition("\n\n")[0])
     return [headers.get(key, "unknown") for key in keys]
 
@@ -109,6 +111,11 @@ class _TrackedEntryPoint(EntryPoint):
                 vars(self).update(took=timer() - begin)
 
 
+def _explain_duplicate(name: str, entries: list[_TrackedEntryPoint]) -> str:
+    claimants = join_words(f"{entry.plugin.distribution} {entry.plugin.version}" for entry in entries)
+    return f"the name {name!r} is claimed by {claimants}"
+
+
 class _PluginLoader(ExtensionManager[object]):
     def __init__(self, disabled: frozenset[str], timer: Callable[[], float] | None) -> None:
         self.found: tuple[_TrackedEntryPoint, ...] = ()
@@ -126,10 +133,6 @@ class _PluginLoader(ExtensionManager[object]):
         by_name: dict[str, list[_TrackedEntryPoint]] = {}
         for entry in entries:
             by_name.setdefault(entry.name, []).append(entry)
-        self.duplicates = {
-            name: f"the name {name!r} is claimed by "
-            + join_words(f"{e.plugin.distribution} {e.plugin.version}" for e in same)
-            for name, same in by_name.items()
-            if len(same) > 1
-        }
-        return [entry for entry in entries if entry.name not in self._disabled and entry.name not in self.duplicates]
+        self.duplicates = {name: _explain_duplicate(name, same) for name, same in by_name.items() if len(same) > 1}
+        refused = self._disabled.union(self.duplicates)
+        return [entry for entry in entries if entry.name not in refused]

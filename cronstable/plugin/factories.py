@@ -42,8 +42,9 @@ def list_defects(plugins: Plugins, plugin: PluginInfo, *, with_commands: bool) -
     ]
     if with_commands:
         tables.append(plugins.cli_commands)
-    own = (provided for table in tables for provided in table.values() if provided.plugin == plugin)
-    yield from filter(None, map(find_import_error, own))
+    for table in tables:
+        own = (provided for provided in table.values() if provided.plugin == plugin)
+        yield from filter(None, map(find_import_error, own))
     for name, notifier in plugins.notifiers.items():
         if notifier.plugin == plugin and (why := explain_missing_schema(plugins, name)):
             yield PluginError(why)

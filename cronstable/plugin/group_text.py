@@ -98,8 +98,8 @@ def list_undone_descendants(report: Report) -> Sequence[RepairEntry]:
 
 def format_group_subject(group: AlertGroup) -> str:
     """Count the jobs by what has happened to them."""
-    causes, counts = _merge_causes(group), Counter[_News]()
-    for cause, reports in causes.items():
+    counts: Counter[_News] = Counter()
+    for cause, reports in _merge_causes(group).items():
         counts[cause.news] += len(reports)
     first, *others = counts
     subject = first.count(counts[first], "cron job")
@@ -110,7 +110,8 @@ def format_group_subject(group: AlertGroup) -> str:
 
 def format_group(group: AlertGroup, url: str | None, length: int) -> str:
     """Return the most detailed text that has at most ``length`` characters. It names or counts every job."""
-    causes, text = _merge_causes(group), ""
+    causes = _merge_causes(group)
+    text = ""
     for detail in _DETAILS:
         text = "\n".join([*_list_causes(causes, detail), *_list_advice(group, url, detail), ""])
         if len(text) <= length:
@@ -130,8 +131,9 @@ def _merge_causes(group: AlertGroup) -> dict[_Cause, list[Report]]:
 
 
 def _find_cause(reports: Sequence[Report]) -> _Cause:
-    """A job has two reports if it has failed and recovered within the interval."""
-    news, record = _classify(reports[-1]), reports[0].record
+    """Return the cause of one job's reports. It has two if it has failed and recovered within the interval."""
+    news = _classify(reports[-1])
+    record = reports[0].record
     if news is _News.DISMISSED:
         dismissal = reports[-1].record
         return _Cause(news, _make_line(f"dismissed by {dismissal.key.started_by}: {dismissal.skip_detail}"))
@@ -151,7 +153,8 @@ def identify_error(name: str, error: str) -> str:
 
 
 def _classify(report: Report) -> _News:
-    record, kind = report.record, report.alert and report.alert.kind
+    record = report.record
+    kind = None if report.alert is None else report.alert.kind
     if report.event == "onSuccess":
         return _News.DISMISSED if record.kind is RowKind.DISMISSAL else _News.RECOVERED
     if list_undone_descendants(report):
@@ -194,9 +197,10 @@ def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterato
 
 
 def _format_recoveries(reports: Sequence[Report], detail: _Detail) -> str:
-    """An ordinary entry would only repeat the subject."""
+    """Return the one line for a group that has only recoveries. An ordinary entry would repeat the subject."""
     count = sum(each.alert.streak - each.alert.retries for each in reports if each.alert is not None)
-    failures, names = format_count(count, "failure"), _name_jobs(reports, detail.names)
+    failures = format_count(count, "failure")
+    names = _name_jobs(reports, detail.names)
     return f"Recovered after {failures} in all since {_format_beginning(reports)}: {names}"
 
 

@@ -45,12 +45,15 @@ def format_install_command(plugin: str, host: Distribution | None, python: str) 
 
 def merge_install_commands(commands: Collection[str]) -> str:
     """Return one command that does the work of several from ``format_install_command``."""
-    words = [shlex.split(command.removesuffix(_BUILD_NOTE)) for command in commands]
-    if words[0][-1].startswith(_PLUGINS):
-        names = dict.fromkeys(name for each in words for name in each[-1].removeprefix(_PLUGINS).split())
-        return shlex.join([*words[0][:-1], _PLUGINS + " ".join(names)])
+    # The commands differ only in their last word.
+    split = [shlex.split(command.removesuffix(_BUILD_NOTE)) for command in commands]
+    installer = split[0][:-1]
+    targets = [words[-1] for words in split]
+    if targets[0].startswith(_PLUGINS):
+        names = dict.fromkeys(name for target in targets for name in target.removeprefix(_PLUGINS).split())
+        return shlex.join([*installer, _PLUGINS + " ".join(names)])
     note = _BUILD_NOTE if any(command.endswith(_BUILD_NOTE) for command in commands) else ""
-    return shlex.join([*words[0][:-1], *(each[-1] for each in words)]) + note
+    return shlex.join([*installer, *targets]) + note
 
 
 def _format_image_build(plugin: str, environment: str) -> str | None:
@@ -90,5 +93,8 @@ def _find_source(plugin: str, wheel: str, host: Distribution) -> str | None:
     except (ValueError, KeyError, TypeError):
         return None
     path = unquote(url.path)
-    folder, name = (os.path.join(path, "plugins"), plugin) if "dir_info" in origin else (os.path.dirname(path), wheel)
-    return os.path.join(folder, name) if url.scheme == "file" and os.path.isdir(folder) else None
+    is_checkout = "dir_info" in origin
+    folder = os.path.join(path, "plugins") if is_checkout else os.path.dirname(path)
+    if url.scheme != "file" or not os.path.isdir(folder):
+        return None
+    return os.path.join(folder, plugin if is_checkout else wheel)

@@ -16,15 +16,17 @@ from cronstable.plugin.contract.state_store import Topology
 
 def make_judge(snapshot: HostSnapshot, node: str | None = None) -> HealthJudge:
     """Return the judge of a snapshot's jobs, by the runs of all nodes or of ``node``. Call it on the event loop."""
-    runs, state, me = snapshot.cluster_runs, snapshot.state, snapshot.node_name
+    runs = snapshot.cluster_runs
+    state = snapshot.state
     source = "local" if runs is None else runs.get_coverage().source
-    members = {each.name: each for each in (() if runs is None else runs.list_members())}
-    members[me] = replace(members.get(me, Member(me, "up")), waiting=snapshot.waiting, retries=snapshot.retries)
     info = None if state is None else state.info
+    has_history = info is not None and (source == "local" or info.topology is Topology.SHARED)
+    jobs = {**snapshot.jobs, **snapshot.hidden_jobs} if snapshot.hidden_jobs else snapshot.jobs
+    only_elsewhere = {name for each in snapshot.different_jobs for name in each.only_there}
     facts = ClusterFacts(
-        node=me,
+        node=snapshot.node_name,
         now=int(snapshot.at),
-        jobs={**snapshot.jobs, **snapshot.hidden_jobs} if snapshot.hidden_jobs else snapshot.jobs,
+        jobs=jobs,
         hidden=snapshot.hidden_jobs,
         scopes=snapshot.scopes,
         paused=snapshot.paused,
@@ -32,15 +34,24 @@ def make_judge(snapshot: HostSnapshot, node: str | None = None) -> HealthJudge:
         blocked_jobs=snapshot.blocked_jobs,
         alerts=snapshot.alerts,
         get_runs=partial(_get_own_runs, snapshot) if runs is None else runs.get_job,
-        members=[*members.values()],
+        members=_list_members(snapshot),
         cluster=snapshot.cluster,
         source=source,
-        only_elsewhere={name for each in snapshot.different_jobs for name in each.only_there},
+        only_elsewhere=only_elsewhere,
         stopped_policies=_list_stopped_policies(snapshot),
-        has_history=info is not None and (source == "local" or info.topology is Topology.SHARED),
+        has_history=has_history,
         rows_kept=None if state is None else state.max_runs_per_job,
     )
     return HealthJudge(facts, node)
+
+
+def _list_members(snapshot: HostSnapshot) -> list[Member]:
+    """Return the nodes of the cluster. This node is always among them, with its waiting attempts and retries."""
+    listed = () if snapshot.cluster_runs is None else snapshot.cluster_runs.list_members()
+    members = {each.name: each for each in listed}
+    own = members.get(snapshot.node_name, Member(snapshot.node_name, "up"))
+    members[own.name] = replace(own, waiting=snapshot.waiting, retries=snapshot.retries)
+    return list(members.values())
 
 
 def _get_own_runs(snapshot: HostSnapshot, job: Job, _node: str | None) -> JobRuns:

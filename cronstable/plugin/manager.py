@@ -10,7 +10,6 @@ import importlib
 import inspect
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
 from importlib.metadata import distributions
 from types import MappingProxyType, ModuleType
 from typing import Generic, TextIO, TypeVar
@@ -25,6 +24,7 @@ from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
 from cronstable.plugin.builtins import BUILTIN_MODULES, BUILTIN_PARTS, get_plugin_name, is_installed
+from cronstable.plugin.conflicts import KEY, resolve_conflicts
 from cronstable.plugin.descriptors import (
     CalendarSource,
     CliCommand,
@@ -41,35 +41,16 @@ from cronstable.plugin.descriptors import (
 )
 from cronstable.plugin.discovery import DISABLED_VARIABLE, DiscoveredPlugin, PluginInfo, discover, format_error
 from cronstable.plugin.errors import FactoryError, PluginError
-from cronstable.plugin.validate import check, is_first_party, list_key_paths, validate_schemas
+from cronstable.plugin.loaded import YIELDS, LoadedPlugin, identify_feature
+from cronstable.plugin.validate import check, is_first_party, validate_schemas
 from cronstable.plugin.validators import ARGUMENT_BY_HOOK, Validators, iterate_result
 
-__all__ = ["PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
+__all__ = ["KEY", "PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
 
 T = TypeVar("T")
 D = TypeVar("D", bound=Descriptor)
 
 TRACE_VARIABLE = "CRONSTABLE_TRACE_PLUGINS"
-
-_YIELDS: Mapping[str, tuple[str, type[Descriptor]]] = MappingProxyType(
-    {
-        "cronstable_election_backends": (hints.ELECTION_BACKEND, ElectionBackend),
-        "cronstable_state_stores": (hints.STATE_STORE, StateStoreBackend),
-        "cronstable_notifiers": (hints.NOTIFIER, NotifierBackend),
-        "cronstable_config_fragments": ("configuration fragment", ConfigFragment),
-        "cronstable_services": ("service", ServiceProvider),
-        "cronstable_cli_commands": ("command", CliCommand),
-        "cronstable_runners": ("runner", RunnerBackend),
-        "cronstable_run_observers": ("observer", ObserverProvider),
-        "cronstable_calendar_sources": (hints.CALENDAR_SOURCE, CalendarSource),
-        "cronstable_admission_rules": ("admission rule", RuleProvider),
-        "cronstable_log_stores": ("log store", LogStoreBackend),
-    }
-)
-"""The display name and type of the descriptors that each hook yields."""
-
-KEY = "configuration key"
-"""The ``kind`` that identifies a configuration key in messages and lookups."""
 
 
 class Provided(Struct, Generic[T], frozen=True):
@@ -123,8 +104,10 @@ class Plugins(Struct, frozen=True):
 
     def find_section_owner(self, section: str) -> Provided[ServiceProvider] | Provided[LogStoreBackend] | None:
         """Return the service or log store that ``section`` configures, or None."""
-        service = next((each for each in self.services.values() if each.descriptor.section == section), None)
-        return service or next((each for each in self.log_stores.values() if each.descriptor.section == section), None)
+        for service in self.services.values():
+            if service.descriptor.section == section:
+                return service
+        return next((store for store in self.log_stores.values() if store.descriptor.section == section), None)
 
     def list_warnings(self) -> Iterator[str]:
         """Yield a warning for each broken plugin and each unknown name in CRONSTABLE_DISABLED_PLUGINS."""
@@ -182,10 +165,7 @@ def load_plugins(
     # Import third-party plugins last, so that their side effects cannot disturb the built-in ones.
     third_parties = discover(disabled, timer)
     loaded += [_load(catalogue, entry) for entry in third_parties]
-    overridden = _withdraw_overridden(loaded)
-    _withdraw_yielding_names(loaded)
-    _withdraw_yielding_keys(loaded)
-    _refuse_duplicates(loaded)
+    overridden = resolve_conflicts(loaded)
     if environ.get(TRACE_VARIABLE, "0") not in ("", "0"):
         _trace(loaded, trace_to or sys.stderr)
     return msgspec.structs.replace(_build_catalogue(loaded, disabled), overridden=overridden)
@@ -213,27 +193,6 @@ class _PluginManager(pluggy.PluginManager):
         return super().parse_hookimpl_opts(plugin, name)
 
 
-class _LoadedPlugin(Struct):
-    """The results collected while one plugin is loaded."""
-
-    found: DiscoveredPlugin
-    error: str | None = None
-    hooks: tuple[str, ...] = ()
-    descriptors: list[Descriptor] = msgspec.field(default_factory=list)
-    validators: dict[str, list[pluggy.HookImpl]] = msgspec.field(default_factory=dict)
-
-    @property
-    def plugin(self) -> PluginInfo:
-        return self.found.plugin
-
-    @property
-    def usable(self) -> bool:
-        return self.error is None and not self.found.disabled
-
-    def list_features(self) -> tuple[str, ...]:
-        return tuple(f"{kind}:{name}" for kind, name in map(_identify, self.descriptors))
-
-
 def _import_builtin(module: str, disabled: frozenset[str], timer: Callable[[], float] | None) -> DiscoveredPlugin:
     plugin = PluginInfo(get_plugin_name(module), "cronstable", __version__, module, builtin=True)
     if plugin.name in disabled:
@@ -257,9 +216,9 @@ def _import_with_part(name: str) -> ModuleType:
     return joined
 
 
-def _load(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> _LoadedPlugin:
+def _load(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> LoadedPlugin:
     """Register a plugin, validate its hooks and collect their descriptors."""
-    loaded = _LoadedPlugin(found, error=found.error)
+    loaded = LoadedPlugin(found, error=found.error)
     if found.namespace is None:
         return loaded
     name = f"{found.plugin.distribution}:{found.plugin.name}"
@@ -288,21 +247,25 @@ def _refuse_second_registration(catalogue: pluggy.PluginManager, found: Discover
 def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[pluggy.HookImpl]]:
     """Return a registered plugin's hook implementations, in specification order. Skip unknown optional hooks."""
     plugin = catalogue.get_plugin(name)
-    implemented = {
-        caller.name: [each for each in caller.get_hookimpls() if each.plugin_name == name]
-        for caller in catalogue.get_hookcallers(plugin) or ()
-    }
-    known = (*_YIELDS, *ARGUMENT_BY_HOOK)
+    implemented = {}
+    for caller in catalogue.get_hookcallers(plugin) or ():
+        implemented[caller.name] = [each for each in caller.get_hookimpls() if each.plugin_name == name]
+    known = (*YIELDS, *ARGUMENT_BY_HOOK)
     for hook, implementations in implemented.items():
         if hook not in known and not all(each.optionalhook for each in implementations):
             raise PluginError(f"it implements an unknown hook {hook}; the hooks are {join_words(known)}")
     if not implemented:
         raise PluginError("it implements no hook; mark its functions with cronstable.api.hookimpl")
-    return {hook: [_require_usable(hook, each) for each in implemented[hook]] for hook in known if hook in implemented}
+    hooks = {hook: implemented[hook] for hook in known if hook in implemented}
+    for hook, implementations in hooks.items():
+        for implementation in implementations:
+            _require_usable(hook, implementation)
+    return hooks
 
 
-def _require_usable(hook: str, implementation: pluggy.HookImpl) -> pluggy.HookImpl:
-    function, is_wrapper = implementation.function, implementation.wrapper or implementation.hookwrapper
+def _require_usable(hook: str, implementation: pluggy.HookImpl) -> None:
+    function = implementation.function
+    is_wrapper = implementation.wrapper or implementation.hookwrapper
     argument = ARGUMENT_BY_HOOK.get(hook)
     if is_wrapper and argument is None:
         raise PluginError(f"{hook} is a hook wrapper; only {join_words(ARGUMENT_BY_HOOK)} can be wrapped")
@@ -310,14 +273,13 @@ def _require_usable(hook: str, implementation: pluggy.HookImpl) -> pluggy.HookIm
         raise PluginError(f"{hook} is async; hooks are plain functions, called before there is an event loop")
     if argument is not None and not is_wrapper and argument not in implementation.argnames:
         raise PluginError(f"{hook} takes no argument; its signature is {hook}({argument})")
-    return implementation
 
 
-def _call_hook(hook: str, implementation: pluggy.HookImpl, loaded: _LoadedPlugin) -> None:
+def _call_hook(hook: str, implementation: pluggy.HookImpl, loaded: LoadedPlugin) -> None:
     if hook in ARGUMENT_BY_HOOK:
         loaded.validators.setdefault(hook, []).append(implementation)
         return
-    kind, expected = _YIELDS[hook]
+    kind, expected = YIELDS[hook]
     for descriptor in iterate_result(implementation.function()):
         if not isinstance(descriptor, expected):
             raise PluginError(f"{hook} yielded a {type(descriptor).__name__}, not a {expected.__name__}")
@@ -327,107 +289,19 @@ def _call_hook(hook: str, implementation: pluggy.HookImpl, loaded: _LoadedPlugin
             if not (loaded.plugin.builtin or is_first_party(descriptor)):
                 validate_schemas(descriptor)
         except PluginError as error:
-            raise PluginError(f"{kind} {_identify(descriptor)[1]}: {error}") from error
+            raise PluginError(f"{kind} {identify_feature(descriptor).name}: {error}") from error
 
 
-def _identify(descriptor: Descriptor) -> tuple[str, str]:
-    name = descriptor.id if isinstance(descriptor, ConfigFragment) else descriptor.name
-    return next(kind for kind, cls in _YIELDS.values() if isinstance(descriptor, cls)), name
-
-
-def _withdraw_overridden(loaded: list[_LoadedPlugin]) -> frozenset[str]:
-    """Remove each overridable built-in feature whose key or name a third-party plugin provides. Return those keys."""
-    others = [item for entry in loaded if entry.usable and not entry.plugin.builtin for item in entry.descriptors]
-    names = set(map(_identify, others))
-    paths = [path for item in others for path in list_key_paths(item)]
-    taken = hints.OVERRIDABLE_KEYS.intersection(paths)
-    taken |= {key for key in hints.CALENDAR_KEYS for path in paths if path.startswith((f"{key}.", f"{key}[]"))}
-    for entry in filter(lambda entry: entry.plugin.builtin, loaded):
-        kept: list[Descriptor] = []
-        for item in entry.descriptors:
-            keys = hints.OVERRIDABLE_KEYS.intersection(list_key_paths(item))
-            if isinstance(item, ConfigFragment):
-                kept.append(_omit_keys(item, taken))
-            elif not keys or not (keys & taken or _identify(item) in names):
-                kept.append(item)
-        entry.descriptors = kept
-    return taken
-
-
-def _withdraw_yielding_names(loaded: list[_LoadedPlugin]) -> None:
-    """Remove each feature in ``hints.YIELDING_NAMES`` from its first-party plugin if another plugin provides it."""
-    for name in hints.YIELDING_NAMES:
-        # A store without a schema declares its keys in a fragment, and may use ``state.NAME`` under another name.
-        key = f"state.{name[1]}" if name[0] == hints.STATE_STORE else None
-        claimants = [
-            entry
-            for entry in loaded
-            if entry.usable
-            and any(_identify(item) == name or key in list_key_paths(item) for item in entry.descriptors)
-        ]
-        for entry in claimants:
-            if len(claimants) > 1 and entry.plugin.distribution == hints.PROVIDERS[name]:
-                entry.descriptors = [item for item in entry.descriptors if _identify(item) != name]
-
-
-def _withdraw_yielding_keys(loaded: list[_LoadedPlugin]) -> None:
-    """Remove each of ``hints.YIELDING_KEYS`` from its first-party plugin if another provides it or a key below it."""
-    for key in hints.YIELDING_KEYS:
-        others = [entry for entry in loaded if entry.usable and entry.plugin.distribution != hints.PATHS[key]]
-        paths = (path for entry in others for item in entry.descriptors for path in list_key_paths(item))
-        if any(path == key or path.startswith((f"{key}.", f"{key}[]")) for path in paths):
-            for entry in loaded:
-                if entry.plugin.distribution == hints.PATHS[key]:
-                    entry.descriptors = [
-                        _omit_keys(item, frozenset({key}))
-                        for item in entry.descriptors
-                        if not (isinstance(item, RunnerBackend | LogStoreBackend) and key in list_key_paths(item))
-                    ]
-
-
-def _omit_keys(item: Descriptor, keys: frozenset[str]) -> Descriptor:
-    if isinstance(item, ConfigFragment):
-        schemas = {key: part for key, part in item.schemas.items() if key not in keys}
-        return replace(item, schemas=schemas, not_in_defaults=item.not_in_defaults - keys)
-    if isinstance(item, RuleProvider):
-        return replace(item, keys=item.keys - keys, schedule_key="" if item.schedule_key in keys else item.schedule_key)
-    return item
-
-
-def _refuse_duplicates(loaded: list[_LoadedPlugin]) -> None:
-    """Mark third-party plugins as broken if another plugin provides the same name or key.
-
-    All providers are collected first, so that the result does not depend on the loading order.
-    """
-    claims: dict[tuple[str, str], list[_LoadedPlugin]] = {}
-    for entry in filter(lambda entry: entry.usable, loaded):
-        for descriptor in entry.descriptors:
-            claims.setdefault(_identify(descriptor), []).append(entry)
-            for path in list_key_paths(descriptor):
-                claims.setdefault((KEY, path), []).append(entry)
-    errors: dict[int, list[str]] = {}
-    for (kind, name), claimants in claims.items():
-        if len(claimants) > 1:
-            providers = join_words(dict.fromkeys(str(entry.plugin) for entry in claimants))
-            twice = " twice" if len({id(entry) for entry in claimants}) == 1 else ""
-            for entry in claimants:
-                if not entry.plugin.builtin or twice:
-                    errors.setdefault(id(entry), []).append(f"{kind} {name!r} is provided by {providers}{twice}")
-    for entry in loaded:
-        if id(entry) in errors:
-            entry.error = "; ".join(dict.fromkeys(errors[id(entry)])) + "; only one plugin can provide it"
-
-
-def _index_by_name(loaded: list[_LoadedPlugin], cls: type[D]) -> Mapping[str, Provided[D]]:
+def _index_by_name(loaded: list[LoadedPlugin], cls: type[D]) -> Mapping[str, Provided[D]]:
     provided: dict[str, Provided[D]] = {}
     for entry in loaded:
         for descriptor in entry.descriptors:
             if isinstance(descriptor, cls):
-                provided[_identify(descriptor)[1]] = Provided(descriptor, entry.plugin)
+                provided[identify_feature(descriptor).name] = Provided(descriptor, entry.plugin)
     return MappingProxyType(provided)
 
 
-def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> Plugins:
+def _build_catalogue(loaded: list[LoadedPlugin], disabled: frozenset[str]) -> Plugins:
     usable = [entry for entry in loaded if entry.usable]
     return Plugins(
         election_backends=_index_by_name(usable, ElectionBackend),
@@ -458,11 +332,11 @@ def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> P
     )
 
 
-def _collect_validators(usable: list[_LoadedPlugin], hook: str) -> Validators:
+def _collect_validators(usable: list[LoadedPlugin], hook: str) -> Validators:
     return Validators([(entry.plugin, each) for entry in usable for each in entry.validators.get(hook, ())], hook)
 
 
-def _trace(loaded: list[_LoadedPlugin], out: TextIO) -> None:
+def _trace(loaded: list[LoadedPlugin], out: TextIO) -> None:
     for entry in loaded:
         took = "" if entry.found.took is None else f" in {entry.found.took * 1000:.1f} ms"
         if entry.found.disabled:
@@ -473,8 +347,11 @@ def _trace(loaded: list[_LoadedPlugin], out: TextIO) -> None:
             state = f"imported {entry.plugin.module}{took}"
         print(f"cronstable plugins: {entry.plugin}: {state}", file=out)
         for hook in entry.hooks:
-            kind = _YIELDS[hook][0] if hook in _YIELDS else ""
-            provided = [item for item in entry.list_features() if item.startswith(f"{kind}:")] if kind else ["checks"]
+            if hook in YIELDS:
+                kind, _ = YIELDS[hook]
+                provided = [item for item in entry.list_features() if item.startswith(f"{kind}:")]
+            else:
+                provided = ["checks"]
             print(f"cronstable plugins:   {hook}: {', '.join(provided) or 'nothing'}", file=out)
         if entry.error is not None:
             print(f"cronstable plugins:   cannot be used: {entry.error}", file=out)

@@ -28,6 +28,11 @@ class SharedPath(Struct, frozen=True):
     mount: str
 
 
+def _unescape(point: str) -> str:
+    """Decode the octal escapes with which the mount table writes characters such as a space."""
+    return re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), point)
+
+
 class Mounts:
     """The shares at one moment. It caches the links that it reads, so keep it only briefly.
 
@@ -41,14 +46,16 @@ class Mounts:
             table = os.fsdecode(file.read())
             for mount, point, kind, device in re.findall(r"(?am)^(\d+) \S+ \S+ \S+ (\S+) .*?- (\S+) (\S*)", table):
                 if kind not in LOCAL_FILE_SYSTEMS or device.startswith(_REMOTE_DEVICES):
-                    self._shares[re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), point)] = mount
+                    self._shares[_unescape(point)] = mount
 
     def find_share(self, path: str) -> SharedPath | None:
         """Follow a path as the kernel does, up to the first share. Return None if it meets none."""
         if not os.path.isabs(path):
             with suppress(FileNotFoundError):
                 path = f"{os.getcwd()}/{path}"
-        reached, names, links = "", path.split("/"), 0
+        reached = ""
+        names = path.split("/")  # the steps that are left
+        links = 0
         while names and links <= _MAX_LINKS:
             name = names.pop(0)
             step = f"{reached}/{name}"
@@ -61,8 +68,10 @@ class Mounts:
             elif (target := self._read_link(step)) is None:
                 reached = step
             else:
-                reached = "" if os.path.isabs(target) else reached
-                names, links = [*target.split("/"), *names], links + 1
+                if os.path.isabs(target):
+                    reached = ""
+                names = [*target.split("/"), *names]
+                links += 1
         return None
 
     def _describe(self, path: str) -> SharedPath:

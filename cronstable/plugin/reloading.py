@@ -69,7 +69,8 @@ class Reloading(Generic[T]):
 
     async def refresh(self) -> None:
         """Reload changed files. If they fail to load, for example while half-written, keep the old value."""
-        log, prefix = self._host.log, self._where.partition(".")[0]
+        log = self._host.log
+        prefix = self._where.partition(".")[0]
         try:
             if not await self._has_changed():
                 return

@@ -65,7 +65,9 @@ def format_subject(report: Report) -> str:
 
 
 def _name_alert(record: RunRecord, alert: Alert) -> str:
-    if listed := alert.undone or [each.series for each in _select_listed(record, alert)]:
+    """Return the words that follow the job's name in the subject of an alert."""
+    listed = alert.undone or [each.series for each in _select_listed(record, alert)]
+    if listed:
         left = _count_undone(listed)
         return f"runs again, but {left}" if alert.kind == "recovered" else f"still needs a repair: {left}"
     if alert.kind == "recovered":
@@ -85,8 +87,13 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
 
 def _select_listed(record: RunRecord, alert: Alert) -> Sequence[RepairEntry]:
     """Return the occurrences that the message lists, or none if it is only about its run."""
-    has_others = any(not each.series.first == each.series.last == record.key.nominal_time for each in alert.to_repair)
-    return alert.to_repair if alert.undone or (has_others and record.skip_reason != STUCK) else ()
+    if alert.undone:
+        return alert.to_repair
+    own_time = record.key.nominal_time
+    is_only_own_time = all(each.series.first == each.series.last == own_time for each in alert.to_repair)
+    if is_only_own_time or record.skip_reason == STUCK:
+        return ()
+    return alert.to_repair
 
 
 def _count_undone(listed: Sequence[Series]) -> str:
@@ -100,7 +107,8 @@ def describe_missed(record: RunRecord, zone: tzinfo | None = UTC) -> str:
         return record.skip_detail or STUCK
     first, last = (format_time(at, zone) for at in (record.key.scheduled_at, record.skipped_until))
     due = f"at {first}" if last in ("", first) else f"from {first} to {last}"
-    runs, reason = format_count(record.occurrences, "run"), record.skip_reason
+    runs = format_count(record.occurrences, "run")
+    reason = record.skip_reason
     if reason is None:
         return f"missed {runs}, due {due}: {record.fail_text}, because its concurrencyPolicy is Replace"
     return f"missed {runs}, due {due}: {because(reason, record.skip_detail)} ({reason})"
@@ -112,7 +120,8 @@ def format_short_message(report: Report, reason: str, stdout: str | None, stderr
         return _format_tail(own[1:] or own, CHAT_LINES) + "\n"
     out, err = (split_lines(strip_controls(text or "").rstrip()) for text in (stdout, stderr))
     err_count = min(len(err), max(CHAT_LINES // 2, CHAT_LINES - len(out)))
-    stdout, stderr = _format_tail(out, CHAT_LINES - err_count), _format_tail(err, err_count)
+    stdout = _format_tail(out, CHAT_LINES - err_count)
+    stderr = _format_tail(err, err_count)
     is_cut = (stdout, stderr) != ("\n".join(out), "\n".join(err))
     reason = cut_middle(" ".join(strip_controls(reason).split()), LONG_OUTPUT)
     return format_message(report, reason, stdout, stderr, is_cut=is_cut)
@@ -133,9 +142,12 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
 
     ``is_cut``: the streams are only a part of the record's, and have no marker for that.
     """
-    record, alert, error = report.record, report.alert, find_error(report.record, stderr)
     if own := _split_own_message(report):
-        return truncate_output("\n".join([*(own[1:] or own), ""]))[0] or ""
+        body = own[1:] or own  # The first line is the subject. A single line is the body too.
+        message, _ = truncate_output("\n".join(body) + "\n")
+        return message or ""
+    record, alert = report.record, report.alert
+    error = find_error(record, stderr)
     if alert is not None and (listed := _select_listed(record, alert)):
         return _join_lines(_list_undone(report, listed, error)) + "\n"
     if alert is not None and alert.kind == "recovered" and not alert.undone:
@@ -150,14 +162,17 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
         lines += [*_list_advice(report), *_list_context(report)]
         lines += _list_run(report) if alert is None else _list_streak(report, alert)
         lines += _list_output_advice(report, "\n".join(streams.values()), is_cut=is_cut)
-    output = (f"{name}:\n{text}" for name, text in streams.items() if alert is None or text != error)
+    if alert is not None:
+        streams = {name: text for name, text in streams.items() if text != error}  # The line `error` shows that text.
+    output = (f"{name}:\n{text}" for name, text in streams.items())
     return "\n\n".join([_join_lines(lines), *output]) + "\n"
 
 
 def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
     record, zone = report.record, report.job.schedule.zone
     yield "job", report.job.name
-    time, date = format_time(record.key.nominal_time, zone), record.key.scheduled_date
+    time = format_time(record.key.nominal_time, zone)
+    date = record.key.scheduled_date
     yield "scheduled for", time
     if date and not time.startswith(date):  # The job has got another zone since.
         yield "scheduled date", date
@@ -170,8 +185,11 @@ def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
 
 def find_error(record: RunRecord, stderr: str | None) -> str:
     """Return the last line that a failed run has written to stderr."""
-    text = (stderr or "").partition(MISSING_OUTPUT)[0] if record.outcome is Outcome.FAILURE else ""
-    return cut_middle(text.rstrip().rpartition("\n")[2].strip(), MAX_ERROR_LENGTH)
+    if record.outcome is not Outcome.FAILURE or not stderr:
+        return ""
+    written, _, _ = stderr.partition(MISSING_OUTPUT)
+    _, _, last_line = written.rstrip().rpartition("\n")
+    return cut_middle(last_line.strip(), MAX_ERROR_LENGTH)
 
 
 def _list_context(report: Report) -> Iterator[_Line]:
@@ -180,7 +198,9 @@ def _list_context(report: Report) -> Iterator[_Line]:
     yield "description", " ".join(report.job.options.description.split())
     yield "node", node
     # The machine that sends the report need not be the one that ran the job.
-    if report.host != node and report.node in ("", node) and not (report.alert and node):
+    ran_here = report.node in ("", node)
+    is_alert_with_node = report.alert is not None and bool(node)
+    if ran_here and report.host != node and not is_alert_with_node:
         yield "host", report.host
     yield "ran as", report.record.handle or ""
     yield "details", report.url or ""
@@ -188,8 +208,11 @@ def _list_context(report: Report) -> Iterator[_Line]:
 
 def find_own_node(report: Report) -> str | None:
     """Return the node that a repair must reach, if each node runs the job for itself."""
-    options, node = report.job.options, report.record.node or report.node
-    return node if node and options.cluster_policy is ClusterPolicy.EVERY_NODE and options.runs_on(node) else None
+    options = report.job.options
+    node = report.record.node or report.node
+    if node and options.cluster_policy is ClusterPolicy.EVERY_NODE and options.runs_on(node):
+        return node
+    return None
 
 
 def _format_target(job: str, node: str | None) -> str:
@@ -197,14 +220,17 @@ def _format_target(job: str, node: str | None) -> str:
 
 
 def _list_advice(report: Report) -> Iterator[_Line]:
-    job, record, name = report.job, report.record, shlex.quote(report.job.name)
+    """Yield the commands with which a person looks into the failure, repairs it or closes it."""
+    job, record = report.job, report.record
+    name = shlex.quote(job.name)
     is_final = report.event == "onPermanentFailure" or report.alert is not None
     node = find_own_node(report)
     target = _format_target(job.name, node)
     if record.skip_reason == STUCK:
         yield "to look", f"cronstable logs {target}"
         if not (record.skip_detail or "").startswith(UNENDED):
-            yield "to end it" if node is None else f"to end it, on node {node}", f"cronstable cancel {name}"
+            label = "to end it" if node is None else f"to end it, on node {node}"
+            yield label, f"cronstable cancel {name}"
     elif is_final and record.key.scheduled_at is not None:
         known = None if report.alert is None else report.alert.repair
         yield from _list_repair(job.name, known or advise_alone(job, node, judge_row(record)))
@@ -219,10 +245,15 @@ def _list_advice(report: Report) -> Iterator[_Line]:
 
 def _list_repair(job: str, repair: Repair, *, is_single: bool = True) -> Iterator[_Line]:
     """Yield the lines of a repair. If it acts on an ancestor of ``job``, they name that ancestor."""
-    subject, order = ("it", "") if repair.job == job else (repair.job, f"{repair.job} comes first; ")
-    yield "note", order + repair.note if repair.note else ""
-    yield f"if {subject} has succeeded", repair.confirm or ""
-    yield "to repair" if is_single or not repair.confirm else f"if {subject} has not", repair.command
+    is_own = repair.job == job
+    subject = "it" if is_own else repair.job
+    if repair.note:
+        note = repair.note if is_own else f"{repair.job} comes first; {repair.note}"
+        yield "note", note
+    if repair.confirm:
+        yield f"if {subject} has succeeded", repair.confirm
+    label = f"if {subject} has not" if repair.confirm and not is_single else "to repair"
+    yield label, repair.command
 
 
 def _list_streak(report: Report, alert: Alert) -> Iterator[_Line]:
@@ -233,7 +264,8 @@ def _list_streak(report: Report, alert: Alert) -> Iterator[_Line]:
 
 
 def _list_run(report: Report) -> Iterator[_Line]:
-    if (record := report.record).outcome is not Outcome.SKIPPED:
+    record = report.record
+    if record.outcome is not Outcome.SKIPPED:
         yield "exit code", "" if record.exit_code is None else str(record.exit_code)
         yield "started", format_time(record.started_at, report.job.schedule.zone)
         yield "took", "" if record.duration is None else f"{record.duration:.1f} s"
@@ -256,11 +288,12 @@ def _list_output_advice(report: Report, output: str, *, is_cut: bool) -> Iterato
 
 def _format_end(report: Report, alert: Alert) -> str:
     """Say in one line why the alert has ended."""
-    name, record, zone = report.job.name, report.record, report.job.schedule.zone
+    name = report.job.name
+    record = report.record
+    zone = report.job.schedule.zone
     if record.kind is RowKind.DISMISSAL:
-        times = " to ".join(
-            format_time(at, zone) for at in dict.fromkeys([record.key.scheduled_at, record.skipped_until]) if at
-        )
+        ends = dict.fromkeys([record.key.scheduled_at, record.skipped_until])
+        times = " to ".join(format_time(at, zone) for at in ends if at)
         what = f"given up {record.key.job} for {times}" if times else f"dismissed the failure of {name}"
         return f"{record.key.started_by} has {what}: {record.skip_detail}"
     failures = format_count(alert.streak - alert.retries, "failure")
@@ -273,11 +306,14 @@ def _format_end(report: Report, alert: Alert) -> str:
 def _list_undone(report: Report, listed: Sequence[RepairEntry], error: str) -> Iterator[_Line]:
     """Describe the occurrences, and their repair. A descendant that they block follows that repair."""
     own = report.job.name
-    roots = [each for each in listed if each.series.blocked_by is None or each.job.name == own] or listed
+    roots = [each for each in listed if each.series.blocked_by is None or each.job.name == own]
+    if not roots:
+        roots = list(listed)
     is_single = sum(each.series.count for each in roots) == 1
     for entry in roots[:NAMED_SERIES]:
         yield from _list_entry(report, entry, error, is_single=is_single)
-    if not is_single and (jobs := {each.repair.job: None for each in roots if not each.repair.force}):
+    jobs = dict.fromkeys(each.repair.job for each in roots if not each.repair.force)
+    if jobs and not is_single:
         yield "to repair", shlex.join(["cronstable", "rerun", "--to-repair", *jobs])
     if len(roots) > NAMED_SERIES:
         yield "to list all", "cronstable audit --to-repair"

@@ -25,7 +25,8 @@ def parse_retry_after(headers: Mapping[str, str], now: float) -> Seconds | None:
         return min(float(seconds[1]), _LONGEST)
     if (until := _parse_date(text)) is None:
         return None
-    return min(max(0.0, until - (_parse_date(headers.get("date", "")) or now)), _LONGEST)
+    sent_at = _parse_date(headers.get("date", "")) or now
+    return min(max(0.0, until - sent_at), _LONGEST)
 
 
 def _parse_date(text: str) -> float | None:

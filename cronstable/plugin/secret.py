@@ -39,7 +39,8 @@ class SecretSource:
             return cls(value=source)
         if not isinstance(source, dict):
             return None
-        texts = [v if isinstance(v := source.get(key), str) else None for key in ("value", "fromFile", "fromEnvVar")]
+        values = map(source.get, ("value", "fromFile", "fromEnvVar"))
+        texts = [value if isinstance(value, str) else None for value in values]
         return cls(*texts) if any(text is not None for text in texts) else None
 
     async def reveal(self, host: Host) -> str:

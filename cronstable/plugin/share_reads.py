@@ -45,7 +45,8 @@ class ShareReads:
     @contextmanager
     def limit(self) -> Iterator[dict[str, None]]:
         """Limit each ``read_in_time`` of this thread. The yielded keys are the paths that have not answered."""
-        token = _limit.set(limit := _Limit(self, Mounts()))
+        limit = _Limit(self, Mounts())
+        token = _limit.set(limit)
         try:
             yield limit.unanswered
         finally:
@@ -62,7 +63,8 @@ class ShareReads:
                     raise OSError(errno.EAGAIN, str(error)) from error
                 self._busy[mount] = share
             future = share.reads.setdefault(read, Future())
-        share.is_late = share.is_late or not wait([future], TIMEOUT).done
+        if not share.is_late:
+            share.is_late = not wait([future], TIMEOUT).done
         return future
 
     def wait_again(self) -> None:
@@ -83,7 +85,8 @@ class ShareReads:
                 if not share.reads:
                     del self._busy[mount]
                     return
-                call, args = read = next(iter(share.reads))
+                read = next(iter(share.reads))
+            call, args = read
             try:
                 self._results[read] = call(*args)
             except Exception as error:  # noqa: BLE001 - it is raised in the thread that waits
@@ -110,12 +113,18 @@ def read_in_time(call: Callable[..., T], path: str, *args: Hashable) -> T:
 
     Within ``ShareReads.limit``, a share that is late gives the call's last result, or else ``TimeoutError``.
     """
-    if (limit := _limit.get()) is None or (shared := limit.mounts.find_share(path)) is None:
+    limit = _limit.get()
+    shared = None if limit is None else limit.mounts.find_share(path)
+    if limit is None or shared is None:
         return call(path, *args)
-    future = limit.reads.attempt(shared.mount, read := (call, (path, *args)))
-    if not (is_done := future.done()):
+    read = (call, (path, *args))
+    future = limit.reads.attempt(shared.mount, read)
+    result: T
+    if future.done():
+        result = future.result()
+    else:
         limit.unanswered[path] = None
-    result: T = future.result() if is_done else limit.reads.recall(read)
+        result = limit.reads.recall(read)
     return result
 
 

@@ -63,7 +63,8 @@ def _open(path: str, flags: int) -> int:
     """Work like ``os.open``, which would wait for ever for the writer of a named pipe."""
     if not stat.S_ISFIFO(os.stat(path).st_mode):
         return os.open(path, flags)
-    descriptor, poll = os.open(path, flags | os.O_NONBLOCK), select.poll()
+    descriptor = os.open(path, flags | os.O_NONBLOCK)
+    poll = select.poll()
     poll.register(descriptor, select.POLLIN)
     # Reading would block if there is a writer, however slow it is.
     with suppress(BlockingIOError):

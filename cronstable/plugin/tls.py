@@ -46,7 +46,8 @@ class TlsLoader:
         self._host = host
         self._next_check = 0.0
         paths = " or ".join(filter(None, (files.ca, files.cert, files.key)))
-        lane, source = LANE + FILE_LANE + paths, f"the disk of {paths}"
+        lane = LANE + FILE_LANE + paths
+        source = f"the disk of {paths}"
         self._reloading = Reloading(host, self._where, self._build_context, lane=lane, source=source)
 
     @property
@@ -56,7 +57,10 @@ class TlsLoader:
 
     async def get_context(self) -> ssl.SSLContext | None:
         """Return the context, loading the files first if they are new or changed. The first load may raise."""
-        await (self.load() if self.context is None else self.refresh_if_due())
+        if self.context is None:
+            await self.load()
+        else:
+            await self.refresh_if_due()
         return self.context
 
     async def load(self) -> None:

@@ -270,16 +270,24 @@ def _check_self_contained(where: str, schema: JsonSchema) -> None:
                 raise PluginError(f"{where} has {key} {reference!r} but no $id to resolve it against")
 
 
+def _follow_pointer(schema: JsonSchema, pointer: str) -> object:
+    """Return what a JSON pointer such as ``/$defs/name`` leads to through mappings, or None."""
+    if pointer and not pointer.startswith("/"):
+        return None
+    target: object = schema
+    for step in pointer.split("/")[1:]:
+        name = step.replace("~1", "/").replace("~0", "~")
+        target = target.get(name) if isinstance(target, Mapping) else None
+    return target
+
+
 def _check_references(where: str, schema: JsonSchema) -> None:
+    """Require each reference to name an anchor or a part of the schema."""
     anchors = {part.get(key) for part, _ in _walk(schema) for key in ("$anchor", "$dynamicAnchor")}
     for part, _ in _walk(schema):
         for key in ("$ref", "$dynamicRef"):
             reference = part.get(key)
             if reference is None or reference[1:] in anchors:
                 continue
-            target: object = schema
-            for step in reference[1:].split("/")[1:]:
-                name = step.replace("~1", "/").replace("~0", "~")
-                target = target.get(name) if isinstance(target, Mapping) else None
-            if target is None or (len(reference) > 1 and reference[1] != "/"):
+            if _follow_pointer(schema, reference[1:]) is None:
                 raise PluginError(f"{where} is not self-contained: {key} {reference!r} is not defined in it")

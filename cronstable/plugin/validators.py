@@ -33,10 +33,12 @@ class Validators:
     def __init__(self, validators: Sequence[tuple[PluginInfo, pluggy.HookImpl]] = (), hook: str = CHECK_CONFIG) -> None:
         manager = pluggy.PluginManager(PROJECT)
         # pluggy calls the last registered first, except among those with ``trylast``.
-        last = [each for each in validators if each[1].trylast]
-        for plugin, validator in (*(each for each in reversed(validators) if each not in last), *last):
+        last = [(plugin, validator) for plugin, validator in validators if validator.trylast]
+        others = [(plugin, validator) for plugin, validator in validators if not validator.trylast]
+        for plugin, validator in (*reversed(others), *last):
             is_wrapper = validator.wrapper or validator.hookwrapper
-            guard = (_guard_wrapper if is_wrapper else _guard)(plugin, validator, ARGUMENT_BY_HOOK[hook])
+            make_guard = _guard_wrapper if is_wrapper else _guard
+            guard = make_guard(plugin, validator, ARGUMENT_BY_HOOK[hook])
             mark = hookimpl(wrapper=is_wrapper, tryfirst=validator.tryfirst, trylast=validator.trylast)
             manager.register(SimpleNamespace(check=mark(guard)))
         self._hook = manager.hook.check if validators else None
@@ -48,12 +50,12 @@ class Validators:
 
         A validator gets those of the ``optional`` arguments that it declares.
         """
-        owners = _Owners(on_failure)
-        results: _Results = self._hook(subject=subject, optional=optional, owners=owners) if self._hook else []
+        blame = _BlameTracker(on_failure)
+        results: _Results = self._hook(subject=subject, optional=optional, blame=blame) if self._hook else []
         problems = [problem for result in results for problem in result]
         # A wrapper cannot remove a failure, because the configuration would go unchecked.
-        problems += [failure for failure in owners.failures if failure not in problems]
-        return ((owners.get_plugin(problem), problem) for problem in problems)
+        problems += [failure for failure in blame.failures if failure not in problems]
+        return ((blame.get_plugin(problem), problem) for problem in problems)
 
 
 def iterate_result(result: object) -> Iterable[object]:
@@ -65,7 +67,7 @@ def iterate_result(result: object) -> Iterable[object]:
     raise PluginError(f"a hook returned a {type(result).__name__}; it must yield, or return a list")
 
 
-class _Owners:
+class _BlameTracker:
     """The plugin of each problem of one hook call."""
 
     def __init__(self, on_failure: _OnFailure) -> None:
@@ -104,32 +106,35 @@ def _keep_declared(validator: pluggy.HookImpl, arguments: Mapping[str, object]) 
 
 
 def _guard(plugin: PluginInfo, validator: pluggy.HookImpl, argument: str) -> Callable[..., object]:
-    def check(subject: object, optional: Mapping[str, object], owners: _Owners) -> list[Problem]:
+    def check(subject: object, optional: Mapping[str, object], blame: _BlameTracker) -> list[Problem]:
         problems: list[Problem] = []
-        with owners.catch_failure(plugin, problems):
+        with blame.catch_failure(plugin, problems):
             arguments = {argument: subject, **_keep_declared(validator, optional)}
             for problem in iterate_result(validator.function(**arguments)):
-                problems.append(owners.assign(plugin, problem))  # keeps those before a failure
+                problems.append(blame.assign(plugin, problem))  # keeps those before a failure
         return problems
 
     return check
 
 
 def _guard_wrapper(plugin: PluginInfo, wrapper: pluggy.HookImpl, argument: str) -> Callable[..., object]:
-    def check(subject: object, optional: Mapping[str, object], owners: _Owners) -> Generator[None, _Results, _Results]:
+    def check(
+        subject: object, optional: Mapping[str, object], blame: _BlameTracker
+    ) -> Generator[None, _Results, _Results]:
         failure: list[Problem] = []
-        with owners.catch_failure(plugin, failure):
+        with blame.catch_failure(plugin, failure):
             arguments = _keep_declared(wrapper, {argument: subject, **optional})
             steps = cast("Generator[object, object, object]", wrapper.function(**arguments))
-            if next(steps, steps) is steps:
+            has_ended = object()
+            if next(steps, has_ended) is has_ended:
                 raise PluginError("its wrapper did not yield")
         results = yield
         if not failure:
-            with owners.catch_failure(plugin, failure):
+            with blame.catch_failure(plugin, failure):
                 # The wrapper gets copies, because it may fail after it has changed them.
                 returned = _finish(steps, [list(result) for result in results], is_old_style=wrapper.hookwrapper)
                 lists = ([each] if isinstance(each, Problem) else each for each in iterate_result(returned))
-                return [[owners.assign(plugin, problem) for problem in iterate_result(each)] for each in lists]
+                return [[blame.assign(plugin, problem) for problem in iterate_result(each)] for each in lists]
         return [*results, failure]
 
     return check
@@ -145,6 +150,8 @@ def _finish(steps: Generator[object, object, object], results: _Results, *, is_o
     else:
         steps.close()
         raise PluginError("its wrapper has a second yield")
-    if (returned := outcome.get_result() if is_old_style else returned) is None:
+    if is_old_style:
+        returned = outcome.get_result()
+    if returned is None:
         raise PluginError("its wrapper gave None; it must pass the results on")
     return returned

@@ -69,7 +69,9 @@ def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENV
     ``fail_text`` is ``fail_reason`` in plain words.
     """
     variables = _build_variables(message, environ)
-    return variables | {"subject": f"[TEST] {variables['subject']}"} if variables["name"] == SAMPLE_NAME else variables
+    if variables["name"] == SAMPLE_NAME:
+        variables["subject"] = f"[TEST] {variables['subject']}"
+    return variables
 
 
 def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, Json]:
@@ -78,11 +80,12 @@ def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, 
             return _build_report_variables(message, environ) | _build_group_variables(message)
         case LeaderChange(node, is_leader, leader, at, reason, host):
             gained = "became the leader" if is_leader else "is no longer the leader"
+            why = f" ({reason})" if reason else ""
             known = f"; the leader is {leader}" if leader and not is_leader else ""
             facts: dict[str, Json] = {
                 "event": "leader_change",
                 "subject": f"node {node} {gained}",
-                "message": f"Node {node} {gained}{f' ({reason})' if reason else ''}{known}.",
+                "message": f"Node {node} {gained}{why}{known}.",
                 "role": "leader" if is_leader else "follower",
                 "is_leader": is_leader,
                 "leader": leader,
@@ -97,9 +100,8 @@ def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, 
                 "quorate": message.quorate,
             }
             if message.quorate:
-                text = (
-                    f"No node leads, so Leader jobs do not run. Node {node} is up{f', but {detail}' if detail else ''}."
-                )
+                but = f", but {detail}" if detail else ""
+                text = f"No node leads, so Leader jobs do not run. Node {node} is up{but}."
                 facts |= {"subject": "no node leads", "message": text}
             return _build_event_variables(facts, node, host, at, environ)
         case HealthChange():
@@ -173,11 +175,10 @@ _RUN_VARIABLES: Final = (
 )
 
 
-def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[str, Json]:
-    job, record, facts = report.job, report.record, report.facts
-    stdout, stdout_cut = truncate_output(record.stdout)
-    stderr, stderr_cut = truncate_output(record.stderr)
-    variables: dict[str, Json] = {
+def _build_run_variables(report: Report, environ: Mapping[str, str]) -> dict[str, Json]:
+    """Return the variables that each report takes from its job and its row. The other variables are None."""
+    job, record = report.job, report.record
+    return {
         **dict.fromkeys(_RUN_VARIABLES),
         "event": report.event,
         "name": job.name,
@@ -188,10 +189,6 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
         "success": report.event == "onSuccess",
         "outcome": record.outcome.value,
         "fail_reason": record.fail_reason or record.skip_reason,
-        "stdout": stdout,
-        "stderr": stderr,
-        "stdout_truncated": stdout_cut,
-        "stderr_truncated": stderr_cut,
         "exit_code": record.exit_code,
         "command": job.command if isinstance(job.command, str) else shlex.join(job.command),
         "shell": job.options.shell,
@@ -209,6 +206,14 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
         "url": report.url,
         "environment": {**environ, **dict(job.options.environment)},
     }
+
+
+def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[str, Json]:
+    record, facts = report.record, report.facts
+    stdout, stdout_cut = truncate_output(record.stdout)
+    stderr, stderr_cut = truncate_output(record.stderr)
+    variables = _build_run_variables(report, environ)
+    variables |= {"stdout": stdout, "stderr": stderr, "stdout_truncated": stdout_cut, "stderr_truncated": stderr_cut}
     if record.resources is not None:
         variables |= {
             "cpu_seconds": record.resources.cpu,
