@@ -16,9 +16,9 @@ from cronstable.engine.missed.downtime.stop import StopRecorder
 from cronstable.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable.engine.missed.downtime.visitor import JobVisitor, UnverifiableGapSkipper
 from cronstable.engine.missed.history_reader import HistoryReader
-from cronstable.engine.missed.job_gaps import JobGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.log_gap_decider import LogGapDecider
 from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.loss_detector import LossDetector
 from cronstable.engine.missed.loss_recorder import LossRecorder
@@ -254,7 +254,7 @@ def build_log_gaps(parts: Components) -> None:
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
     )
-    job_gaps = JobGaps(
+    log_gap_decider = LogGapDecider(
         state=parts.state_client,
         claims=parts.claim_log_client,
         due=parts.due_queue,
@@ -274,7 +274,7 @@ def build_log_gaps(parts: Components) -> None:
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         term_checkpoints=term_checkpoints,
-        job_gaps=job_gaps,
+        log_gap_decider=log_gap_decider,
         loss_detector=_make_loss_detector(parts),
         loss_recorder=_make_loss_recorder(parts),
         beginning=parts.history_beginning,

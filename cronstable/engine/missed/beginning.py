@@ -92,7 +92,8 @@ class HistoryBeginning:
     def _note_leader(self) -> None:
         if self._own is None and self._has_leader():
             delay = 0 if self._cluster.claims is None else FIRST_CLAIM_DELAY
-            self._own, self._read_at = int(self._clock.now().wall) + delay, -math.inf
+            self._own = int(self._clock.now().wall) + delay
+            self._read_at = -math.inf
 
     def _has_leader(self) -> bool:
         with suppress(Exception):  # The gate logs the failure of a plugin's view.

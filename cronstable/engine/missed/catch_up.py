@@ -132,18 +132,21 @@ class CatchUp(RunObserver):
         if job.options.on_missed is not OnMissed.RUN_ALL:
             return False
         if (log := self._claims.open_log) is not None and not log.has_same_term(self._term):
-            self._term, self._logged = log, self._open_gaps.backlog
+            self._term = log
+            self._logged = self._open_gaps.backlog
         name = job.name
         backlog = self._logged.get(name) or self._checkpoints.backlog.get(name, ())
         runs = () if job.options.concurrency_policy is ConcurrencyPolicy.ALLOW else self._active.list_runs(name)
         # A fast clock may have left later times in the backlog.
         has_older = bool(backlog) and backlog[0] <= at
-        if not (has_older or name in self._taken or any(run.key.trigger is Trigger.CATCHUP for run in runs)):
+        is_running_late = any(run.key.trigger is Trigger.CATCHUP for run in runs)
+        if not (has_older or name in self._taken or is_running_late):
             return False
         rows = self._recorder.recent.combine(name, (), HISTORY_LENGTH)
         durations = [row.duration for row in rows if row.duration is not None][-RUNS_AVERAGED:]
         period = at - (job.schedule.prev_before(at) or 0)
-        if len(backlog) >= MAX_BEHIND or sum(durations) >= period * max(1, len(durations)):
+        are_runs_too_long = sum(durations) >= period * max(1, len(durations))
+        if len(backlog) >= MAX_BEHIND or are_runs_too_long:
             return False
         self.hurry(name)
         return True
@@ -157,7 +160,8 @@ class CatchUp(RunObserver):
         """Return True if ``run-once`` must not start ``at``, because a newer time has fallen due outside a pause."""
         if job.options.on_missed is not OnMissed.RUN_ONCE:
             return False
-        is_new = (log := self._claims.open_log) is not None and log.is_new_job(job.name)
+        log = self._claims.open_log
+        is_new = log is not None and log.is_new_job(job.name)
         since = self._due.get_loaded_at(job.name) if is_new else self._snapshots.find_edit_time(job)
         later = subtract([TimeRange(max(at, since), int(now))], self.list_pauses(job))
         return any(has_occurrence(job.schedule, each) for each in later)
@@ -166,14 +170,16 @@ class CatchUp(RunObserver):
         """Skip the older times that ``run-once`` was going to catch up, because a newer one starts."""
         if job.options.on_missed is not OnMissed.RUN_ONCE:
             return
-        newer, has_backlog = key.scheduled_at or 0, job.name in self._ready_at or job.name in self._taken
+        newer = key.scheduled_at or 0
+        has_backlog = job.name in self._ready_at or job.name in self._taken
         if has_backlog:
             self.drop(job, [at for at in self.list_backlog(job) if at < newer], Reason.COALESCED)
         for waiter in self._admissions.list_waiting(job.name):
             # Without a backlog, two kinds of waiting attempt stay: a rerun, which an operator has asked for, and a
             # child, which starts in the order in which its parents end.
             is_picked = has_backlog or not (waiter.key.attempt or waiter.awaited)
-            if is_picked and waiter.request.trigger is Trigger.CATCHUP and (waiter.key.scheduled_at or newer) < newer:
+            is_older = (waiter.key.scheduled_at or newer) < newer
+            if is_picked and is_older and waiter.request.trigger is Trigger.CATCHUP:
                 self._admissions.queue.dismiss(waiter, Decision(Verdict.SKIP, Reason.COALESCED))
 
     # -- starting the backlog -----------------------------------------------------------------------------------------
@@ -214,7 +220,9 @@ class CatchUp(RunObserver):
 
     def _select_ready(self) -> Seconds:
         """Queue the jobs that may catch up now. Return the seconds until the next look."""
-        boot, logged, delay = self._clock.now().boot, self._open_gaps.backlog, math.inf
+        boot = self._clock.now().boot
+        logged = self._open_gaps.backlog
+        delay = math.inf
         known, self._ready_at = self._ready_at, {}
         for name in (*logged, *self._checkpoints.backlog):
             job = self._gate.jobs.get(name)
@@ -223,14 +231,18 @@ class CatchUp(RunObserver):
             if job is None or (name not in logged and self._claims.needs_claim(job)):
                 continue
             at = known[name] if name in known else boot + compute_catch_up_delay(name, job.options.catch_up_jitter)
-            at = self._ready_at[name] = boot if name in self._urgent else at
+            if name in self._urgent:
+                at = boot
+            self._ready_at[name] = at
             if name in self._busy:
                 continue
-            if at > boot or not self._gate.may_start(job):
-                delay = min(delay, max(at - boot, 0.001) if at > boot else BLOCKED_INTERVAL)
-                continue
-            self._busy.add(name)
-            self._ready.append(name)
+            if at > boot:
+                delay = min(delay, max(at - boot, 0.001))
+            elif not self._gate.may_start(job):
+                delay = min(delay, BLOCKED_INTERVAL)
+            else:
+                self._busy.add(name)
+                self._ready.append(name)
         return delay
 
     def _drop_obsolete(self, name: str, job: Job | None, times: Sequence[EpochSeconds]) -> bool:
@@ -238,12 +250,14 @@ class CatchUp(RunObserver):
 
         Return True if any was skipped.
         """
-        schedule = job.schedule if job is not None and self._claims.needs_claim(job) else None
-        if job and schedule and not has_checkpoint(job) and self._gate.check_ownership(job).reason is Reason.PAUSED:
+        if job is None or not self._claims.needs_claim(job):
+            obsolete = list(times)
+        elif not has_checkpoint(job) and self._gate.check_ownership(job).reason is Reason.PAUSED:
             # Only the backlog of `onMissed` waits for the end of a pause.
             self.drop(job, times, Reason.PAUSED)
             return True
-        obsolete = [at for at in times if schedule is None or schedule.next_after(at - 1) != at]
+        else:
+            obsolete = [at for at in times if job.schedule.next_after(at - 1) != at]
         for at in obsolete:
             self._open_gaps.skip_in_backlog(name, at, Reason.DISABLED)
         return bool(obsolete)
@@ -282,7 +296,9 @@ class CatchUp(RunObserver):
             return not is_claimed  # The backlog in the claim log changes only with the next append.
         if not is_claimed:
             return await self._start_from_checkpoint(job, times[0])
-        return await (self._start_from_log(job, times[0]) if has_checkpoint(job) else self._start_window(job, times))
+        if has_checkpoint(job):
+            return await self._start_from_log(job, times[0])
+        return await self._start_window(job, times)
 
     def _drop_outdated(self, job: Job, times: Sequence[EpochSeconds], now: float) -> bool:
         """Skip the times past the starting deadline, or else an overtaken oldest one. Return True if any is skipped."""
@@ -355,7 +371,8 @@ class CatchUp(RunObserver):
 
     async def _start(self, job: Job, at: EpochSeconds) -> Decision | None:
         """Start one run and wait for its end. Return the decision that refused it, if any."""
-        ended, refusals = anyio.Event(), []
+        ended = anyio.Event()
+        refusals = []
 
         def on_over(refusal: Decision | None) -> None:
             refusals.append(refusal)

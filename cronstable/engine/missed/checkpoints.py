@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 from attrs import define
 from msgspec.structs import replace
@@ -24,7 +24,8 @@ from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.rows import make_skipped_row
+from cronstable.model.runs import RunKey
 
 CHECKPOINTS_KEPT: Final = RECORDS_KEPT[WriteKind.CHECKPOINT]
 PREFIX: Final = "catchup/"
@@ -33,6 +34,13 @@ PREFIX: Final = "catchup/"
 def has_checkpoint(job: Job) -> bool:
     """Return True if the job has a timed schedule, and an ``onMissed`` that catches up its occurrences."""
     return job.options.on_missed is not OnMissed.SKIP and job.schedule.timed
+
+
+class _Held(NamedTuple):
+    """A checkpoint, and the definition of the job for which this node holds it."""
+
+    job: Job
+    checkpoint: Checkpoint
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -51,7 +59,7 @@ class CheckpointStore(RunObserver):
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._held: dict[str, tuple[Job, Checkpoint]] = {}
+        self._held: dict[str, _Held] = {}
         self._adopting: str | None = None  # the job whose writes wait for the end of `adopt`
         self.unwritten: dict[str, EpochSeconds] = {}
         """By job, the last occurrence that this node has started while it did not hold the checkpoint."""
@@ -69,11 +77,12 @@ class CheckpointStore(RunObserver):
     async def read(self, job: Job) -> Checkpoint | None:
         """Return the job's checkpoint or ``NO_CHECKPOINT``. Return None if the store did not answer."""
         if (held := self._held.get(job.name)) is not None:
-            return held[1]
+            return held.checkpoint
         return await self._read_stored(job) if self._state.configured and has_checkpoint(job) else NO_CHECKPOINT
 
     async def _read_stored(self, job: Job) -> Checkpoint | None:
-        for stream in (streams := self._list_streams(job)):
+        streams = self._list_streams(job)
+        for stream in streams:
             if (newest := await self._state.newest(stream)) is None:
                 return None
             if newest.record is not None:
@@ -95,19 +104,16 @@ class CheckpointStore(RunObserver):
             return
         now = self._clock.now().wall
         stored = found.get_through(job, now)
-        through = max(through, int(now) if stored is None else stored, min(self.unwritten.pop(job.name, 0), int(now)))
+        last_start = min(self.unwritten.pop(job.name, 0), int(now))
+        through = max(through, last_start, int(now) if stored is None else stored)
+        checkpoint = found if found.is_for(job) else Checkpoint(identify_schedule(job), 0, backlog=found.backlog)
         self._adopting = job.name
-        self._set(
-            job,
-            replace(
-                found if found.is_for(job) else Checkpoint(identify_schedule(job), 0, backlog=found.backlog),
-                through=through,
-            ),
-        )
+        self._set(job, replace(checkpoint, through=through))
         try:
             yield
         finally:
-            self._adopting, held = None, self._held[job.name][1]
+            self._adopting = None
+            held = self._held[job.name].checkpoint
             is_ahead = stored is None or has_occurrence(job.schedule, TimeRange(stored, held.through))
             if is_ahead or (held.gap, held.backlog) != (found.gap, found.backlog):
                 self._set(job, held)
@@ -123,15 +129,17 @@ class CheckpointStore(RunObserver):
         An edited job keeps the times of its backlog that the new schedule has too.
         """
         for name, (old, checkpoint) in list(self._held.items()):
-            job, now = self._gate.jobs.get(name), int(self._clock.now().wall)
+            job = self._gate.jobs.get(name)
+            now = int(self._clock.now().wall)
             is_kept = job and has_checkpoint(job) and job.options.enabled == old.options.enabled
             if job and is_kept and self._list_streams(job) == self._list_streams(old):
-                self._held[name], due = (job, checkpoint), checkpoint.list_due(job)
+                self._held[name] = _Held(job, checkpoint)
+                due = checkpoint.list_due(job)
                 if not job.schedule.is_written_like(old.schedule):
                     self._set(job, Checkpoint(identify_schedule(job), max(checkpoint.through, now), backlog=due))
                 elif job.schedule.calendars != old.schedule.calendars and self._may_write(job):
                     self._set(job, replace(checkpoint, backlog=due))
-                    self._pass_excluded(job, old.schedule, self._held[name][1])
+                    self._pass_excluded(job, old.schedule, self._held[name].checkpoint)
                 self.record_dropped(old, (at for at in checkpoint.backlog if at not in self.backlog.get(name, ())))
                 continue
             self.release(name)
@@ -147,14 +155,15 @@ class CheckpointStore(RunObserver):
     def _pass_excluded(self, job: Job, schedule: Schedule, checkpoint: Checkpoint) -> None:
         """Advance the checkpoint over the times that ``schedule`` has excluded, so that they are never caught up."""
         now = int(self._clock.now().wall)
-        through = min(now, (schedule.next_after(checkpoint.through) or now + 1) - 1)
+        next_due = schedule.next_after(checkpoint.through)
+        through = min(now, next_due - 1) if next_due else now
         if has_occurrence(schedule.without_calendars, TimeRange(checkpoint.through, through)):
             self._set(job, replace(checkpoint, through=through))
 
     def backdate(self, job: Job, added_at: EpochSeconds) -> None:
         """Move the checkpoint back to ``added_at``, the real load time of a job added while the clock was ahead."""
         if (held := self._held.get(job.name)) is not None and not self._scopes.is_cluster_wide(job):
-            self._set(job, replace(held[1], through=min(held[1].through, added_at)))
+            self._set(job, replace(held.checkpoint, through=min(held.checkpoint.through, added_at)))
 
     def forget_early_load(self, job: Job, added_at: EpochSeconds) -> None:
         """Move a checkpoint back to now, if it lies ahead only because the job was added while the clock was ahead.
@@ -162,7 +171,7 @@ class CheckpointStore(RunObserver):
         ``added_at`` is the load time by that clock. A checkpoint that has passed an occurrence since then stays.
         """
         held = self._held.get(job.name)
-        if held is not None and not has_occurrence(job.schedule, TimeRange(added_at, held[1].through)):
+        if held is not None and not has_occurrence(job.schedule, TimeRange(added_at, held.checkpoint.through)):
             self.backdate(job, int(self._clock.now().wall))
 
     async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
@@ -184,12 +193,11 @@ class CheckpointStore(RunObserver):
                 return False
             found = Checkpoint.decode(newest.record or {})
             if found and found.backlog and has_had(name, found.definition) and self._gate.jobs.get(name) is job:
-                now, reason = self._clock.now().wall, Reason.DISABLED.value
+                now = self._clock.now().wall
                 record = replace(found, backlog=()).encode(now)
                 self._state.write(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT)
                 for at in found.backlog:
-                    row = RunRecord(RunKey("", name, at), Outcome.SKIPPED, None, None, now, None, skip_reason=reason)
-                    self._recorder.add_row(row)
+                    self._recorder.add_row(make_skipped_row(RunKey("", name, at), at=now, reason=Reason.DISABLED.value))
         return True
 
     def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
@@ -199,7 +207,8 @@ class CheckpointStore(RunObserver):
 
     def on_decided(self, record: DecisionRecord) -> None:
         """Advance the job's checkpoint to the decided occurrence."""
-        at, job = record.scheduled_at, self._gate.jobs.get(record.job)
+        at = record.scheduled_at
+        job = self._gate.jobs.get(record.job)
         if at is None or record.provisional or job is None or not has_checkpoint(job):
             return
         has_started = record.decision.verdict is Verdict.RUN
@@ -207,9 +216,10 @@ class CheckpointStore(RunObserver):
             if has_started:
                 self.unwritten[job.name] = max(at, self.unwritten.get(job.name, at))
             return
-        through = held[1].get_through(job, self._clock.now().wall)
-        if (through is None or at > through) and (has_started or self._may_write(job)):
-            self._set(job, replace(held[1], through=at))
+        through = held.checkpoint.get_through(job, self._clock.now().wall)
+        is_progress = through is None or at > through
+        if is_progress and (has_started or self._may_write(job)):
+            self._set(job, replace(held.checkpoint, through=at))
 
     def _may_write(self, job: Job) -> bool:
         """Return True if the checkpoint is this node's alone, or if this node owns the job."""
@@ -221,7 +231,8 @@ class CheckpointStore(RunObserver):
         """Replace what is left to catch up, if the checkpoint is held."""
         if (held := self._held.get(job.name)) is not None:
             backlog = tuple(sorted(times))
-            self._set(job, replace(held[1], through=max((held[1].through, *backlog)), gap=gap, backlog=backlog))
+            through = max((held.checkpoint.through, *backlog))
+            self._set(job, replace(held.checkpoint, through=through, gap=gap, backlog=backlog))
 
     async def take(self, job: Job, at: EpochSeconds) -> bool:
         """Remove an occurrence from the backlog before it starts, so that a crash cannot repeat it.
@@ -238,7 +249,7 @@ class CheckpointStore(RunObserver):
                 self.set_backlog(job, [each for each in self.backlog.get(job.name, ()) if each != at])
         if at not in self.backlog.get(job.name, ()):
             return False
-        checkpoint = self._held[job.name][1]
+        checkpoint = self._held[job.name].checkpoint
         checkpoint = replace(checkpoint, backlog=tuple(each for each in checkpoint.backlog if each != at))
         is_taken = False
         try:
@@ -256,7 +267,9 @@ class CheckpointStore(RunObserver):
         """Replace a held checkpoint. Return True once it is durable, or if there is no state store."""
         self._remember(job, checkpoint)
         record = checkpoint.encode(self._clock.now().wall)
-        for stream in self._list_streams(job) if self._state.configured else ():
+        if not self._state.configured:
+            return True
+        for stream in self._list_streams(job):
             if not await self._state.append(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT):
                 return False
         return True
@@ -269,7 +282,7 @@ class CheckpointStore(RunObserver):
             self._write(job, checkpoint)
 
     def _remember(self, job: Job, checkpoint: Checkpoint) -> None:
-        self._held[job.name] = (job, checkpoint)
+        self._held[job.name] = _Held(job, checkpoint)
         if checkpoint.backlog:
             self.backlog[job.name] = checkpoint.backlog
         else:
@@ -282,7 +295,8 @@ class CheckpointStore(RunObserver):
 
     def _list_streams(self, job: Job) -> tuple[str, ...]:
         """Return the streams of the job's checkpoint. All are written, and the first that has a record is read."""
-        own, common = make_stream_name("catchup", job.name, self._loaded.node), make_stream_name("catchup", job.name)
+        own = make_stream_name("catchup", job.name, self._loaded.node)
+        common = make_stream_name("catchup", job.name)
         streams = {
             StreamChoice.COMMON: (common,),
             StreamChoice.OWN: (own,),

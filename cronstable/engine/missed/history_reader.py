@@ -59,8 +59,9 @@ class HistoryReader:
         """Read the run lists, and take the rows that are in memory now."""
         lists = await self._lists.read_others() if self._state.configured else []
         listed: dict[str, list[OpenRun]] = {}
-        for run in (run for stored in lists or () for run in stored.runs):
-            listed.setdefault(run.key.job, []).append(run)
+        for stored in lists or ():
+            for run in stored.runs:
+                listed.setdefault(run.key.job, []).append(run)
         return RunsSnapshot(listed, self._recorder.recent.get_history(), has_lists=lists is not None)
 
     def recall(self, job: Job, runs: RunsSnapshot) -> KnownOccurrences:
@@ -115,7 +116,8 @@ class HistoryReader:
                 continue
             # Rows from after the gap can push the last rows before a crash out of a short read. The last start is
             # therefore trusted only if most rows are from before the end of the gap.
-            has_tail = frontier > gap.after and 2 * sum(row.finished_at < gap.until + 1 for row in rows) > len(rows)
+            earlier_rows = [row for row in rows if row.finished_at < gap.until + 1]
+            has_tail = frontier > gap.after and 2 * len(earlier_rows) > len(rows)
             if past.complete_after <= gap.after or (is_tail_enough and has_tail):
                 break
         return past
@@ -123,7 +125,10 @@ class HistoryReader:
     async def read_rows(self, job: Job, limit: int) -> list[RunRecord] | None:
         """Return the job's newest stored rows, or None if the store did not answer."""
         stored = await self._state.read(make_stream_name("runs", job.name), limit=limit)
-        return None if stored is None else [row for data in stored if (row := decode_run(job.name, data)) is not None]
+        if stored is None:
+            return None
+        rows = (decode_run(job.name, data) for data in stored)
+        return [row for row in rows if row is not None]
 
     def may_be_cut(self, rows: Sequence[RunRecord], limit: int) -> bool:
         """Return True if the job may have had older rows than ``rows``, which a read with ``limit`` has returned."""

@@ -28,7 +28,7 @@ from cronstable.engine.missed.rules.job_snapshot import (
     identify_job,
 )
 from cronstable.engine.missed.rules.missed import Checkpoint
-from cronstable.engine.missed.rules.schedules import FormerSchedule, Schedules
+from cronstable.engine.missed.rules.schedules import FormerSchedule, ScheduleRecord
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, clip, subtract
 from cronstable.engine.scope import JobScopes, StreamChoice, is_every_node
@@ -78,7 +78,9 @@ def _find_set_back(stored: JobSetSnapshot | None, started_at: EpochSeconds, now:
     """Return ``JobSetSnapshot.set_back`` for a daemon that has read ``stored``, or None if the clock has passed it."""
     if stored is None:
         return None
-    found = stored.set_back or (TimeRange(started_at, int(stored.at)) if started_at < stored.began else None)
+    found = stored.set_back
+    if found is None and started_at < stored.began:
+        found = TimeRange(started_at, int(stored.at))
     return found if found is not None and now < found.until else None
 
 
@@ -112,15 +114,18 @@ class JobSetSnapshots:
 
     async def forget_waits(self) -> bool:
         """Store a snapshot without ``waits``. Return False, and keep them, if that is not confirmed."""
-        waits, self.waits, is_stored = self.waits, [], False
+        waits, self.waits = self.waits, []
+        is_stored = False
         try:
             await self.write(None)
-            for write in filter(None, writes := self._writes):
+            writes = self._writes
+            for write in filter(None, writes):
                 await write.over.wait()
             is_stored = all(write is not None and write.is_stored for write in writes)
         finally:
             if not is_stored:
-                self.waits, self._written = [*waits, *self.waits], None
+                self.waits = [*waits, *self.waits]
+                self._written = None
         return is_stored
 
     @property
@@ -170,7 +175,8 @@ class JobSetSnapshots:
 
         ``checkpoint`` is the time that the job's checkpoint stores, or None if it has no checkpoint.
         """
-        loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job)
+        loaded_at = self._due.get_loaded_at(job.name)
+        stored = self.get_stored(job)
         if not self._due.is_original(job.name):
             return Presence(loaded_at, loaded_at)
         if stored is None or (former := self._find_former(job)) is None:
@@ -205,21 +211,21 @@ class JobSetSnapshots:
         if stored is None or identify_job(job) in stored.since:
             return None
         former = stored.schedules.find_former(job, find_zone, self.list_former_names(job))
-        return (
-            former
-            if former and hash_definition(former.name, former.definition, is_every_node(job)) in stored.since
-            else None
-        )
+        if former is None:
+            return None
+        was_in_force = hash_definition(former.name, former.definition, is_every_node(job)) in stored.since
+        return former if was_in_force else None
 
     def _find_since(self, job: Job, since: EpochSeconds | None, checkpoint: EpochSeconds | None) -> Presence:
         """Do the work of ``find``. ``since`` is the job's time in the stored snapshot, or None if that lacks it."""
-        loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job)
+        loaded_at = self._due.get_loaded_at(job.name)
+        stored = self.get_stored(job)
         now = self._clock.now().wall
         if stored is None or since is None:
             # Without a complete and current snapshot, only the checkpoint is known. A checkpoint that is newer than
             # the snapshot comes from a daemon that writes no snapshots.
             if stored is None or len(stored.since) >= MAX_JOBS or (checkpoint or 0) > stored.at:
-                return Presence(checkpoint, 0, checkpoint is not None)
+                return Presence(checkpoint, 0, is_proven=checkpoint is not None)
             added_at = _find_added_at(loaded_at, stored, now)
             return Presence(added_at, added_at)
         after = since if since <= now else loaded_at
@@ -233,11 +239,12 @@ class JobSetSnapshots:
             after = min(after, checkpoint)
         if stored.through is not None and stored.through <= now and not self._scopes.is_elected(job):
             return Presence(max(after, stored.through), absent_until, is_proven=True)
-        return Presence(after, absent_until, checkpoint is not None)
+        return Presence(after, absent_until, is_proven=checkpoint is not None)
 
     def find_edit_time(self, job: Job) -> EpochSeconds:
         """Return when the job was added or got its present schedule. Return 0 if no such change is known."""
-        loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job) or self._common
+        loaded_at = self._due.get_loaded_at(job.name)
+        stored = self.get_stored(job) or self._common
         if not self._due.is_original(job.name):
             return loaded_at if job.name in self._due else 0
         if stored is None or len(stored.since) >= MAX_JOBS:
@@ -247,7 +254,8 @@ class JobSetSnapshots:
 
     def find_start(self, job: Job) -> EpochSeconds:
         """Return since when the job is known to have had its present schedule, also under earlier daemons."""
-        loaded_at, stored = self._due.get_loaded_at(job.name), self._get_inherited(job)
+        loaded_at = self._due.get_loaded_at(job.name)
+        stored = self._get_inherited(job)
         if stored is None:
             return loaded_at
         return min(stored.since.get(identify_job(job), loaded_at), loaded_at)
@@ -286,7 +294,8 @@ class JobSetSnapshots:
         """
         stored = self.get_stored(job)
         if not self._due.is_original(job.name):
-            return at >= min(self._due.since, self._due.since if stored is None else stored.began)
+            earliest = self._due.since if stored is None else min(self._due.since, stored.began)
+            return at >= earliest
         if stored is None or len(stored.since) >= MAX_JOBS:
             return False
         return at >= stored.began and identify_job(job) not in stored.since
@@ -325,7 +334,8 @@ class JobSetSnapshots:
         snapshots = [JobSetSnapshot.decode(newest.record) for newest in found if newest is not None]
         if len(snapshots) < len(found):
             return False
-        self._common, self._own = snapshots[0], snapshots[1] if len(snapshots) > 1 else None
+        self._common = snapshots[0]
+        self._own = snapshots[1] if len(snapshots) > 1 else None
         if (last := self._select(self._scopes.of_node.snapshot)) is not None:
             self.waits = list(last.waits)
         return True
@@ -357,31 +367,34 @@ class JobSetSnapshots:
         """Return the handled times later than ``after``. A crash loses a waiting attempt, so that does not count."""
         if not (handled := clip(self._due.list_handled(job.name), after)):
             return ()
-        waiting = (each.key for each in self._admissions.list_waiting(job.name))
-        return subtract(
-            handled, (TimeRange.of(key.scheduled_at) for key in waiting if key.scheduled_at and not key.attempt)
-        )
+        waiting = (each.key.scheduled_at for each in self._admissions.list_waiting(job.name) if not each.key.attempt)
+        return subtract(handled, (TimeRange.of(at) for at in waiting if at))
 
     async def _build(self, through: EpochSeconds | None) -> JobSetSnapshot:
-        now, due = self._clock.now().wall, self._due
+        now = self._clock.now().wall
+        due = self._due
         set_back = _find_set_back(self._own or self._common, due.since, now)
         latest = now if set_back is None else set_back.until + 1  # a stored time after this comes from a fast clock
         # A slow stop can last beyond times that were handled early. They stay listed if `through` lacks them.
         early_after = int(now) + 1 if through is None else min(through, int(now) + 1)
         since: dict[bytes, EpochSeconds] = {}
         early: dict[bytes, tuple[TimeRange, ...]] = {}
-        for number, job in enumerate(islice((job for job in self._gate.jobs.values() if job.name in due), MAX_JOBS), 1):
-            key, stored = identify_job(job), self._get_inherited(job)
+        scheduled = (job for job in self._gate.jobs.values() if job.name in due)
+        for number, job in enumerate(islice(scheduled, MAX_JOBS), start=1):
+            key = identify_job(job)
+            stored = self._get_inherited(job)
             inherited = None if stored is None else stored.since.get(key)
-            is_new = inherited is None or inherited > latest
-            since[key] = _find_added_at(due.get_loaded_at(job.name), stored, latest) if is_new else inherited or 0
+            if inherited is None or inherited > latest:
+                since[key] = _find_added_at(due.get_loaded_at(job.name), stored, latest)
+            else:
+                since[key] = inherited
             if len(early) < MAX_EARLY_JOBS and (ahead := self._list_handled(job, early_after)):
                 early[key] = tuple(ahead[-MAX_EARLY_RANGES:])
             if number % JOBS_PER_STEP == 0:
                 await anyio.lowlevel.checkpoint()
         began = min([due.since, *(stored.began for stored in (self._common, self._own) if stored is not None)])
         jobs = (job for job in self._gate.jobs.values() if job.name in due)
-        schedules = Schedules.record(jobs, now, SCHEDULE_BYTES - ID_BYTES * len(since))
+        schedules = ScheduleRecord.record(jobs, now, SCHEDULE_BYTES - ID_BYTES * len(since))
         return JobSetSnapshot(
             now, began, due.running_since, since, through, early, set_back, tuple(self.waits), schedules
         )

@@ -86,7 +86,9 @@ class LastLeader:
 
     def begin_term(self) -> None:
         """Have ``announce`` replace the document again."""
-        self._is_announced, self._before, self.earlier_since = False, None, None
+        self._is_announced = False
+        self._before = None
+        self.earlier_since = None
 
     async def announce(self) -> bool:
         """Store that this daemon leads. Return False if that has to be tried again."""
@@ -95,17 +97,22 @@ class LastLeader:
         found = await self._state.get(DOCUMENT)
         if not isinstance(found, Stored | Absent):
             return False
-        now, token = int(self._clock.now().wall), self._lists.me.token
+        now = int(self._clock.now().wall)
+        token = self._lists.me.token
         before = decode_as(_Mark, found.data) if isinstance(found, Stored) else None
         self.earlier_since = None if before is None else before.since
-        if before is not None and (before.since > now or (before.stopped_at is None and before.daemon != token)):
-            before = None
+        if before is not None:
+            was_lost = before.stopped_at is None and before.daemon != token
+            if was_lost or before.since > now:
+                before = None
         mark = _Mark(token, now if before is None else before.since)
         written = await self._state.put(
             DOCUMENT, to_builtins(mark), found.version if isinstance(found, Stored) else None
         )
         if isinstance(written, Stored):
-            self._is_announced, self._before, self._mine = True, before, (mark, written.version)
+            self._is_announced = True
+            self._before = before
+            self._mine = (mark, written.version)
             self._dropped = self._count_dropped()
         return self._is_announced
 
@@ -113,7 +120,8 @@ class LastLeader:
         """Store that this daemon has stopped leading, unless another has led since or a row is lost."""
         if self._mine is None:
             return
-        (mark, version), self._mine = self._mine, None
+        mark, version = self._mine
+        self._mine = None
         with anyio.move_on_after(FLUSH_TIMEOUT):
             is_stored = self._state.is_open and await self._history.wait_stored(FLUSH_TIMEOUT)
             if is_stored and self._count_dropped() == self._dropped:

@@ -21,13 +21,13 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.checkpoints import has_checkpoint
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
-from cronstable.engine.missed.job_gaps import JobGap, JobGaps, is_rolled_back
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.log_gap_decider import JobGap, LogGapDecider, is_rolled_back
 from cronstable.engine.missed.loss_detector import LossDetector
 from cronstable.engine.missed.loss_recorder import LossRecorder
 from cronstable.engine.missed.missed import MissedRuns
-from cronstable.engine.missed.rules.schedules import WEEK, Schedules
+from cronstable.engine.missed.rules.schedules import WEEK, ScheduleRecord
 from cronstable.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, span
@@ -66,7 +66,7 @@ class _Term(Struct):
     """The state of ``LogGaps`` that lasts for one term of this leader."""
 
     log: OpenLog
-    schedules: Schedules  # those of the last leader
+    schedules: ScheduleRecord  # those of the last leader
     recorded: tuple[object, int] = (None, 0)  # the job set and the week for which this leader has logged its own
     work: dict[Gap, _GapProgress] = field(default_factory=dict)
 
@@ -75,8 +75,8 @@ class _Term(Struct):
 class LogGaps(RunObserver):
     """The leader's loop over the open gaps of the claim log.
 
-    For each gap it reads what is known of every claimed job, and passes that to ``JobGaps``. It closes the gap when
-    all jobs are decided and their rows are stored.
+    For each gap it reads what is known of every claimed job, and passes that to ``LogGapDecider``. It closes the gap
+    when all jobs are decided and their rows are stored.
     """
 
     _state: StateClient
@@ -88,7 +88,7 @@ class LogGaps(RunObserver):
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _term_checkpoints: TermCheckpoints
-    _job_gaps: JobGaps
+    _log_gap_decider: LogGapDecider
     _last_leader: LastLeader
     _loss_detector: LossDetector
     _loss_recorder: LossRecorder
@@ -150,8 +150,10 @@ class LogGaps(RunObserver):
     async def _step(self) -> bool:
         """Follow a change of the term, adopt checkpoints and decide the open gaps. Return False if work is left."""
         claims = self._claims
-        if (claims.open_log or not claims.has_lease) and (leftovers := self._open_gaps.take_leftovers()):
-            await for_each(leftovers, partial(self._job_gaps.decide_leftover, await self._history_reader.read_runs()))
+        awaits_log = claims.open_log is None and claims.has_lease
+        if not awaits_log and (leftovers := self._open_gaps.take_leftovers()):
+            runs = await self._history_reader.read_runs()
+            await for_each(leftovers, partial(self._log_gap_decider.decide_leftover, runs))
         log = claims.open_log
         await self._end_old_term(log)
         if log is None:
@@ -184,7 +186,8 @@ class LogGaps(RunObserver):
             await self._last_leader.finish()
 
     def _begin_term(self, log: OpenLog) -> _Term:
-        self._term, self._led = _Term(log, decode_as(Schedules, log.schedules) or Schedules()), log
+        self._term = _Term(log, decode_as(ScheduleRecord, log.schedules) or ScheduleRecord())
+        self._led = log
         self._last_leader.begin_term()
         self._loss_detector.begin_term()
         if log.may_lack_records and (wait := log.floor + 1 - self._clock.now().wall) > 0:
@@ -194,13 +197,15 @@ class LogGaps(RunObserver):
 
     def _record_schedules(self, term: _Term) -> None:
         """Log the schedules for the next leader, as soon as no gap needs those of the last."""
-        jobs, week = term.log.jobs, int(self._claims.wall) // WEEK
-        is_recorded = term.recorded[0] is jobs and term.recorded[1] == week
+        jobs = term.log.jobs
+        week = int(self._claims.wall) // WEEK
+        recorded_jobs, recorded_week = term.recorded
+        is_recorded = recorded_jobs is jobs and recorded_week == week
         if is_recorded or self._open_gaps.ready or not term.log.has_same_term(self._claims.open_log):
             return
         term.recorded = (jobs, week)
-        found = Schedules.record(jobs.values(), self._claims.wall, LOGGED_BYTES - BYTES_PER_LISTED_JOB * len(jobs))
-        if found != (decode_as(Schedules, term.log.schedules) or Schedules()):
+        found = ScheduleRecord.record(jobs.values(), self._claims.wall, LOGGED_BYTES - BYTES_PER_LISTED_JOB * len(jobs))
+        if found != (decode_as(ScheduleRecord, term.log.schedules) or ScheduleRecord()):
             term.log.record_schedules(to_builtins(found))
             self._claims.wake()
 
@@ -208,7 +213,8 @@ class LogGaps(RunObserver):
 
     async def _decide_gap(self, term: _Term, work: _GapProgress) -> bool:
         """Visit the jobs that are left, and close the gap after the last. Return False if some are still left."""
-        gap, boot = work.gap, self._clock.now().boot
+        gap = work.gap
+        boot = self._clock.now().boot
         if boot < work.store_deadline and not await self._is_store_read(term, gap):
             return False
         if not gap.after and gap.until <= self._beginning.at:
@@ -216,7 +222,8 @@ class LogGaps(RunObserver):
         backlog = sum(map(len, self._open_gaps.backlog.values()))
         if backlog < work.backlog or not work.is_full:
             work.shrunk_at = boot
-        work.backlog, work.is_full = backlog, False
+        work.backlog = backlog
+        work.is_full = False
         names, work.left = work.left, []
         try:
             await for_each(names, partial(self._visit, term, work, await self._history_reader.read_runs()))
@@ -249,12 +256,15 @@ class LogGaps(RunObserver):
 
     async def _visit(self, term: _Term, work: _GapProgress, runs: RunsSnapshot, name: str) -> None:
         """Decide one job's part of a gap, or leave the job in ``work`` for the next round."""
-        job, gap = self._gate.jobs.get(name), work.gap
-        if job is None or not self._claims.needs_claim(job) or not (ranges := self._list_ranges(gap, job)):
+        job = self._gate.jobs.get(name)
+        if job is None or not self._claims.needs_claim(job):
+            return
+        ranges = self._list_ranges(work.gap, job)
+        if not ranges:
             return
         if (found := await self._read_job_gap(term, work, runs, job, span(ranges))) is None:
             work.left.append(name)
-        elif not self._job_gaps.decide(found):
+        elif not self._log_gap_decider.decide(found):
             work.is_full = True
             work.left.append(name)
 
@@ -262,13 +272,18 @@ class LogGaps(RunObserver):
         self, term: _Term, work: _GapProgress, runs: RunsSnapshot, job: Job, times: TimeRange
     ) -> JobGap | None:
         """Read what is known of the job's ``times``. Return None if the job has to wait for the next round."""
-        gap, boot = work.gap, self._clock.now().boot
+        gap = work.gap
+        boot = self._clock.now().boot
         may_wait = boot < work.store_deadline
-        if has_checkpoint(job) and (work.is_full or (may_wait and self._lacks_checkpoint(job))):
-            return None
+        if has_checkpoint(job):
+            awaits_checkpoint = may_wait and self._lacks_checkpoint(job)
+            if work.is_full or awaits_checkpoint:
+                return None
         await self._missed.wait_for_capacity()
         stored = await self._history_reader.read(job, runs, times, is_tail_enough=gap.kind is GapKind.UNKNOWN)
-        if (stored is None and may_wait) or self._gate.jobs.get(job.name) is not job or not self._is_open(term, gap):
+        if stored is None and may_wait:
+            return None
+        if self._gate.jobs.get(job.name) is not job or not self._is_open(term, gap):
             return None
         has_shared_history = self._state.shared and stored is not None
         through = self._term_checkpoints.get_through(job.name) if has_shared_history else None

@@ -65,7 +65,8 @@ class OccurrenceLookup:
         self, job: Job, at: EpochSeconds, *, is_thorough: bool, until: EpochSeconds | None = None
     ) -> Sequence[RunRecord] | None:
         stored: Sequence[RunRecord] | None = ()
-        for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS, MAX_HISTORY_ROWS) if self._state.configured else ():
+        limits = (HISTORY_LENGTH, MAX_SEARCHED_ROWS, MAX_HISTORY_ROWS) if self._state.configured else ()
+        for limit in limits:
             stored = await self._history.read_stored(job.name, limit)
             if stored is None or len(stored) < limit or not is_thorough or reaches_back(stored, limit, at):
                 break

@@ -71,7 +71,8 @@ class LossDetector:
 
     async def check(self, log: OpenLog) -> bool:
         """Log a loss or a new stamp. Return False to be called again soon."""
-        term, boot = self._term, self._clock.now().boot
+        term = self._term
+        boot = self._clock.now().boot
         if log.has_open_loss or not self._last_leader.is_read:
             return False
         if boot < term.checked_at + CHECK_INTERVAL:
@@ -81,7 +82,9 @@ class LossDetector:
         else:
             is_done = await self._check_stamp(log)
         if is_done:
-            term.is_checked, term.checked_at, term.suspected_at = True, boot, None
+            term.is_checked = True
+            term.checked_at = boot
+            term.suspected_at = None
         return is_done
 
     # -- a log that goes on
@@ -132,7 +135,8 @@ class LossDetector:
 
     async def _check_new_log(self, log: OpenLog) -> bool:
         """Tell a new cluster and an orderly move from stores that were emptied or filled from an old backup."""
-        seen_at, led_since = self._seen_writes.earlier_term_at, self._last_leader.earlier_since
+        seen_at = self._seen_writes.earlier_term_at
+        led_since = self._last_leader.earlier_since
         if self._is_emptied():
             loss = Loss(min(seen_at, log.floor), log.floor, is_total=True)
             return await self._log_loss(log, loss, int(self._clock.now().wall), Stamp())

@@ -106,7 +106,7 @@ class MissedRuns(RunObserver):
         """
         if gaps:
             pauses = () if detail == ROLLED_BACK else self._catch_up.list_pauses(job)
-            plan = plan_gap(job.schedule, gaps, pauses, MissedPolicy(), 0.0, None)
+            plan = plan_gap(job.schedule, gaps, pauses, MissedPolicy(), now=0.0, window=None)
             self._record(job, plan, reason, detail)
 
     def skip_forgotten(self, job: Job, gaps: Sequence[TimeRange], past: KnownOccurrences) -> None:
@@ -134,7 +134,9 @@ class MissedRuns(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         """Report the row of a single missed occurrence. Rows of whole gaps are reported when they are written."""
-        job = self._gate.jobs.get(record.key.job) if record.missed and record.skipped_count is None else None
+        if not record.missed or record.skipped_count is not None:
+            return
+        job = self._gate.jobs.get(record.key.job)
         # A refused manual start is no occurrence, and its caller gets the refusal.
         if job is not None and (record.key.scheduled_at is not None or job.schedule.reboot):
             was_empty = not self._unnamed
@@ -156,7 +158,8 @@ class MissedRuns(RunObserver):
         """Log a warning and return True, unless ``WARNINGS_PER_PERIOD`` have been logged in this period."""
         if (boot := self._clock.now().boot) >= self._period_began + WARNING_PERIOD:
             self.summarise()
-            self._period_began, self._warnings = boot, 0
+            self._period_began = boot
+            self._warnings = 0
         self._warnings += 1
         if self._warnings <= WARNINGS_PER_PERIOD:
             self._log.warning(text, *args)
@@ -165,7 +168,8 @@ class MissedRuns(RunObserver):
     def summarise(self) -> None:
         """Warn of the missed occurrences that have had no warning of their own."""
         if self._unnamed:
-            jobs, count = format_count(len(self._unnamed), "job"), sum(self._unnamed.values())
+            jobs = format_count(len(self._unnamed), "job")
+            count = sum(self._unnamed.values())
             what = "occurrence of %s was" if count == 1 else "occurrences of %s were"
             text = f"%d more {what} missed, such as %s; each job's history has a row"
             self._log.warning(text, count, jobs, next(iter(self._unnamed)))

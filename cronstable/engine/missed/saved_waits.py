@@ -26,7 +26,8 @@ from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import ROLLED_BACK, Decision, Reason, Verdict
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.rows import make_skipped_row
+from cronstable.model.runs import RunKey, RunRecord
 from cronstable.system.concurrency import for_each
 
 FOREIGN_WAIT_AGE: Final[Seconds] = 30 * 86_400.0
@@ -73,15 +74,14 @@ class SavedWaits:
     async def run(self) -> None:
         """Resume the stored attempts once."""
         await self._snapshots.wait_read()
-        documents: list[WaitDocument] | None = []
-        while self._snapshots.is_first_store and (documents := await self._stored.read_all()) is None:
-            await self._clock.sleep(RETRY_DELAY)
+        documents = await self._read_documents()
         # Release 2.2 left its waits in the snapshot.
         node = self._loaded.node
         older = [StoredWait(node, w.job, w.at, w.attempt, w.is_late, w.deadline) for w in self._snapshots.waits]
-        own = [each for each in documents or () if self._is_own(each)]
+        own = [each for each in documents if self._is_own(each)]
+        waits = [*older, *(each.wait for each in own)]
         rows: dict[str, Sequence[RunRecord]] = {}
-        await for_each({wait.job: None for wait in (*older, *(each.wait for each in own))}, partial(self._read, rows))
+        await for_each({wait.job: None for wait in waits}, partial(self._read, rows))
         forgot_until = await self._forgotten.read_end() if own else 0
         # The snapshot must lose those waits before one of them starts. Otherwise a crash could start it again.
         while older and not await self._snapshots.forget_waits():
@@ -91,14 +91,23 @@ class SavedWaits:
                 self._stored.discard(document)
             else:
                 self._stored.adopt(document)
-        for wait in {wait.key: wait for wait in (*older, *(each.wait for each in own))}.values():
+        for wait in {wait.key: wait for wait in waits}.values():
             if not self._admissions.queue.has(wait.key):
                 self._resume(wait, rows[wait.job], forgot_until)
         self._is_resumed = True
 
+    async def _read_documents(self) -> list[WaitDocument]:
+        """Return the stored waits of all nodes. This waits until the store answers, or a reload replaces the store."""
+        while self._snapshots.is_first_store:
+            if (documents := await self._stored.read_all()) is not None:
+                return documents
+            await self._clock.sleep(RETRY_DELAY)
+        return []
+
     def _is_own(self, document: WaitDocument) -> bool:
         """Return True if this node has to resume a stored wait. Another node's wait is deleted if it is very old."""
-        wait, job = document.wait, self._gate.jobs.get(document.wait.job)
+        wait = document.wait
+        job = self._gate.jobs.get(wait.job)
         # Other daemons may share the store, and have other jobs.
         scope = self._scopes.of_node if job is None else self._scopes.get(job)
         is_own = wait.node == self._loaded.node or scope.all_runs or (bool(job) and self._snapshots.may_be_renamed)
@@ -109,9 +118,12 @@ class SavedWaits:
     async def _read(self, rows: dict[str, Sequence[RunRecord]], name: str) -> None:
         """Put the job's newest rows into ``rows``. This waits until the store answers."""
         job = self._gate.jobs.get(name)
-        while job is not None and (found := await self._history_reader.read_rows(job, HISTORY_LENGTH)) is None:
+        if job is None:
+            rows[name] = ()
+            return
+        while (found := await self._history_reader.read_rows(job, HISTORY_LENGTH)) is None:
             await self._clock.sleep(RETRY_DELAY)
-        rows[name] = () if job is None else [row for row in found or () if self._history_reader.is_own(job, row)]
+        rows[name] = [row for row in found if self._history_reader.is_own(job, row)]
 
     def _note_dropped(self, wait: StoredWait, forgot_until: EpochSeconds, refusal: Decision | None) -> None:
         """Note a wait whose job is gone, unless another daemon may have started it."""
@@ -123,7 +135,8 @@ class SavedWaits:
 
         Skip it if its job is gone or claimed, or if the store may have forgotten its start.
         """
-        job, now = self._gate.jobs.get(wait.job), self._clock.now().wall
+        job = self._gate.jobs.get(wait.job)
+        now = self._clock.now().wall
         drop = partial(self._stored.drop, wait.key)
         # A fast clock may have skipped the time before it was due.
         keys = (row.key for row in rows if row.skip_reason != Reason.LATE_RESYNC)
@@ -132,7 +145,7 @@ class SavedWaits:
             return
         if job is None or self._claims.needs_claim(job):
             key = RunKey("", wait.job, wait.at, wait.attempt)
-            self._recorder.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
+            self._recorder.add_row(make_skipped_row(key, at=now, reason=Reason.DISABLED.value))
             self._stored.take(wait.key, partial(self._note_dropped, wait, forgot_until))
             return
         self._due.mark(job.name, TimeRange.of(wait.at))
@@ -142,7 +155,8 @@ class SavedWaits:
             drop()
             return
         self._stored.keep(self._stored.get(wait.key) or wait)
-        cause = Cause.RERUN if wait.attempt else Cause.MISSED if wait.is_late else Cause.DUE
+        first_cause = Cause.MISSED if wait.is_late else Cause.DUE
+        cause = Cause.RERUN if wait.attempt else first_cause
         attempt = Attempt(job, cause, wait.at, wait.attempt, started_by=wait.by)
         if self._dispatcher.start(attempt, is_last_try=True).verdict is Verdict.SKIP:
             drop()

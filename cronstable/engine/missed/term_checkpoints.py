@@ -59,7 +59,9 @@ class TermCheckpoints:
         """Release the checkpoints, because another node may lead now."""
         for name in self._first_read:
             self._checkpoints.release(name)
-        self._jobs, self._unread, self._first_read = None, [], {}
+        self._jobs = None
+        self._unread = []
+        self._first_read = {}
 
     async def adopt_all(self) -> bool:
         """Adopt the checkpoints that this term does not hold yet. Return False if some have to be tried again."""
@@ -97,7 +99,8 @@ class TermCheckpoints:
         gaps: Sequence[TimeRange] = ()
         absent_until = self._snapshots.find(job, found.through).absent_until
         left = [*map(TimeRange.of, found.list_due(job, absent_until))]
-        left += clip([found.gap] if found.gap and found.is_for(job) else (), absent_until)
+        if found.gap and found.is_for(job):
+            left += clip([found.gap], absent_until)
         if self._state.shared and left:
             if (past := await self._history_reader.read(job, runs, span(left), is_tail_enough=False)) is None:
                 return False

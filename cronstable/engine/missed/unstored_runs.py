@@ -50,8 +50,12 @@ class UnstoredRuns(RunObserver):
         self._last: dict[tuple[str, Trigger], RunRecord] = {}
 
     def on_recorded(self, record: RunRecord) -> None:
-        job, trigger = self._loaded.jobs.get(record.key.job), record.key.trigger
-        if job is None or not (trigger is Trigger.RETRY or (trigger is Trigger.SCHEDULE and has_checkpoint(job))):
+        job = self._loaded.jobs.get(record.key.job)
+        if job is None:
+            return
+        trigger = record.key.trigger
+        would_be_caught_up = trigger is Trigger.SCHEDULE and has_checkpoint(job)
+        if trigger is not Trigger.RETRY and not would_be_caught_up:
             return
         if not (record.outcome is Outcome.SKIPPED or record.interrupted or self._claims.uses_log_for(job)):
             self._last[job.name, trigger] = discard_output(record)

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct, to_builtins
 
-from cronstable.engine.missed.rules.schedules import Schedules
+from cronstable.engine.missed.rules.schedules import ScheduleRecord
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds
@@ -57,7 +57,7 @@ class _Stored(Struct, rename="camel"):
     early: list[tuple[bytes, tuple[TimeRange, ...]]] = []
     set_back: TimeRange | None = None
     waits: tuple[SavedWait, ...] = ()
-    schedules: Schedules = Schedules()
+    schedules: ScheduleRecord = ScheduleRecord()
 
 
 class JobSetSnapshot(Struct, frozen=True):
@@ -83,7 +83,7 @@ class JobSetSnapshot(Struct, frozen=True):
     early: Mapping[bytes, tuple[TimeRange, ...]]
     set_back: TimeRange | None = None
     waits: tuple[SavedWait, ...] = ()
-    schedules: Schedules = Schedules()
+    schedules: ScheduleRecord = ScheduleRecord()
 
     def encode(self) -> Mapping[str, Json]:
         """Return the record. Jobs with the same ``since`` share one entry."""

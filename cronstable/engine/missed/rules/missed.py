@@ -63,7 +63,8 @@ class Checkpoint(Struct, frozen=True):
 
     def list_unfinished(self) -> list[TimeRange]:
         """Return the times of the unfinished catch-up."""
-        return [*([] if self.gap is None else [self.gap]), *map(TimeRange.of, self.backlog)]
+        times = [TimeRange.of(at) for at in self.backlog]
+        return times if self.gap is None else [self.gap, *times]
 
     def list_due(self, job: Job, absent_until: EpochSeconds = 0) -> tuple[EpochSeconds, ...]:
         """Return the times of the backlog that the job's schedule still has.
@@ -134,13 +135,20 @@ def plan_gap(
 def _list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> list[EpochSeconds]:
     found: list[EpochSeconds] = []
     for gap in reversed(gaps):
-        at: EpochSeconds | None = gap.until + 1
-        while len(found) < limit and (at := schedule.prev_before(at or 0)) is not None and at > gap.after:
+        before = gap.until + 1
+        while len(found) < limit:
+            at = schedule.prev_before(before)
+            if at is None or at <= gap.after:
+                break
             found.append(at)
+            before = at
     return found[::-1]
 
 
 def list_superseded(backlog: Sequence[EpochSeconds], plan: GapPlan, policy: MissedPolicy) -> Sequence[EpochSeconds]:
     """Return the oldest times of ``backlog`` that have to go, so that it stays within its limit with ``plan``."""
-    older = [at for at in backlog if at < plan.run[0]] if policy.limit else []
-    return older[: max(0, len(older) + len(plan.run) - policy.limit)]
+    if not policy.limit:
+        return []
+    older = [at for at in backlog if at < plan.run[0]]
+    surplus = max(0, len(older) + len(plan.run) - policy.limit)
+    return older[:surplus]

@@ -47,7 +47,7 @@ class FormerSchedule(Struct, frozen=True):
         return [*sorted(TimeRange(*each) for each in islice(common, MAX_COMMON_RANGES)), *later]
 
 
-class Schedules(Struct, frozen=True, omit_defaults=True, dict=True):
+class ScheduleRecord(Struct, frozen=True, omit_defaults=True, dict=True):
     """The schedules of a daemon's jobs, in a compact form for the job-set snapshot and the claim log.
 
     ``jobs``: by schedule, the joined hashes of the names of its jobs.
@@ -58,15 +58,21 @@ class Schedules(Struct, frozen=True, omit_defaults=True, dict=True):
     excluded: dict[str, list[Annotated[list[int], Meta(min_length=2, max_length=2)]]] = {}
 
     @classmethod
-    def record(cls, jobs: Iterable[Job], now: float, capacity: int) -> Schedules:
+    def record(cls, jobs: Iterable[Job], now: float, capacity: int) -> ScheduleRecord:
         """Describe as many jobs as fit into about ``capacity`` bytes. Those with ``onMissed`` come first."""
-        names, excluded, since = dict[str, list[str]](), dict[str, list[list[int]]](), (int(now) // WEEK - 1) * WEEK
+        names: dict[str, list[str]] = {}
+        excluded: dict[str, list[list[int]]] = {}
+        since = (int(now) // WEEK - 1) * WEEK  # the beginning of last week
         for job in sorted(jobs, key=lambda job: job.options.on_missed is OnMissed.SKIP):
-            definition, schedule = identify_schedule(job), job.schedule
+            definition = identify_schedule(job)
+            schedule = job.schedule
             keys = ((f"{each.name}|{get_zone_name(schedule)}", each) for each in schedule.calendars)
             dates = {key: list_excluded(each, schedule.zone, since) for key, each in keys if key not in excluded}
-            capacity -= NAME_DIGITS + (len(ascii(dates)) if dates else 0)
-            capacity -= 0 if definition in names else len(definition) + 10
+            capacity -= NAME_DIGITS
+            if dates:
+                capacity -= len(ascii(dates))
+            if definition not in names:
+                capacity -= len(definition) + 10
             if capacity < 0:
                 break
             names.setdefault(definition, []).append(_hash_name(job.name))
@@ -75,10 +81,12 @@ class Schedules(Struct, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def _by_name(self) -> dict[str, str]:
-        starts = (
-            (definition, at) for definition, names in self.jobs.items() for at in range(0, len(names), NAME_DIGITS)
-        )
-        return {self.jobs[definition][at : at + NAME_DIGITS]: definition for definition, at in starts}
+        """The schedule of each job, by the hash of its name."""
+        by_name = {}
+        for definition, hashes in self.jobs.items():
+            for start in range(0, len(hashes), NAME_DIGITS):
+                by_name[hashes[start : start + NAME_DIGITS]] = definition
+        return by_name
 
     def find_former(
         self, job: Job, find_zone: Callable[[str], tzinfo | None], former_names: Sequence[str] = ()

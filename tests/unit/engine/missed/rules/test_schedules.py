@@ -11,7 +11,7 @@ from msgspec import convert, to_builtins
 from cronstable.config.zones import find_zone
 from cronstable.cron.exclusions import Exclusion, NamedCalendar
 from cronstable.cron.forms import parse_schedule
-from cronstable.engine.missed.rules.schedules import Schedules
+from cronstable.engine.missed.rules.schedules import ScheduleRecord
 from cronstable.engine.occurrences.ranges import TimeRange
 from tests.daemons import DUE, make_job
 
@@ -33,9 +33,9 @@ def make(form, zone=UTC, calendars=()):
 
 
 def store(jobs, capacity=10_000):
-    text = json.dumps(to_builtins(Schedules.record(jobs, DUE, capacity)))
+    text = json.dumps(to_builtins(ScheduleRecord.record(jobs, DUE, capacity)))
     assert len(text) <= capacity + 30
-    return convert(json.loads(text), Schedules)
+    return convert(json.loads(text), ScheduleRecord)
 
 
 @pytest.mark.parametrize("form", FORMS, ids=str)
@@ -69,4 +69,4 @@ def test_jobs_with_on_missed_are_recorded_first():
 )
 def test_a_schedule_that_cannot_be_read_is_unknown(definition):
     (names,) = store([make_job()]).jobs.values()
-    assert Schedules({definition: names}).find_former(make_job(schedule="@daily"), find_zone) is None
+    assert ScheduleRecord({definition: names}).find_former(make_job(schedule="@daily"), find_zone) is None

@@ -50,7 +50,7 @@ def is_rolled_back(gap: Gap, log: OpenLog) -> bool:
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class JobGaps:
+class LogGapDecider:
     """The leader's decisions on which of a claimed job's unhandled times are certain enough to be caught up.
 
     Those go to ``MissedRuns``, which applies ``onMissed``. The other times are skipped.
@@ -78,7 +78,8 @@ class JobGaps:
         Those that the job's new schedule has too are caught up. The others are skipped.
         """
         job = leftover.job
-        if not (ranges := [each for each in leftover.ranges if has_occurrence(job.schedule, each)]):
+        ranges = [each for each in leftover.ranges if has_occurrence(job.schedule, each)]
+        if not ranges:
             return
         await self._missed.wait_for_capacity()
         past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=False)
@@ -96,7 +97,8 @@ class JobGaps:
         """Catch up or skip the occurrences that the log shows to be unclaimed. Return False if the backlog is full."""
         log, job, present_after = found.log, found.job, found.presence.after
         parts = [part for each in found.ranges for part in found.past.find_open(each, is_proven=True)]
-        certain, window = parts, None
+        certain = parts
+        window = None
         if found.gap.kind is GapKind.UNLISTED:
             # Such a gap reaches into the window, and the sweep leaves those times to it.
             window = self._get_window(log, job)
@@ -117,7 +119,8 @@ class JobGaps:
 
         Only occurrences that are known not to have started are caught up. The others are skipped.
         """
-        job, proof = found.job, self._find_proof(found)
+        job = found.job
+        proof = self._find_proof(found)
         whole = TimeRange(max(self._find_beginning(found), found.history_after), found.gap.until)
         decided = subtract([whole], found.ranges)
         without_row = found.past.split(whole, found.through, is_proven=proof is not None)
@@ -149,7 +152,8 @@ class JobGaps:
 
     def _find_beginning(self, found: JobGap) -> EpochSeconds:
         """Return where an unknown gap begins for the job. A new log does not say, so the job's oldest trace counts."""
-        if (after := found.gap.after or found.presence.after) is not None:
+        after = found.gap.after or found.presence.after
+        if after is not None:
             return after
         loads = (self._due.get_loaded_at(found.job.name), self._find_load(found.log, found.job))
         return min([*loads, *(each.after for each in found.past.known)])
@@ -171,7 +175,10 @@ class JobGaps:
     def _get_window(self, log: OpenLog, job: Job) -> Window:
         """Return the cluster's catch-up window, with the number of the job's occurrences in it that may start late."""
         mode = log.catch_up_mode
-        limit = (
-            0 if mode is CatchUpMode.NONE else 1 if mode is CatchUpMode.LAST or is_exclusive(job) else MAX_WINDOW_RUNS
-        )
+        if mode is CatchUpMode.NONE:
+            limit = 0
+        elif mode is CatchUpMode.LAST or is_exclusive(job):
+            limit = 1
+        else:
+            limit = MAX_WINDOW_RUNS
         return Window(int(self._claims.wall - self._claims.window), limit)
