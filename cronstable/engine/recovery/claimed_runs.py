@@ -95,7 +95,8 @@ class ClaimedRuns(RunObserver):
 
     def _adopt_all(self, log: OpenLog) -> frozenset[str]:
         """Adopt the durable runs that no other daemon still follows. Return the jobs that have to wait."""
-        boot, active = self._clock.now().boot, self._durable_runs.active
+        boot = self._clock.now().boot
+        active = self._durable_runs.active
         held = []
         for found, is_kept in log.list_adoptable():
             if (job := self._loaded.find_job(found.key.job)) is None:
@@ -111,9 +112,11 @@ class ClaimedRuns(RunObserver):
                 self._run_claims.adopt(found.key.run_id)
                 self._adopted_at[found.key.run_id] = boot
                 self._launcher.adopt(self._durable_runs.prepare_adoption(job, found, self))
-        recent = self._adopted_at.items()
-        self._adopted_at = {run_id: at for run_id, at in recent if run_id in active and boot < at + HOLD_SECONDS}
-        held += [active[run_id].request.job for run_id in self._adopted_at]
+        for run_id, adopted_at in list(self._adopted_at.items()):
+            if run_id in active and boot < adopted_at + HOLD_SECONDS:
+                held.append(active[run_id].request.job)
+            else:
+                del self._adopted_at[run_id]
         return frozenset(self._loaded.names.get_present(job.name) for job in held if _depends_on_last_run(job))
 
     def is_findable(self, run: DurableRun) -> bool:

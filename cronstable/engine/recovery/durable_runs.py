@@ -31,6 +31,7 @@ from cronstable.model.job import Job
 from cronstable.model.job_names import restore_name
 from cronstable.model.log_fields import about_run
 from cronstable.model.open_run import OpenRun, needs_repeat
+from cronstable.model.rows import make_unknown_end_row
 from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RowKind, RunRecord
 from cronstable.plugin.errors import PluginError
 
@@ -142,7 +143,8 @@ class DurableRuns(RunObserver):
 
     async def _follow(self, run: DurableRun, found: OpenRun, started_at: float) -> RunRecord:
         """Follow an adopted run to its end. Raise ``RunLeft`` if it already has a row, or cannot be followed."""
-        job, record = run.request.job, None
+        job = run.request.job
+        record = None
         async with self._readers:
             has_row = self._history.find_row(found, await self._history.read_since(found)) is not None
             listed = self._lists.get_own(run.id) or await self._lists.find(run.id) or found
@@ -181,7 +183,8 @@ class DurableRuns(RunObserver):
             with run.scope:
                 record = await work()
                 run.is_instant = record.outcome is Outcome.SUCCESS and anyio.current_time() < run.stays_until
-                run.stays_until, run.scope.deadline = -math.inf, math.inf
+                run.stays_until = -math.inf
+                run.scope.deadline = math.inf
                 # Only this daemon knows why the run was cancelled. Another would take its end for a failure.
                 if record.outcome is not Outcome.CANCELLED:
                     await self._wait_until_recordable(run)
@@ -202,9 +205,11 @@ class DurableRuns(RunObserver):
 
     def _describe_abandoned(self, run: DurableRun) -> RunRecord:
         assert run.live is not None
-        now, started = self._clock.now().wall, run.live.started_at
+        now = self._clock.now().wall
         cause = f"its daemon has stopped, and no other can follow it; it goes on as {run.live.handle}"
-        return RunRecord(run.live.key, Outcome.UNKNOWN, None, started, now, now - started, f"{INTERRUPTED}: {cause}")
+        return make_unknown_end_row(
+            run.live.key, started_at=run.live.started_at, at=now, reason=f"{INTERRUPTED}: {cause}"
+        )
 
     async def _wait_until_recordable(self, run: DurableRun) -> None:
         run.waits_since = self._clock.now().boot
@@ -219,7 +224,8 @@ class DurableRuns(RunObserver):
         if (durable := self.active.get(run.key.run_id)) is not None:
             durable.live = run
             if durable.is_starting:
-                durable.is_starting, durable.stays_until = False, anyio.current_time() + FIRST_ANSWER
+                durable.is_starting = False
+                durable.stays_until = anyio.current_time() + FIRST_ANSWER
             else:
                 self._explain(durable)
             durable.registry.confirm(durable.id)
@@ -227,7 +233,8 @@ class DurableRuns(RunObserver):
 
     def _explain(self, run: DurableRun) -> None:
         """Show a takeover in ``cronstable why``. It does not count as a start, so events and metrics leave it out."""
-        key, now = run.request.key, self._clock.now().wall
+        key = run.request.key
+        now = self._clock.now().wall
         decision = Decision(Verdict.RUN, Reason.TAKEN_OVER, MappingProxyType({"from": run.origin}))
         self._recorder.decisions.add(
             DecisionRecord(self._loaded.node, key.job, key.scheduled_at, now, decision, run.id)

@@ -122,10 +122,14 @@ class UnclaimedRuns(RunsElsewhere):
         if (lists := await self._lists.read_others()) is None:
             return None
         boot = self._clock.now().boot
-        found = (_Listing(run, stored.version, boot) for stored in lists for run in stored.runs)
-        scheduled = (each for each in found if each.run.key.scheduled_at is not None and not each.run.claimed)
-        get_present = self._loaded.names.get_present
-        return {get_present(each.run.key.job): each for each in scheduled if not self._listed.has_moved(each.run)}
+        listings = {}
+        for stored in lists:
+            for run in stored.runs:
+                if run.key.scheduled_at is None or run.claimed or self._listed.has_moved(run):
+                    continue
+                name = self._loaded.names.get_present(run.key.job)
+                listings[name] = _Listing(run, stored.version, boot)
+        return listings
 
     async def _search_lists(self, job: Job, first: _Listing | None) -> Sighting | None:
         """Return a run that another daemon lists. It may have ended, so an occurrence waits for its takeover."""
@@ -148,7 +152,9 @@ class UnclaimedRuns(RunsElsewhere):
 
 
 def _judge_listing(job: Job, listing: _Listing, first: _Listing) -> Sighting | None:
-    policy, found = job.options.concurrency_policy, _Listed(listing.run, TAKEOVER_WAIT, first=first)
+    """Return a listed run with the time for which the job's attempts wait for it, or None if they need not wait."""
+    policy = job.options.concurrency_policy
+    found = _Listed(listing.run, TAKEOVER_WAIT, first=first)
     if policy is ConcurrencyPolicy.FORBID and listing.version != first.version:
         return replace(found, patience=0.0)  # A list that changes shows that its daemon is alive.
     if policy is ConcurrencyPolicy.QUEUE or not slots.is_shared(job):

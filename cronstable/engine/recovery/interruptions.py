@@ -223,7 +223,9 @@ class InterruptionResolver:
         """Return True if the run has a row, other than one that ``_presume_interrupted`` has put into memory."""
         if found.row is None:
             return False
-        return found.id not in self._presumed or any(each.key.run_id == found.id for each in found.stored or ())
+        if found.id not in self._presumed:
+            return True
+        return any(row.key.run_id == found.id for row in found.stored or ())
 
     # -- a run that has failed ----------------------------------------------------------------------------------------
 
@@ -269,8 +271,11 @@ class InterruptionResolver:
 
     async def _interrupt_claimed(self, found: _FoundRun) -> Fate:
         """Record the interruption unless it has a row, and report it unless another daemon is known to have done so."""
-        record, is_recorded = self._describe_interruption(found), self._is_recorded(found)
-        was_resolved = is_recorded or (not self._only_log_decides(found.run) and await self._win(found) is False)
+        record = self._describe_interruption(found)
+        is_recorded = self._is_recorded(found)
+        was_resolved = is_recorded
+        if not is_recorded and not self._only_log_decides(found.run):
+            was_resolved = await self._win(found) is False  # Another daemon was first.
         # An open claim shows that the daemon which first resolved the run may not have reported it.
         is_reported = was_resolved and await self._is_reported(found.id)
         if not is_recorded:

@@ -87,7 +87,8 @@ class ListedRuns(RunObserver):
                 await self._check_still_own(own)
         done: dict[str, bool] = {}
         for run in orphans:
-            job, run_id = self._gate.find_job(run.key.job), run.key.run_id
+            job = self._gate.find_job(run.key.job)
+            run_id = run.key.run_id
             if job is None or run.process is not None or not self._runners.is_durable(job):
                 continue
             if run is newest[run_id]:
@@ -98,12 +99,15 @@ class ListedRuns(RunObserver):
 
     def _consider(self, job: Job, run: OpenRun) -> bool:
         """Prepare to adopt an orphan if this node has to follow it. Return True if its entry is no longer needed."""
-        run_id, is_shared = run.key.run_id, self._state.shared
+        run_id = run.key.run_id
+        is_shared = self._state.shared
         if self.has_moved(run):
             return True
         if run.claimed and self._cluster.elects:
             # The leader adopts the run from the claim log. It needs this entry only for the run's handle.
-            return not is_shared if self._claims.open_log is None else not self._run_claims.is_open(run_id)
+            if self._claims.open_log is None:
+                return not is_shared
+            return not self._run_claims.is_open(run_id)
         is_mine = not is_shared or (run.key.scheduled_at is None and self._lists.is_inherited(run))
         if (is_mine or self._is_owner(job)) and self._lists.get_own(run_id) is None:
             self._wanted[_make_key(run)] = (job, run)
@@ -120,7 +124,9 @@ class ListedRuns(RunObserver):
         """
         # The runs are listed before they are won, so that they are found again if this daemon dies in between.
         wanted = self._wanted
-        won = await self._deduplicator.win_all(wanted) if wanted and await self._lists.write() else None
+        won = None
+        if wanted and await self._lists.write():
+            won = await self._deduplicator.win_all(wanted)
         if won is not None:
             self._wanted = {}
             self._decided.update(wanted)
@@ -136,7 +142,8 @@ class ListedRuns(RunObserver):
 
         If another has, this daemon leaves the run.
         """
-        keys, own = await self._won_keys.get(), self._lists.get_own(run.id)
+        keys = await self._won_keys.get()
+        own = self._lists.get_own(run.id)
         if keys is None:
             return None
         # A daemon that dies between listing and winning makes its successor skip one number.
@@ -153,7 +160,8 @@ class ListedRuns(RunObserver):
             return True
         if (is_own := await self._check_still_own(run)) is not None:
             return is_own
-        decision, boot = self._gate.check_leadership(run.request.job), self._clock.now().boot
+        decision = self._gate.check_leadership(run.request.job)
+        boot = self._clock.now().boot
         if run.waits_since is None or decision.verdict is not Verdict.RUN:
             # A node that returns from a partition can win the job back before it has reopened the store.
             run.waits_since = boot

@@ -61,7 +61,8 @@ class ManualRuns(RunObserver):
         return has_no_registry and self._claims.follows_log and not self._runners.is_node_local(job)
 
     def confirm(self, run_id: str) -> None:
-        durable, key = self._durable_runs.active[run_id], PREFIX + run_id
+        durable = self._durable_runs.active[run_id]
+        key = PREFIX + run_id
         job, live = durable.request.job, durable.live
         if key in self._entries or live is None:
             return
@@ -108,7 +109,8 @@ class ManualRuns(RunObserver):
         """Return the jobs whose occurrences have to wait, because this leader is about to inherit one of their runs."""
         if (log := self._claims.open_log) is None:
             return frozenset()
-        boot, held = self._clock.now().boot, set[str]()
+        boot = self._clock.now().boot
+        held: set[str] = set()
         for run in filter(None, (decode_as(OpenRun, entry) for entry in self._outbox_store.list_open(PREFIX))):
             job = self._loaded.find_job(run.key.job)
             if job is None or job.options.concurrency_policy not in EXCLUSIVE:

@@ -33,7 +33,7 @@ def _name_stream(job: str) -> str:
 
 def find_open_runs(job: str, records: Iterable[Mapping[str, Json]]) -> Sequence[OpenRun]:
     """Return the runs that a stream lists as open, at most one per daemon."""
-    last = {proc: record for record in records if isinstance(proc := record.get("proc"), str)}
+    last = {record["proc"]: record for record in records if isinstance(record.get("proc"), str)}
     found = (_decode_open_run(job, record) for record in last.values() if record.get("kind") == "open")
     return [open_run for open_run in found if open_run is not None]
 

@@ -96,10 +96,16 @@ class RepeatStarter(RunObserver):
 
     def start(self, job: Job, run: OpenRun) -> None:
         """Pass the next attempt of an interrupted run to the dispatcher. No other daemon may do the same."""
-        key, on_over = run.key, partial(self._give_up, job, run)
-        self._dispatcher.start(
-            Attempt(job, Cause.RERUN, key.scheduled_at, key.attempt + 1, None, key.requested_for, on_over=on_over)
+        key = run.key
+        attempt = Attempt(
+            job,
+            Cause.RERUN,
+            key.scheduled_at,
+            number=key.attempt + 1,
+            requested_for=key.requested_for,
+            on_over=partial(self._give_up, job, run),
         )
+        self._dispatcher.start(attempt)
 
     def _give_up(self, job: Job, run: OpenRun, refusal: Decision | None) -> None:
         """Report the interruption as a permanent failure if its repeat is refused, unless an operator wanted that."""

@@ -16,7 +16,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.interruptions import InterruptionResolver
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.recovery.repeats import RepeatStarter, RepeatState
-from cronstable.engine.recovery.rules.heartbeats import Heartbeats
+from cronstable.engine.recovery.rules.heartbeats import HeartbeatTracker
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
@@ -76,7 +76,7 @@ class RunListWatch(RunObserver):
         self._has_searched = False  # whether `adopt_unlisted` has succeeded
         self._scanned_at = -math.inf
         self._watched: set[str] = set()  # the run ids and outbox keys for which the lists are polled
-        self._heartbeats = Heartbeats(dead_after=DEAD_AFTER, reopen_time=MAX_RETRY_DELAY)
+        self._heartbeats = HeartbeatTracker(dead_after=DEAD_AFTER, reopen_time=MAX_RETRY_DELAY)
 
     def wake(self) -> None:
         """Check the cluster view now."""
@@ -125,10 +125,15 @@ class RunListWatch(RunObserver):
 
         Return for each of them, by run id, whether its entry is no longer needed.
         """
-        orphans, followed, names = list[OpenRun](), list[OpenRun](), {stored.name for stored in dead}
+        dead_names = {stored.name for stored in dead}
+        orphans = []
+        followed = []
         for stored in lists:
             for run in stored.runs:
-                (orphans if run.left or stored.name in names else followed).append(run)
+                if run.left or stored.name in dead_names:
+                    orphans.append(run)
+                else:
+                    followed.append(run)
         return await self._listed.take_over(orphans, followed)
 
     async def run(self) -> None:
@@ -150,9 +155,13 @@ class RunListWatch(RunObserver):
         is_in_charge = self._is_in_charge(view)
         situation = self._describe_situation(generation, view)
         is_new = situation != self._situation or (is_in_charge and self._lists.scan_wanted)
-        if not (is_new or self._has_work_left) or (scan := await self._scan()) is None:
+        if not (is_new or self._has_work_left):
             return
-        self._situation, self._lists.scan_wanted = situation, False
+        scan = await self._scan()
+        if scan is None:
+            return
+        self._situation = situation
+        self._lists.scan_wanted = False
         if not is_in_charge:
             self._watched = set()
         elif is_new:
@@ -192,7 +201,9 @@ class RunListWatch(RunObserver):
         if lists is None:
             return None
         self._heartbeats.record_read(((stored.name, stored.version) for stored in lists), now)
-        dead, live_runs, live_outbox = list[StoredList](), set[str](), set[str]()
+        dead = []
+        live_runs: set[str] = set()
+        live_outbox: set[str] = set()
         for stored in lists:
             if stored.is_inherited or self._heartbeats.has_stopped(stored.name, stored.version, asked_at):
                 dead.append(stored)

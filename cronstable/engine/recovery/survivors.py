@@ -108,7 +108,8 @@ class ProcessAdopter:
 
     def adopt(self, job: Job, run: OpenRun) -> OpenRun | None:
         """Adopt a run of an earlier daemon of this node and return it, or return None if its process is gone."""
-        run_id, orphan = run.key.run_id, self._orphans.get(run.key.run_id)
+        run_id = run.key.run_id
+        orphan = self._orphans.get(run_id)
         found = None if orphan is None else orphan.process
         process = run.process if self._lists.is_inherited(run) else found
         if process is None or not is_alive(self._table, process):
@@ -138,7 +139,9 @@ class ProcessAdopter:
         self, request: RunRequest, process: tuple[int, str], started_at: float, node: str | None
     ) -> RunRecord:
         """Poll an adopted process until it ends, and return the run's record. Raise ``RunLeft`` if it is left."""
-        clock, run_id, limit = self._clock, request.key.run_id, request.job.options.execution_timeout
+        clock = self._clock
+        run_id = request.key.run_id
+        limit = request.job.options.execution_timeout
         group = _PolledGroup(self._table, process, clock)
         runner = _SurvivorRunner(request, group, clock, self._log, self._on_stuck)
         supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets, self._log)
@@ -152,4 +155,6 @@ class ProcessAdopter:
             outcome, code, reason = Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(limit or 0)
         elif runner.was_signalled:
             outcome, reason = Outcome.CANCELLED, request.cancellation.reason
-        return RunRecord(request.key, outcome, code, started_at, clock.now().wall, None, reason, node=node)
+        return RunRecord(
+            request.key, outcome, code, started_at, clock.now().wall, duration=None, fail_reason=reason, node=node
+        )

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from cronstable.model.clock import Seconds
 
 
-class Heartbeats:
+class HeartbeatTracker:
     """A record of when each run list was last seen to change. A live daemon rewrites its list regularly.
 
     A daemon counts as dead once its list has been unchanged for ``dead_after`` seconds. After an outage of the store,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.engine.recovery.rules.heartbeats import Heartbeats
+from cronstable.engine.recovery.rules.heartbeats import HeartbeatTracker
 
 
 @pytest.mark.parametrize(
@@ -16,7 +16,7 @@ from cronstable.engine.recovery.rules.heartbeats import Heartbeats
     ],
 )
 def test_a_daemon_counts_as_dead_once_its_list_has_stopped_changing(reads, outage_at, dead_from):
-    heartbeats = Heartbeats(dead_after=10, reopen_time=15)
+    heartbeats = HeartbeatTracker(dead_after=10, reopen_time=15)
     if outage_at is not None:
         heartbeats.record_outage(outage_at)
     for now, version in reads.items():
