@@ -93,8 +93,10 @@ class EarlierStarts:
             return Trace.STARTED
         self.note_full_outbox()
         # The log is read first, because a row leaves it only after the state store has taken it.
-        unstored, stored = self.list_unstored(name), await self._history.read_latest(name)
-        if any(row.key.run_id and planned.is_reached_by(row.key) for row in (*unstored, *(stored or ()))):
+        unstored = self.list_unstored(name)
+        stored = await self._history.read_latest(name)
+        rows = (*unstored, *(stored or ()))
+        if any(planned.is_reached_by(row.key) for row in rows if row.key.run_id):
             return Trace.STARTED
         if await self._forgotten.is_behind(log.stamp) or earliest <= log.forgot_until:
             return Trace.LOST

@@ -13,6 +13,7 @@ from cronstable.engine.retry.rules.records import SettleReason
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
+from cronstable.model.rows import make_skipped_row, make_unstarted_row
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable.system.bounded_dict import BoundedDict
 
@@ -62,14 +63,13 @@ class RetryEnds:
     def abandon(self, name: str, scheduled_at: EpochSeconds | None, attempt: int, why: str) -> None:
         """Log a warning, and add a row for an attempt. It counts as cancelled, unless it may have started."""
         self._log.warning("job %s: retry %d is abandoned, %s", name, attempt, why)
-        key, now = RunKey("", name, scheduled_at, attempt, Trigger.RETRY), self._clock.now().wall
+        key = RunKey("", name, scheduled_at, attempt, Trigger.RETRY)
+        now = self._clock.now().wall
         text = f"the retry was abandoned: {why}"
         if why == MAY_HAVE_STARTED:
-            row = RunRecord(
-                key, Outcome.SKIPPED, None, None, now, None, None, Reason.FATE_UNKNOWN.value, skip_detail=text
-            )
+            row = make_skipped_row(key, at=now, reason=Reason.FATE_UNKNOWN.value, detail=text)
         else:
-            row = RunRecord(key, Outcome.CANCELLED, None, None, now, None, text)
+            row = make_unstarted_row(key, Outcome.CANCELLED, at=now, reason=text)
         self._recorder.add_row(row)
 
     def give_up(self, job: Job, failed: RunRecord) -> None:
@@ -79,5 +79,6 @@ class RetryEnds:
 
     def mark_reported(self, run_id: str) -> bool:
         """Note that a run's failure is reported as permanent. Return False if it was before."""
-        is_new, self._reported[run_id] = run_id not in self._reported, None
+        is_new = run_id not in self._reported
+        self._reported[run_id] = None
         return is_new

@@ -77,6 +77,7 @@ class JobChecks:
 
     def is_only_claimant(self, name: str) -> bool:
         """Return True if this node holds the claim log's term, and the job's policy allows no start without a claim."""
-        job, claims = self._gate.jobs.get(name), self._cluster.claims
+        job = self._gate.jobs.get(name)
+        claims = self._cluster.claims
         has_term = claims is not None and claims.term is not None
         return has_term and job is not None and job.options.cluster_policy is ClusterPolicy.LEADER

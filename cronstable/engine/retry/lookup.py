@@ -39,13 +39,16 @@ class RetryLookup:
     def list_planned(self, job: Job) -> list[RunKey]:
         """Return the first runs of the job's sequences on this node and in the claim log."""
         offered = self._list_offered(job) if job.options.has_retries else ()
-        return [*filter(None, [self._retries.get_first_run(job.name)]), *offered]
+        own = self._retries.get_first_run(job.name)
+        return [*offered] if own is None else [own, *offered]
 
     async def list_waiting(self, job: Job) -> list[RunKey]:
         """Return the first run of each sequence that waits for a retry: here, in the claim log or in the store."""
         if (own := self._retries.get_first_run(job.name)) is not None and job.name in self._retries.pending:
             return [own]
-        return [*self._list_offered(job), *(each.make_first_key(job.name) for each in await self._read(job) or ())]
+        offered = self._list_offered(job)
+        stored = await self._read(job) or []
+        return offered + [each.make_first_key(job.name) for each in stored]
 
     def _list_offered(self, job: Job) -> list[RunKey]:
         offers = filter(None, map(decode_entry, self._outbox_store.list_open(PREFIX)))

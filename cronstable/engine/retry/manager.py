@@ -108,7 +108,8 @@ class RetryManager(RunObserver):
 
         A manual run joins the existing one if it stands for the same work.
         """
-        policy, sequence = read_retry_policy(job.options.raw), self._sequences.get(job.name)
+        policy = read_retry_policy(job.options.raw)
+        sequence = self._sequences.get(job.name)
         if sequence is None:
             if not policy.allows(1) or self._advisers.retries.has_retry(key.run_id):
                 # The common case: a job without retries needs no sequence.
@@ -167,7 +168,8 @@ class RetryManager(RunObserver):
 
         After ``on_denied``, the sequence is already waiting or has ended, and nothing changes here.
         """
-        name, sequence = first.job, self._sequences.get(first.job)
+        name = first.job
+        sequence = self._sequences.get(first.job)
         if refusal is None or sequence is None or sequence.first != first:
             return
         if sequence.waiting is not None or any(self._is_active_retry(name, run) for run in sequence.members):
@@ -273,7 +275,8 @@ class RetryManager(RunObserver):
         A row that is not new counts only if its run ended after the sequence's last failed run had started.
         """
         name = row.key.job
-        sequence, failed = self._sequences.get(name), self._sequences.get_failure(name)
+        sequence = self._sequences.get(name)
+        failed = self._sequences.get_failure(name)
         if is_new:
             since = -math.inf
         elif failed is not None:
@@ -311,7 +314,8 @@ class RetryManager(RunObserver):
         A removal may be taken back before any run has failed, so ``plan`` decides in that case.
         """
         for job in self._sequences.list_jobs():
-            change, has_failed = self._job_checks.detect_change(job), self._sequences.get_failure(job.name) is not None
+            change = self._job_checks.detect_change(job)
+            has_failed = self._sequences.get_failure(job.name) is not None
             if change is not None and (has_failed or change is not EndReason.JOB_REMOVED):
                 self._sequence_ending.end(job.name, change)
 

@@ -101,12 +101,16 @@ class RetryLog:
     async def read_tail(self, name: str) -> Tail | None:
         """Return the records of a job, or None if the store did not answer."""
         rows = await self.state.read(get_retry_stream(name))
-        return None if rows is None else Tail(tuple(r for row in rows if (r := decode(row)) is not None))
+        if rows is None:
+            return None
+        return Tail(tuple(record for record in map(decode, rows) if record is not None))
 
     def select_own(self, job: Job | None, records: Sequence[RetryRecord]) -> list[RetryRecord]:
         """Return the records that can affect this node's retries of ``job``."""
         is_per_node = self._scopes.get_retry_rule(job) is OtherRetry.LEAVE
-        return [each for each in records if not is_per_node or get_writer(each) == self.node]
+        if not is_per_node:
+            return list(records)
+        return [each for each in records if get_writer(each) == self.node]
 
     async def read_newest(self, name: str) -> RetryRecord | None:
         """Return the newest record of a job, or None if it is missing or cannot be read."""
@@ -115,12 +119,15 @@ class RetryLog:
 
     async def append(self, name: str, record: RetryRecord) -> bool:
         """Append a record, and return True if the store confirmed it."""
-        stream, keep, prepare = get_retry_stream(name), self._get_retention(name), partial(self._prepare_trim, name)
+        stream = get_retry_stream(name)
+        keep = self._get_retention(name)
+        prepare = partial(self._prepare_trim, name)
         return await self.state.append(WriteKind.RETRY, stream, encode(record), keep=keep, before_trim=prepare)
 
     def write(self, name: str, record: RetryRecord) -> None:
         """Queue a record without waiting for the store."""
-        stream, keep = get_retry_stream(name), self._get_retention(name)
+        stream = get_retry_stream(name)
+        keep = self._get_retention(name)
         if write := self.state.write(WriteKind.RETRY, stream, encode(record), keep=keep):
             write.before_trim = partial(self._prepare_trim, name)
 

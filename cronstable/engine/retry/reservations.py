@@ -32,7 +32,8 @@ class Reservations:
     def reserve(self, attempt: Attempt, on_answer: Callable[[Decision], None]) -> bool:
         """Return True if the retry may start now. Otherwise ``on_answer`` is called when its hold has changed."""
         name = attempt.job.name
-        self._attempts[name], self._held_until[name] = attempt, math.inf
+        self._attempts[name] = attempt
+        self._held_until[name] = math.inf
         is_admitted = self._admissions.reserve(attempt, partial(self._answer, name, on_answer))
         if is_admitted:
             del self._held_until[name]

@@ -121,7 +121,8 @@ class SequenceEnding:
 
     def _waits_since_before_rollback(self, name: str) -> bool:
         """Return True if the store may have forgotten a start of the job's waiting attempt."""
-        log, failed = self._claims.open_log, self._sequences.get_failure(name)
+        log = self._claims.open_log
+        failed = self._sequences.get_failure(name)
         if log is None or failed is None or self._sequences.get_pending(name) is None:
             return False
         return failed.finished_at <= log.forgot_until
@@ -159,10 +160,10 @@ class SequenceEnding:
         self._closing.close(job.name, stored_reason, report, is_owner=is_owner)
 
     def _find_active_retry(self, job: Job, sequence: RetrySequence) -> str | None:
-        keys = (run.key for run in self._active.list_runs(job.name))
-        return next(
-            (key.run_id for key in keys if key.trigger is Trigger.RETRY and key.run_id in sequence.members), None
-        )
+        for run in self._active.list_runs(job.name):
+            if run.key.trigger is Trigger.RETRY and run.key.run_id in sequence.members:
+                return run.key.run_id
+        return None
 
     def _make_report(self, job: Job) -> ReportFailure:
         failed = self._sequences.get_failure(job.name)

@@ -128,7 +128,8 @@ class RetrySequences:
 
     def apply(self, name: str, event: RetryEvent) -> Action:
         """Apply an event to the job's sequence. The caller starts the attempt if the action is ``Relaunch``."""
-        before, failed = self._sequences.get(name), self._failures.get(name)
+        before = self._sequences.get(name)
+        failed = self._failures.get(name)
         sequence, action = step(before, event, self._clock.now().boot)
         if not isinstance(action, Relaunch) and self._reservations.cancel(name):
             self.wake()
@@ -143,7 +144,8 @@ class RetrySequences:
     def _keep(self, name: str, sequence: RetrySequence) -> None:
         self._sequences[name] = sequence
         if sequence.waiting is not None:
-            job, failed = self._jobs[name], self._failures[name]
+            job = self._jobs[name]
+            failed = self._failures[name]
             self._saved.save(job, sequence.first, sequence.waiting, failed, is_owner=self._job_checks.is_owner(job))
 
     def _remove(self, name: str, event: RetryEvent) -> None:
@@ -160,7 +162,8 @@ class RetrySequences:
             if self._pending.pop(name, None) is None:
                 return
         else:
-            shown, number = self._pending.get(name), sequence.policy.count_retries(wait.attempt)
+            shown = self._pending.get(name)
+            number = sequence.policy.count_retries(wait.attempt)
             at = now.wall + (wait.due - now.boot)
             if shown is not None and shown.attempt == number and abs(shown.at - at) < 1e-3:
                 return

@@ -15,14 +15,15 @@ from cronstable.engine.retry.rules.records import (
     Pending,
     PlannedAttempt,
     RetryRecord,
-    Settled,
     SettleReason,
+    drop_settled,
     get_writer,
     round_to_microseconds,
 )
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.policies import MIN_DEFERRAL, RetryPolicy
 from cronstable.model.results import is_done, stands_for
+from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger, find_own_exit_code
 
 TAKEOVER_GRACE: Final[Seconds] = 30.0
@@ -120,22 +121,34 @@ def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -
 
     Return None unless the run has certainly failed, has a scheduled time and has a retry left.
     """
-    key, ended = failed.key, round_to_microseconds(failed.finished_at)
+    key = failed.key
+    ended = round_to_microseconds(failed.finished_at)
     if failed.outcome is not Outcome.FAILURE or key.scheduled_at is None:
         return None
     if not policy.follows(key.attempt, find_own_exit_code(failed.exit_code, failed.fail_reason)):
         return None
-    due, summary = ended + policy.compute_delay(key.attempt + 1, key.run_id), FailedRun.from_record(failed, node)
-    times = round_to_microseconds(due), ended
-    planned = PlannedAttempt(key.attempt + 1, key.run_id, key.scheduled_at, digest, *times, failed=summary)
+    due = ended + policy.compute_delay(key.attempt + 1, key.run_id)
+    summary = FailedRun.from_record(failed, node)
+    planned = PlannedAttempt(
+        attempt=key.attempt + 1,
+        first_run_id=key.run_id,
+        scheduled_at=key.scheduled_at,
+        job_digest=digest,
+        not_before=round_to_microseconds(due),
+        armed_at=ended,
+        failed=summary,
+    )
     return Handoff(planned, summary.node, "", ended)
 
 
 def is_duplicate(offer: Handoff, tail: Sequence[RetryRecord]) -> bool:
     """Return True if another sequence in ``tail`` has planned an attempt after the same failed run."""
-    failed, places = offer.planned.failed, (record.planned for record in tail if not isinstance(record, Settled))
-    others = (planned.failed for planned in places if planned.first_run_id != offer.planned.first_run_id)
-    return failed is not None and any(other is not None and other.run_id == failed.run_id for other in others)
+    failed = offer.planned.failed
+    if failed is None:
+        return False
+    attempts = (record.planned for record in drop_settled(tail))
+    others = (planned.failed for planned in attempts if planned.first_run_id != offer.planned.first_run_id)
+    return any(other is not None and other.run_id == failed.run_id for other in others)
 
 
 def has_no_row(planned: PlannedAttempt, runs: Sequence[RunRecord]) -> bool:
@@ -149,7 +162,8 @@ def has_no_row(planned: PlannedAttempt, runs: Sequence[RunRecord]) -> bool:
 
 def has_newer_occurrence(keys: Iterable[RunKey], scheduled_at: EpochSeconds, now: float) -> bool:
     """Return True if one of the runs belongs to an occurrence after ``scheduled_at``, and not to one in the future."""
-    return any(key.run_id and scheduled_at < (key.scheduled_at or 0) <= now + CLOCK_TOLERANCE for key in keys)
+    times = (key.scheduled_at for key in keys if key.run_id)
+    return any(scheduled_at < at <= now + CLOCK_TOLERANCE for at in times if at is not None)
 
 
 def _find_later_run(planned: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
@@ -211,5 +225,5 @@ def find_failed_run(job: str, planned: PlannedAttempt, runs: Sequence[RunRecord]
         stored = next((run for run in failures if run.key.run_id == planned.failed.run_id), None)
         return stored or planned.failed.to_record(planned.make_first_key(job))
     key = planned.make_first_key(job)
-    unknown = RunRecord(key, Outcome.FAILURE, None, None, planned.armed_at, None, "the run's record is lost")
+    unknown = make_unstarted_row(key, Outcome.FAILURE, at=planned.armed_at, reason="the run's record is lost")
     return next((run for run in reversed(failures) if run.key.scheduled_at == planned.scheduled_at), unknown)

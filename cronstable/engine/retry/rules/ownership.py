@@ -195,8 +195,12 @@ def _append_if(
     if locked is not LockResult.YES:
         return ChangeResult.BUSY if locked is LockResult.BUSY else ChangeResult.UNKNOWN
     tail = yield ReadTail()
-    result = ChangeResult.GONE if isinstance(tail, Tail) else ChangeResult.UNKNOWN
-    if isinstance(tail, Tail) and condition(tail):
-        result = ChangeResult.DONE if (yield WriteRequest(record)) is WriteResult.YES else ChangeResult.UNKNOWN
+    if not isinstance(tail, Tail):
+        result = ChangeResult.UNKNOWN
+    elif condition(tail):
+        written = yield WriteRequest(record)
+        result = ChangeResult.DONE if written is WriteResult.YES else ChangeResult.UNKNOWN
+    else:
+        result = ChangeResult.GONE
     yield UnlockRequest()
     return result

@@ -6,7 +6,7 @@ ISO 8601 in the store. The field names of the records, in camel case, are the st
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from enum import StrEnum
@@ -57,8 +57,10 @@ class FailedRun(Struct, frozen=True, array_like=True):
     @classmethod
     def from_record(cls, run: RunRecord, node: str) -> FailedRun:
         """Summarise ``run``. ``node`` is used if it names no node."""
-        key, reason = run.key, (run.fail_reason or "")[:REASON_LENGTH]
-        ended, duration = round(run.finished_at, 6), None if run.duration is None else round(run.duration, 6)
+        key = run.key
+        reason = (run.fail_reason or "")[:REASON_LENGTH]
+        ended = round(run.finished_at, 6)
+        duration = None if run.duration is None else round(run.duration, 6)
         node = run.node or node
         return cls(key.run_id, key.scheduled_at, key.attempt, key.trigger, node, run.exit_code, ended, duration, reason)
 
@@ -104,12 +106,8 @@ class PlannedAttempt(Struct, frozen=True, rename="camel"):
 
     def is_reached_by(self, key: RunKey) -> bool:
         """Return True if ``key`` is this attempt or a later one, for the same time and with the same parameters."""
-        is_same = (key.scheduled_at, key.requested_for, key.params) == (
-            self.scheduled_at,
-            self.requested_for,
-            self.params,
-        )
-        return is_same and key.attempt >= self.attempt
+        is_same_time = key.scheduled_at == self.scheduled_at and key.requested_for == self.requested_for
+        return is_same_time and key.params == self.params and key.attempt >= self.attempt
 
     @property
     def identity(self) -> tuple[str, int]:
@@ -193,7 +191,8 @@ def encode(record: RetryRecord) -> dict[str, Json]:
 
 def decode(data: Mapping[str, Json]) -> RetryRecord | None:
     """Parse a stored record. Return None if it is damaged or of an unknown kind."""
-    kind, scheduled = data.get("kind"), data.get("scheduledAt")
+    kind = data.get("kind")
+    scheduled = data.get("scheduledAt")
     try:
         if kind == "settled":
             return decode_as(Settled, {**data, "at": _parse_time(data.get("at"))}, lenient=("attempt",))
@@ -233,12 +232,17 @@ def get_writer(record: RetryRecord) -> str:
     return record.from_host if isinstance(record, Handoff) else record.host
 
 
+def drop_settled(records: Iterable[RetryRecord]) -> list[OpenRecord]:
+    """Return the "pending" and "handoff" records, also of attempts that a later record has closed."""
+    return [record for record in records if not isinstance(record, Settled)]
+
+
 def find_latest(tail: Sequence[RetryRecord], first_run_id: str, tries: Sequence[Settled] = ()) -> RetryRecord | None:
     """Return the record that determines the state of one sequence, ignoring ``tries`` and revoked records.
 
     It is not always the sequence's last record, because a write that hung can arrive after later ones.
     """
-    revoked = {token for record in tail if not isinstance(record, Settled) for token in record.revoked_tokens}
+    revoked = {token for record in drop_settled(tail) for token in record.revoked_tokens}
     latest: RetryRecord | None = None
     for record in tail:
         if isinstance(record, Settled):
@@ -278,7 +282,8 @@ def find_last_launch(tail: Sequence[RetryRecord]) -> tuple[PlannedAttempt, Settl
     latest = None if planned is None else find_latest(tail, planned.first_run_id)
     if planned is None or not isinstance(latest, Settled):
         return None
-    return (planned, latest) if (latest.reason, latest.attempt) == (SettleReason.LAUNCHED, planned.attempt) else None
+    is_launched = latest.reason is SettleReason.LAUNCHED and latest.attempt == planned.attempt
+    return (planned, latest) if is_launched else None
 
 
 def list_open(tail: Sequence[RetryRecord]) -> list[OpenRecord]:
@@ -286,11 +291,12 @@ def list_open(tail: Sequence[RetryRecord]) -> list[OpenRecord]:
 
     Version 2.1 ends an attempt by appending any other record. Its records are therefore open only at the stream's end.
     """
-    sequences = dict.fromkeys(
-        record.planned.first_run_id for record in reversed(tail) if not isinstance(record, Settled)
-    )
-    latest = (find_latest(tail, first_run_id) for first_run_id in sequences)
-    found = [
-        each for each in latest if isinstance(each, Pending | Handoff) and (each.planned.failed or each == tail[-1])
-    ]
+    sequences = dict.fromkeys(record.planned.first_run_id for record in drop_settled(reversed(tail)))
+    found = []
+    for first_run_id in sequences:
+        latest = find_latest(tail, first_run_id)
+        if isinstance(latest, Pending | Handoff):
+            is_from_2_1 = latest.planned.failed is None
+            if not is_from_2_1 or latest == tail[-1]:
+                found.append(latest)
     return sorted(found, key=lambda record: (record.planned.scheduled_at or 0, record.planned.attempt), reverse=True)

@@ -229,7 +229,7 @@ def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple
             return (_resume(event, now) if sequence is None else sequence), Nothing()
         case AlreadyClaimed():
             if sequence is not None and sequence.waiting is None and not sequence.members:
-                return _arm_next(sequence, now, 0.0, None)
+                return _arm_next(sequence, now, at_least=0.0, exit_code=None)
             return sequence, Nothing()
         case SequenceEnded():
             return None, Nothing()
@@ -309,7 +309,7 @@ def _refuse(
     sequence: RetrySequence | None, key: RunKey | None, answer: GateAnswer, now: float
 ) -> tuple[RetrySequence | None, Action]:
     if sequence is None or sequence.waiting is not None or (key is not None and key.run_id not in sequence.members):
-        return sequence if key is None else _drop(sequence, key), Nothing()
+        return (sequence if key is None else _drop(sequence, key)), Nothing()
     left = sequence if key is None else replace(sequence, members=sequence.members - {key.run_id})
     if answer is GateAnswer.MOVED:
         return None, Abandon(left.attempt)
@@ -318,6 +318,5 @@ def _refuse(
 
 def _defer(sequence: RetrySequence, wait: RetryWait, now: float) -> tuple[RetrySequence, Action]:
     later = replace(wait, due=now + max(wait.delay, MIN_DEFERRAL))
-    return replace(sequence, waiting=later, deferrals=sequence.deferrals + 1), Defer(
-        later, again=sequence.deferrals > 0
-    )
+    deferred = replace(sequence, waiting=later, deferrals=sequence.deferrals + 1)
+    return deferred, Defer(later, again=sequence.deferrals > 0)

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.engine.retry.rules.records import RetryRecord, Settled, find_latest, list_open
+from cronstable.engine.retry.rules.records import RetryRecord, Settled, drop_settled, find_latest, list_open
 
 KEPT_PER_WAITING: Final = 8
 """The extra records that are kept for each waiting attempt, so that the copies do not push each other out."""
@@ -37,7 +37,9 @@ def plan_trim(records: Sequence[RetryRecord], retention: int) -> TrimPlan:
 def _list_overtaken_ends(records: Sequence[RetryRecord]) -> list[Settled]:
     """Return the ends that a late record of their sequence follows. Without the end, that record would be open."""
     last = {each.first_run_id if isinstance(each, Settled) else each.planned.first_run_id: each for each in records}
-    latest = (
-        find_latest(records, each.planned.first_run_id) for each in last.values() if not isinstance(each, Settled)
-    )
-    return [each for each in latest if isinstance(each, Settled) and each.first_run_id is not None]
+    ends = []
+    for record in drop_settled(last.values()):
+        latest = find_latest(records, record.planned.first_run_id)
+        if isinstance(latest, Settled) and latest.first_run_id is not None:
+            ends.append(latest)
+    return ends

@@ -111,7 +111,8 @@ class FoundRetries:
         # An outbox entry may say that a "launched" record led to no start. Copy that, because the entry is removed.
         same = (record for record in known if record.planned.identity == planned.identity)
         revoked_tokens = tuple(dict.fromkeys(token for record in same for token in record.revoked_tokens))
-        token, now = retry_log.make_token(), retry_log.read_time()
+        token = retry_log.make_token()
+        now = retry_log.read_time()
         return Pending(planned, retry_log.node, token, now, action.claimed_from, retry_log.boot_id, revoked_tokens)
 
     def _resume_taken(self, job: Job, pending: Pending, facts: JobFacts, *, is_stored: bool) -> None:

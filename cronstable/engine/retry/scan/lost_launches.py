@@ -63,7 +63,9 @@ class LostLaunches:
 
     async def check_own(self, name: str, records: Sequence[RetryRecord]) -> Seconds | None:
         """Check the last launch among this node's ``records``, after its restart."""
-        job, launch, now = self._found.get_job(name), self._find_launch(name, records), anyio.current_time()
+        job = self._found.get_job(name)
+        launch = self._find_launch(name, records)
+        now = anyio.current_time()
         if job is None or launch is None:
             return None
         if (runs := await self._history.read_latest(name)) is None:
@@ -77,14 +79,16 @@ class LostLaunches:
 
     async def check_claimed(self, name: str, records: Sequence[RetryRecord]) -> Seconds | None:
         """Check the last launch of any node. Only the claim log can show that another node has not started it."""
-        job, launch, now = self._found.get_job(name), self._find_launch(name, records), anyio.current_time()
+        job = self._found.get_job(name)
+        launch = self._find_launch(name, records)
+        now = anyio.current_time()
         if job is None or launch is None or not self._is_always_claimed(job):
             return None
         if self._claims.open_log is None or (runs := await self._history.read_latest(name)) is None:
             return self._postpone(name, launch)
-        if self._may_have_run(name, launch.planned, runs) or not self._earlier_starts.is_unclaimed(
-            name, launch.planned
-        ):
+        if self._may_have_run(name, launch.planned, runs):
+            return None
+        if not self._earlier_starts.is_unclaimed(name, launch.planned):
             return None
         return self._end_after_grace(job, launch, runs, now)
 
@@ -100,8 +104,10 @@ class LostLaunches:
 
     def _was_inherited(self, planned: PlannedAttempt, records: Sequence[RetryRecord]) -> bool:
         """Return True if a later leader has found the attempt's outbox entry or its claim. That leader reports it."""
-        saved = [each for each in records if isinstance(each, Pending) and each.planned.identity == planned.identity]
-        return bool(saved and self._retry_entries.was_inherited(saved[-1]))
+        for record in reversed(records):
+            if isinstance(record, Pending) and record.planned.identity == planned.identity:
+                return bool(self._retry_entries.was_inherited(record))
+        return False
 
     def _is_always_claimed(self, job: Job) -> bool:
         """Return True if no attempt of a scheduled run of the job starts without a claim."""

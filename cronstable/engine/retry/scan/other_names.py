@@ -53,8 +53,10 @@ class OtherNames:
         """End and report the job's retries that this node has inherited through the claim log."""
         if not self._inherited.has_offers(name):
             return None
-        job, state = self._found.get_job(name), self._retry_log.state
-        if state.configured and (state.info is None or (job is not None and self._scopes.can_move_retry(job))):
+        job = self._found.get_job(name)
+        state = self._retry_log.state
+        can_move = job is not None and self._scopes.can_move_retry(job)
+        if state.configured and (state.info is None or can_move):
             # The store is shared, or may turn out to be. The takeover then deals with these retries.
             return RETRY_DELAY
         for key, offer in self._inherited.pop_offers(name).items():
@@ -96,7 +98,8 @@ class OtherNames:
 
         It is never started here, because a frozen daemon would start it again.
         """
-        planned, now = record.planned, self._retry_log.read_time()
+        planned = record.planned
+        now = self._retry_log.read_time()
         if anyio.current_time() < self._lists_read_by or (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
         action = decide_in_scan(record, self._found.collect_facts(name, runs), grace=None, now=now)
@@ -110,7 +113,8 @@ class OtherNames:
 
     async def _check_overdue(self, name: str, record: OpenRecord) -> Seconds | None:
         """Warn of a retry that only another node can make, or end it if that node is gone for good."""
-        job, planned = self._found.get_job(name), record.planned
+        job = self._found.get_job(name)
+        planned = record.planned
         # With a claim log, the leader has inherited such a retry and reports it.
         is_reported = job is not None and self._claims.uses_log_for(job)
         if await self._retry_log.is_of_former_node(record):

@@ -42,10 +42,12 @@ class RetryRestore:
 
     async def check(self, name: str) -> Seconds | None:
         """Resume or end this node's stored retries of a job. Return the delay until the next try, or None when done."""
-        job, node = self._found.get_job(name), self._retry_log.node
+        job = self._found.get_job(name)
+        node = self._retry_log.node
         if (tail := await self._retry_log.read_tail(name)) is None:
             return RETRY_DELAY
-        can_move, records = self._scopes.can_move_retry(job), self._retry_log.select_own(job, tail.records)
+        can_move = self._scopes.can_move_retry(job)
+        records = self._retry_log.select_own(job, tail.records)
         for record in list_open(records):
             is_for_new_owner = can_move and isinstance(record, Handoff)
             if get_writer(record) != node or is_for_new_owner or self._found.is_known(name, record.planned):
@@ -63,7 +65,9 @@ class RetryRestore:
 
     async def _restore(self, name: str, record: OpenRecord, runs: Sequence[RunRecord], *, can_move: bool) -> bool:
         """Resume or end one retry. Return False if that has to be tried again."""
-        job, planned, retry_log = self._found.get_job(name), record.planned, self._retry_log
+        job = self._found.get_job(name)
+        planned = record.planned
+        retry_log = self._retry_log
         pending = record if isinstance(record, Pending) else Pending(planned, retry_log.node, record.token, record.at)
         if (was_inherited := self._retry_entries.was_inherited(pending)) is None:
             return False
@@ -88,7 +92,8 @@ class RetryRestore:
 
     def _end_locally(self, name: str, pending: Pending, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
         """End a retry that no other node can make. A leader may have reported it already, so only the leader does."""
-        job, outbox = self._found.get_job(name), self._retry_entries
+        job = self._found.get_job(name)
+        outbox = self._retry_entries
         if job is not None and is_failure(reason) and outbox.is_used_for(job) and outbox.has_other_leader():
             outbox.release(name, pending)
             self._found.end_reported_by_leader(name, pending.planned)

@@ -113,7 +113,8 @@ class RetryTakeover:
 
         ``has_store`` is False if the state store does not answer. The retry is then one of the ``offers``.
         """
-        planned, now = record.planned, self._retry_log.read_time()
+        planned = record.planned
+        now = self._retry_log.read_time()
         unstored = self._earlier_starts.list_unstored(name)
         stored = await self._history.read_latest(name) if has_store else None
         if stored is None and (has_store or planned.scheduled_at is None):
