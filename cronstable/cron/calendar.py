@@ -22,7 +22,7 @@ _EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
 _DAY = 86_400
 _CYCLE_YEARS = 400
 _LAST_SEARCHED_YEAR = 9_990
-_MONTH_LENGTHS = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
+MONTH_LENGTHS = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 
 
 class Calendar(Struct, frozen=True):
@@ -65,7 +65,8 @@ class Calendar(Struct, frozen=True):
 
     def count_walls(self, after: int, until: int) -> int:
         """Return the number of matching wall times in (after, until]."""
-        (first, skipped), (last, taken) = divmod(max(after + 1, 0), _DAY), divmod(max(until + 1, 0), _DAY)
+        first, skipped = divmod(max(after + 1, 0), _DAY)
+        last, taken = divmod(max(until + 1, 0), _DAY)
         if (last, taken) <= (first, skipped):
             return 0
         whole = self._count_days(first, last) * self._count_times(_DAY)
@@ -243,7 +244,7 @@ def _match_weekdays(dow: FieldValues, length: int, first: int) -> int:
 
 
 def _get_month_length(year: int, month: int) -> int:
-    return 29 if month == 2 and isleap(year) else _MONTH_LENGTHS[month - 1]
+    return 29 if month == 2 and isleap(year) else MONTH_LENGTHS[month - 1]
 
 
 def _count_below(bits: int, end: int) -> int:

@@ -72,20 +72,25 @@ def _split(line: Schedule, after: int, until: int) -> Iterator[tuple[int, int, i
 
 def _mark_term(term: SchedulePart, start: int, until: int) -> int:
     """Return a mask with bit n set if ``start + n`` is an occurrence. It ends at ``until``, at most a day later."""
-    times, until, mask = term.times, min(until, term.last), 0
+    times = term.times
+    until = min(until, term.last)
+    mask = 0
     if (first := term.next_after(start - 1)) is None or first > until:
         return 0
     if isinstance(times, Schedule):
-        for a, b, by in _split(times, first - 1, until):
-            mask |= (1 if by is None else _mark_walls(times.calendar, a + 1 + by, b - a)) << (a + 1 - start)
+        for after, last, offset in _split(times, first - 1, until):
+            marks = 1 if offset is None else _mark_walls(times.calendar, after + 1 + offset, last - after)
+            mask |= marks << (after + 1 - start)
     elif times.wall is None:
         mask, width = 1, times.step
         while width <= until - first:
-            mask, width = mask | mask << width, width * 2
+            mask |= mask << width  # Each pass doubles the number of marks.
+            width *= 2
         mask <<= first - start
     else:
         while first <= until:
-            mask, first = mask | 1 << (first - start), times.next_after(first)
+            mask |= 1 << (first - start)
+            first = times.next_after(first)
     return mask & ((2 << (until - start)) - 1)
 
 
@@ -105,8 +110,11 @@ def _mark_day(hours: int, minutes: int, seconds: int) -> int:
 
 
 def _list_changes(zone: tzinfo, after: int, until: int) -> list[ClockChange]:
-    blocks = () if isinstance(zone, timezone) else range(after // _BLOCK, until // _BLOCK + 1)
-    return [change for block in blocks for change in _find_in_block(zone, block) if after < change.at <= until]
+    if isinstance(zone, timezone):
+        return []  # Its offset is constant.
+    blocks = range(after // _BLOCK, until // _BLOCK + 1)
+    changes = (change for block in blocks for change in _find_in_block(zone, block))
+    return [change for change in changes if after < change.at <= until]
 
 
 @lru_cache(maxsize=4096)

@@ -28,15 +28,20 @@ def find_common(old: Schedule, new: Schedule, after: int, until: int) -> Iterato
         return
     found: tuple[int, int] | None = None
     for _ in range(MAX_STEPS):
-        times = old.prev_before(until + 1) or 0, new.prev_before(until + 1) or 0
-        if (at := min(times)) <= after:
+        old_time = old.prev_before(until + 1) or 0
+        new_time = new.prev_before(until + 1) or 0
+        at = min(old_time, new_time)
+        if at <= after:
             break
-        if times[0] == times[1]:
-            found, until = (at - 1, at if found is None else found[1]), at - 1
+        if old_time == new_time:
+            end = at if found is None else found[1]
+            found = (at - 1, end)
+            until = at - 1
             continue
         if found is not None:
             yield found
-        found, until = None, at
+        found = None
+        until = at
     if found is not None:
         yield found
 
@@ -54,11 +59,16 @@ def find_switch_time(old: Schedule, zone: tzinfo, now: int) -> int:
     At that time, no occurrence is past by one set of rules and still to come by the other. Return ``now`` if the
     schedule is too frequent to have such a time, or if it is not ``fixed``.
     """
+    if not old.fixed:
+        return now
     at = now
-    for _ in range(MAX_SWITCH_STEPS if old.fixed else 0):
+    for _ in range(MAX_SWITCH_STEPS):
         shift = get_offset(at, zone) - get_offset(at, old.zone)
         last = old.prev_before(at + max(shift, 0) + SWITCH_MARGIN + 1)
-        if not shift or last is None or (free := last + max(-shift, 0) + SWITCH_MARGIN + 1) <= at:
+        if not shift or last is None:
+            return at
+        free = last + max(-shift, 0) + SWITCH_MARGIN + 1
+        if free <= at:
             return at
         at = free
     return now

@@ -50,15 +50,18 @@ class NamedCalendar:
     """The results of long searches for an occurrence. They are kept here to be freed with the calendar."""
 
     def __post_init__(self) -> None:
-        walls, instants = list[tuple[int, int]](), list[tuple[int, int]]()
+        walls: list[tuple[int, int]] = []
+        instants: list[tuple[int, int]] = []
         for entry in self._list_entries():
-            (instants if _is_absolute(entry) else walls).append((_to_seconds(entry.start), _to_seconds(entry.end)))
+            ranges = instants if _is_absolute(entry) else walls
+            ranges.append((_to_seconds(entry.start), _to_seconds(entry.end)))
         object.__setattr__(self, "_walls", _merge(walls))
         object.__setattr__(self, "_instants", _merge(instants))
         object.__setattr__(self, "digest", hashlib.sha256(repr((self._walls, self._instants)).encode()).digest())
 
     def find_range(self, t: int, zone: tzinfo) -> tuple[int, int] | None:
         """Return the start and the end of an excluded range around ``t``, or None if ``t`` is not excluded."""
+        # A time is inside a range if an odd number of edges come before it.
         if (i := bisect_right(self._instants, t)) % 2:
             return self._instants[i - 1], self._instants[i]
         if self._walls and (i := bisect_right(self._walls, find_reached_wall(t, zone))) % 2:
@@ -77,11 +80,12 @@ class NamedCalendar:
         if self.find_range(t, zone) is None:
             return ()
         wall = find_reached_wall(t, zone)
-        return tuple(
-            entry
-            for entry in self._list_entries()
-            if _to_seconds(entry.start) <= (t if _is_absolute(entry) else wall) < _to_seconds(entry.end)
-        )
+        found = []
+        for entry in self._list_entries():
+            at = t if _is_absolute(entry) else wall
+            if _to_seconds(entry.start) <= at < _to_seconds(entry.end):
+                found.append(entry)
+        return tuple(found)
 
     def _list_entries(self) -> Iterable[Exclusion]:
         yield from self.exclusions

@@ -196,7 +196,9 @@ class Schedule:
     def mark_at(self, t: int) -> ClockMark:
         """Return how a clock change affects the occurrence at ``t``."""
         wall = t + get_offset(t, self.zone)
-        due = [term.times for term in self.terms if term.next_after(t - 1) == t] if self.terms else [self]
+        due: list[Schedule | Interval] = [self]
+        if self.terms:
+            due = [term.times for term in self.terms if term.next_after(t - 1) == t]
         if due and all(_is_moved(times, wall) for times in due):
             return ClockMark.MOVED
         change = find_change_at(wall, self.zone)
@@ -274,7 +276,8 @@ class Schedule:
             return
         hint = "change the schedule, the calendars or `except`"
         if at is None:
-            yield Remark(f"never fires{' again' * (now is not None)}: every occurrence is excluded by a calendar", hint)
+            never = "never fires" if now is None else "never fires again"
+            yield Remark(f"{never}: every occurrence is excluded by a calendar", hint)
         elif now is not None and at - first > _LONG_EXCLUSION:
             yield Remark(f"every occurrence before {datetime.fromtimestamp(at, self.zone):%F} is excluded", hint)
 
@@ -350,8 +353,11 @@ def _suggest_for_systemd(text: str) -> str | None:
     found = re.fullmatch(
         rf"(?:oncalendar=)?(?:({day}(?:(?:,|\.\.){day})*) )?(?:\*-\*-\* )?(\d\d?):(\d\d)(?::00)?", text
     )
-    line = found and f'write "{int(found[3])} {int(found[2])} * * {(found[1] or "*").replace("..", "-")}", or '
-    return f"{line or ''}convert the timer with `cronstable import systemd FILE`"
+    convert = "convert the timer with `cronstable import systemd FILE`"
+    if found is None:
+        return convert
+    days, hour, minute = found.groups("*")
+    return f'write "{int(minute)} {int(hour)} * * {days.replace("..", "-")}", or {convert}'
 
 
 def _pad_columns(words: list[str]) -> tuple[str, ...]:
@@ -368,7 +374,8 @@ def _pad_columns(words: list[str]) -> tuple[str, ...]:
 
 def _join_columns(columns: tuple[str, ...], count: int, text: str) -> str:
     """Join the ``count`` columns that the user wrote. Reuse ``text`` if it is equal, to save memory."""
-    line = " ".join(columns[0 if count == 7 else 1 : 6 if count == 5 else 7])
+    start = 0 if count == 7 else 1  # Only seven columns have the seconds.
+    line = " ".join(columns[start : start + count])
     return text if line == text else line
 
 

@@ -146,12 +146,19 @@ def _parse_hash(column: ColumnName, item: str) -> tuple[int, int, str | None]:
     bounds = COLUMN_BOUNDS[column]
     low = bounds.low if found["low"] is None else _parse_value(column, found["low"])
     high = max(low, bounds.hash_high) if found["high"] is None else _parse_value(column, found["high"])
-    if is_tilde and column == "day of week" and high == 0 and (low > 0 or found["high"] == "7" != found["low"]):
+    if is_tilde and column == "day of week" and _ends_on_late_sunday(found, low, high):
         high = 7
     if low > high:
         swapped = f"{found['high']}~{found['low']}" if is_tilde else f"H({found['high']}-{found['low']})"
         raise FieldError(column, f"{item!r}: the range runs backwards", f"write {swapped}")
     return low, high, found["step"]
+
+
+def _ends_on_late_sunday(written: re.Match[str], low: int, high: int) -> bool:
+    """Return True for a range of weekdays such as ``fri-sun`` or ``0-7``, whose Sunday is day 7 and not day 0."""
+    if high != 0:
+        return False
+    return low > 0 or (written["high"] == "7" and written["low"] != "7")
 
 
 def _resolve_item(column: ColumnName, item: str, job_name: str) -> str:
@@ -211,7 +218,7 @@ def _normalise_item(column: ColumnName, item: str, written: str, whole: str) -> 
     high = _parse_value(column, high_text)
     if column == "day of week" and low_text == "7" and high != 0:
         raise FieldError(column, f"{item!r} runs backwards", f"write 0-{high}")
-    if column == "day of week" and high == 0 and (low > 0 or (low_text != "7" and high_text == "7")):
+    if column == "day of week" and _ends_on_late_sunday(found, low, high):
         return ",".join(str(day % 7) for day in range(low, 8, int(step_text or 1)))
     if low == high:
         return low_text

@@ -16,7 +16,9 @@ LENGTH_HINT: Final = "write a length such as `90s`, `30m`, `1h30m` or `2d`"
 def split_length(text: str) -> dict[str, str] | None:
     """Return the number that is written before each unit, or None if ``text`` is not a length."""
     found = re.fullmatch(LENGTH_PATTERN, text) if text else None
-    return found and {unit: count for unit, count in zip(UNIT_SECONDS, found.groups(), strict=True) if count}
+    if found is None:
+        return None
+    return {unit: count for unit, count in zip(UNIT_SECONDS, found.groups(), strict=True) if count}
 
 
 def parse_length(text: str) -> float | None:

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from cronstable.cron.calendar import Calendar
+from cronstable.cron.calendar import MONTH_LENGTHS, Calendar
 from cronstable.cron.clock_changes import ClockChange, find_changes
 from cronstable.cron.fields import COLUMN_BOUNDS, COLUMNS, ColumnName, list_values, parse_field
 from cronstable.cron.phrases import describe_days, join_words, needs_both_days
@@ -64,7 +64,12 @@ def find_mistakes(schedule: Lintable) -> Sequence[Remark]:
 
 def format_line(columns: Sequence[str]) -> str:
     """Return the key ``schedule`` for seven columns, without those that can be left out."""
-    kept = columns if columns[0] != "0" else columns[1:] if columns[6] != "*" else columns[1:6]
+    if columns[0] != "0":  # A line with seconds needs its year too.
+        kept = columns
+    elif columns[6] != "*":
+        kept = columns[1:]
+    else:
+        kept = columns[1:6]
     return f'`schedule: "{" ".join(kept)}"`'
 
 
@@ -100,7 +105,7 @@ def _check_short_months(schedule: Lintable) -> Iterator[str]:
     months = list_values("month", parse_field("month", schedule.columns[4]))
     if not days or days[0] < 29 or field.last or field.nearest or schedule.columns[5] not in ("*", "?"):
         return
-    without = [month for month in months if days[0] > (28 if month == 2 else 30 if month in (4, 6, 9, 11) else 31)]
+    without = [month for month in months if days[0] > MONTH_LENGTHS[month - 1]]
     if without and len(without) < len(months):
         yield f"months without a day {days[0]} are skipped; L is the last day of every month"
 
@@ -112,28 +117,34 @@ def _check_minutes(schedule: Lintable) -> Iterator[str]:
 
 
 def _check_steps(schedule: Lintable) -> Iterator[Remark]:
-    words, columns = schedule.text.split(), schedule.columns
-    for index, word in enumerate(words[: 6 if len(words) == 7 else 5], 0 if len(words) == 7 else 1):
-        for item, resolved in zip(word.split(","), columns[index].split(","), strict=True) if "/" in word else ():
+    words = schedule.text.split()
+    columns = schedule.columns
+    first_column = 0 if len(words) == 7 else 1  # Only a line of seven columns has the seconds.
+    before_year = words[: 6 - first_column]
+    for index, word in enumerate(before_year, first_column):
+        if "/" not in word:
+            continue
+        for item, resolved in zip(word.split(","), columns[index].split(","), strict=True):
             if found := _STEP.fullmatch(item):
                 yield from _check_step(columns, COLUMNS[index], found, resolved)
 
 
 def _check_step(columns: tuple[str, ...], name: ColumnName, found: re.Match[str], resolved: str) -> Iterator[Remark]:
-    item, step, bounds = found[0], int(found["step"]), COLUMN_BOUNDS[name]
+    item = found[0]
+    step = int(found["step"])
+    bounds = COLUMN_BOUNDS[name]
     size = bounds.high - bounds.low + 1
     if step >= size:
         only = re.split("[-/]", resolved)[0].replace("*", str(bounds.low))
         message = f"{item} in the {name} column is only ever {only}: the step is not smaller than the column"
-        plain = [
-            text if each != name else ",".join(only if part == resolved else part for part in text.split(","))
-            for each, text in zip(COLUMNS, columns, strict=True)
-        ]
-        hint = f"to keep its present times, write {format_line(plain)}"
+        plain = list(columns)
+        index = COLUMNS.index(name)
+        plain[index] = ",".join(only if part == resolved else part for part in columns[index].split(","))
         interval = _suggest_interval(columns, name, step, only) if step > size or name == "day of month" else None
         # Without its star, a day column would combine with the other one by another rule.
         is_same = not name.startswith("day") or "*" in (columns[3], columns[5])
-        yield Remark(message, "; ".join(filter(None, (interval, hint * is_same))) or "write a smaller step")
+        keep = f"to keep its present times, write {format_line(plain)}" if is_same else None
+        yield Remark(message, "; ".join(filter(None, (interval, keep))) or "write a smaller step")
     elif found["range"] != "*":
         return
     elif name == "day of month":
@@ -177,11 +188,12 @@ def _check_dst(schedule: Lintable) -> Iterator[str]:
 
 def _describe_change(schedule: Lintable, change: ClockChange) -> str | None:
     """Explain how a clock change affects the schedule's times of day. Return None if it affects none."""
-    times = [
-        _format_time(wall)
-        for wall in range(change.wall_low, change.wall_high, 60)
-        if schedule.calendar.hours >> (wall // 3600 % 24) & 1 and schedule.calendar.minutes >> (wall // 60 % 60) & 1
-    ]
+    times = []
+    for wall in range(change.wall_low, change.wall_high, 60):
+        has_hour = schedule.calendar.hours >> (wall // 3600 % 24) & 1
+        has_minute = schedule.calendar.minutes >> (wall // 60 % 60) & 1
+        if has_hour and has_minute:
+            times.append(_format_time(wall))
     if not times:
         return None
     listed = join_words(times) if len(times) <= 3 else f"{times[0]} to {times[-1]}"

@@ -11,6 +11,7 @@ from msgspec import Struct
 from cronstable.cron.clock_changes import LATEST, get_offset, to_instant, to_wall
 from cronstable.cron.fields import FIRST_YEAR, FieldError, shorten
 from cronstable.cron.lengths import DAY, UNIT_SECONDS, split_length
+from cronstable.cron.phrases import pluralise
 
 MAX_INTERVAL_DAYS: Final = 36_500
 
@@ -59,7 +60,7 @@ def parse_duration(text: str) -> Duration:
     if not is_local and counts.keys() & {"w", "d"}:
         message = f"{shown} mixes days, which keep the time of day, with elapsed time"
         raise FieldError("every", message, f"write `every: {_format_elapsed(seconds)}`")
-    words = " ".join(f"{count} {_UNIT_NAMES[unit]}{'s' * (count > 1)}" for unit, count in counts.items())
+    words = " ".join(f"{count} {pluralise(_UNIT_NAMES[unit], count)}" for unit, count in counts.items())
     compact = "".join(f"{count}{unit}" for unit, count in counts.items())
     return Duration(compact, words.removeprefix("1 ") if len(counts) == 1 else words, seconds, is_local)
 
@@ -73,7 +74,12 @@ def _explain_duration(text: str, shown: str) -> FieldError:
         hint = f"add one of s, m, h, d and w, as in `every: {number}s` or `every: {number}m`"
         return FieldError("every", f"{shown} has no unit", hint if number.isdigit() else _UNITS_HINT)
     if word.startswith(("mo", "y")) or found[2] == "M":
-        months = "1" if word.startswith("y") else f"*/{number}" if number in ("2", "3", "4", "6") else "*"
+        if word.startswith("y"):
+            months = "1"
+        elif number in ("2", "3", "4", "6"):  # the steps that divide a year evenly
+            months = f"*/{number}"
+        else:
+            months = "*"
         hint = f'write a cron expression such as `schedule: "0 0 1 {months} *"`, or a number of days'
         minutes = f"; for minutes, write `every: {number}m`" if found[2] == "M" else ""
         return FieldError(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import product
 
 from cronstable.cron.fields import ColumnName, FieldValues, list_values, parse_field
 
@@ -92,9 +93,8 @@ def _describe_time(second: str, minute: str, hour: str) -> str:
         _parse_values("hour", hour),
     )
     if len(seconds) * len(minutes) * len(hours) <= _MAX_LISTED_TIMES:
-        return "at " + join_words(
-            _format_time(h, m, s, bool(seconds != [0])) for h in hours for m in minutes for s in seconds
-        )
+        with_seconds = seconds != [0]
+        return "at " + join_words(_format_time(*time, with_seconds) for time in product(hours, minutes, seconds))
     inside_minute = _describe_step("second", seconds, 60)
     inside_hour = _describe_step("minute", minutes, 60)
     hourly = _describe_step("hour", hours, 24)
@@ -104,10 +104,10 @@ def _describe_time(second: str, minute: str, hour: str) -> str:
         words = inside_hour or f"at minutes {_join_numbers(minutes)}"
         return words if hourly == "every hour" and inside_hour else f"{words} {_describe_hours(hours)}"
     if len(minutes) == 60:
-        words = inside_minute or f"at second{'s' * (len(seconds) > 1)} {_join_numbers(seconds)} of every minute"
+        words = inside_minute or f"at {_name_values('second', seconds)} of every minute"
     else:
-        prefix = inside_minute or f"at second{'s' * (len(seconds) > 1)} {_join_numbers(seconds)}"
-        words = f"{prefix} of minute{'s' * (len(minutes) > 1)} {_join_numbers(minutes)}"
+        prefix = inside_minute or f"at {_name_values('second', seconds)}"
+        words = f"{prefix} of {_name_values('minute', minutes)}"
     return words if len(hours) == 24 and len(minutes) == 60 else f"{words} {_describe_hours(hours)}"
 
 
@@ -116,7 +116,7 @@ def _describe_hours(hours: list[int]) -> str:
         return "of every hour"
     if hours[-1] - hours[0] == len(hours) - 1:
         return f"from {hours[0]:02}:00 to {hours[-1]:02}:59"
-    return f"during hour{'s' * (len(hours) > 1)} {_join_numbers(hours)}"
+    return f"during {_name_values('hour', hours)}"
 
 
 def _describe_step(unit: str, values: list[int], size: int) -> str:
@@ -133,6 +133,16 @@ def _format_time(hour: int, minute: int, second: int, with_seconds: bool) -> str
     return f"{hour:02}:{minute:02}:{second:02}" if with_seconds else f"{hour:02}:{minute:02}"
 
 
+def pluralise(unit: str, count: int) -> str:
+    """Return the name of a unit, with an s if there are several."""
+    return f"{unit}s" if count > 1 else unit
+
+
+def _name_values(unit: str, values: list[int]) -> str:
+    """Return a phrase such as ``minute 5`` or ``minutes 5 and 10``."""
+    return f"{pluralise(unit, len(values))} {_join_numbers(values)}"
+
+
 def _join_numbers(values: list[int]) -> str:
     return join_ranges([str(value) for value in values], values)
 
@@ -147,9 +157,9 @@ def _describe_dates(field: FieldValues) -> str:
     if len(days) == 31:
         return "on every day of the month"
     if days:
-        pieces.append(f"day{'s' * (len(days) > 1)} {_join_numbers(days)} of the month")
+        pieces.append(f"{_name_values('day', days)} of the month")
     for offset in field.last:
-        distance = f"the day {offset} day{'s' * (offset > 1)} before the last of the month"
+        distance = f"the day {offset} {pluralise('day', offset)} before the last of the month"
         pieces.append("the last day of the month" if offset == 0 else distance)
     for day in field.nearest:
         near = "the last weekday (Monday to Friday) of the month"
