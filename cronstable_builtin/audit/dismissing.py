@@ -14,7 +14,7 @@ from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions
-from cronstable.model.account import Series, is_repairable, judge_row
+from cronstable.model.account import JobHistory, Series, is_repairable, judge_row
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
 from cronstable.model.job_state import JobState
@@ -63,12 +63,14 @@ class Dismissing:
             return found
         if len(found.series) > MAX_ROWS:
             return Refused(f"nothing is dismissed, because it would add more than {MAX_ROWS} rows; use shorter ranges")
-        warnings, children = [*found.warnings], self._loaded.config.rules.list_blocked(command.job)
+        warnings = [*found.warnings]
+        children = self._loaded.config.rules.list_blocked(command.job)
         if not command.dry_run:
             for series in found.series:
                 self._recorder.add_row(make_row(series, found.node, by, command.reason, self._clock.now().wall))
             warnings += await self._settle(command, children)
-        if (job := self._loaded.jobs.get(command.job)) is not None and (note := self._judge(job, found.node).note):
+        job = self._loaded.jobs.get(command.job)
+        if job is not None and (note := self._judge(job, found.node).note):
             warnings.append(f"the job stays {note}")
         return Done(dismissed=found.series, blocked=children, message="; ".join(warnings) or None)
 
@@ -81,15 +83,16 @@ class Dismissing:
             found = await self._histories.read([command.job], command.first)
         except TimeoutError:
             return Refused(f"{nothing}, because the daemon is too busy to read the history", temporary=True)
-        chosen = (each for each in found if command.node in (None, each.node or self._loaded.node))
-        if not (histories := sorted(chosen, key=lambda each: self._rank(each.node))):
+        if not (histories := self._select_histories(found, command.node)):
             return Refused(f"{nothing}, because {_explain_no_runs(command)}")
-        problems, last = histories[0].problems, min(command.last, int(self._clock.now().wall))
+        problems = histories[0].problems
+        last = min(command.last, int(self._clock.now().wall))
         if problems and self._state.configured and (self._state.shared or not self._state.is_open):
             return Refused(f"{nothing}, because {problems[0]}", temporary=True)
         judged: list[Series] = []
         for history in histories:
-            judged += recall(history, self._undone.get(command.job).get(history.node, ())).judge(command.first, last)
+            listed = self._undone.get(command.job).get(history.node, ())
+            judged += recall(history, listed).judge(command.first, last)
             if undone := tuple(filter(is_repairable, judged)):
                 if referral := self._refer_to(history.node):
                     return Refused(f"{nothing}, because {referral}")
@@ -98,6 +101,15 @@ class Dismissing:
         if (incident := self._judge(job, None).incident) is not None and incident.key.scheduled_at is None:
             why += f"; to close the job's failure, use `cronstable dismiss {shlex.quote(job.name)} --reason WHY`"
         return Refused(f"{nothing}, because {why}{self._point_to_leader()}")
+
+    def _select_histories(self, histories: Sequence[JobHistory], node: str | None) -> list[JobHistory]:
+        """Return the histories of ``node``, or of all nodes for None, in the order in which to search them."""
+        if node == self._loaded.node:
+            # A history without a node is that of the whole cluster.
+            histories = [each for each in histories if each.node in (None, node)]
+        elif node is not None:
+            histories = [each for each in histories if each.node == node]
+        return sorted(histories, key=lambda each: self._rank(each.node))
 
     async def _check(self, command: DismissOccurrences) -> Job | NoSuchJob | Refused:
         """Return the job of a valid command, once the other nodes' runs are read."""
@@ -124,7 +136,8 @@ class Dismissing:
         node = command.node if command.node in nodes else min(failing, key=self._rank, default=None)
         if referral := self._refer_to(node):
             return Refused(f"nothing is dismissed, because {referral}")
-        incident, last = self._judge(job, node).incident, self._runs.get_job(job, node).last
+        incident = self._judge(job, node).incident
+        last = self._runs.get_job(job, node).last
         if incident is None and (advice := self._point_to_leader()):
             return Refused(f"nothing is dismissed, because no failure is known{advice}")
         # A blocked occurrence is no incident of the job's own rows.
@@ -132,7 +145,9 @@ class Dismissing:
         closed = next(iter(listed), None) if incident is None else judge_row(incident)
         warnings = []
         if not command.dry_run:
-            newest = incident if last is None or (incident and incident.order > last.run.order) else last.run
+            newest = None if last is None else last.run
+            if newest is None or (incident and incident.order > newest.order):
+                newest = incident
             self._recorder.add_row(make_closing_row(job.name, newest, node, by, command.reason, self._clock.now().wall))
             warnings += await self._wait_stored()
         if self._undone.list_for_alert(job.name):
@@ -145,13 +160,13 @@ class Dismissing:
         return ["the state store has not confirmed the dismissal, so a restart may lose it"]
 
     def _rank(self, node: str | None) -> tuple[bool, bool]:
-        """Sort this node first, and then those that cannot take the command themselves."""
+        """Sort this node first, and then the nodes that are down and so cannot take the command themselves."""
         return node not in (None, self._loaded.node), self._refer_to(node) is not None
 
     def _refer_to(self, node: str | None) -> str | None:
-        """Return how to reach their node, if the runs are those of another node that is up."""
-        found = (each for each in self._runs.list_members() if each.name == node and each.status == "up")
-        if node == self._loaded.node or not any(found):
+        """Return the advice to send the command to ``node``, if that is another node and is up."""
+        nodes_up = {each.name for each in self._runs.list_members() if each.status == "up"}
+        if node == self._loaded.node or node not in nodes_up:
             return None
         return f"those are the runs of {node}; name it with --node {node}"
 
@@ -174,7 +189,8 @@ class Dismissing:
 
 def _check_command(command: DismissOccurrences) -> str | None:
     """Return what is wrong with a command, or None."""
-    reason, needs_reason = command.reason, not (command.dry_run or command.succeeded)
+    reason = command.reason
+    needs_reason = not (command.dry_run or command.succeeded)
     if command.incident and (command.first or command.last or command.succeeded):
         return "a dismissal with `incident` has no time, and confirms nothing"
     if command.succeeded and command.first != command.last:

@@ -12,12 +12,12 @@ from cronstable.daemon.phases import Phases
 from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.dismissing import Dismissing
-from cronstable_builtin.audit.drops import DroppedOccurrences
+from cronstable_builtin.audit.drop_reporter import DropReporter
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.audit.open_alerts import AlertSharer
 from cronstable_builtin.audit.own_history import LongRowReader, OwnHistory
 from cronstable_builtin.audit.pause_watch import PauseWatch
-from cronstable_builtin.audit.peer_repairs import PeerRepairs
+from cronstable_builtin.audit.peer_repair_copier import PeerRepairCopier
 from cronstable_builtin.audit.rollbacks import RollbackHandler
 from cronstable_builtin.audit.roster_keeper import RosterKeeper
 from cronstable_builtin.audit.rules.messages import AskHistory
@@ -45,7 +45,9 @@ class AuditFeature:
             versions=self._versions,
             undone=self.undone_list,
             histories=self.cluster_histories,
-            peer_repairs=PeerRepairs(loaded=core.loaded_config, state=core.state_client, history=core.run_history),
+            peer_repair_copier=PeerRepairCopier(
+                loaded=core.loaded_config, state=core.state_client, history=core.run_history
+            ),
             copier=self._copier,
             alerts=core.alert_sender,
             threads=core.daemon_host.threads,
@@ -57,7 +59,7 @@ class AuditFeature:
         )
         view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order, self.rollbacks]
         self._versions.watch(self.undone_list.load, self._undone_watch.load)
-        self._drops = DroppedOccurrences(
+        self._drop_reporter = DropReporter(
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
         )
         self.dismissing = Dismissing(
@@ -166,7 +168,7 @@ class AuditFeature:
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self.undone_list, self._drops, self.rollbacks, self._stored_order]
+        return [self.undone_list, self._drop_reporter, self.rollbacks, self._stored_order]
 
     @feature_hook
     def list_phases(self) -> Phases:

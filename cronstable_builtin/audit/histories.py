@@ -133,8 +133,10 @@ class ClusterHistories:
         return job is not None and self._is_per_node(job, self._runs.list_members())
 
     def _select_unsettled(self, names: Sequence[str]) -> list[str]:
+        """Return the jobs that need each occurrence or once did, or whose last result a restart may have lost."""
         may_forget = not self._state.is_lasting or self._runs.get_coverage().source == "peers"
-        members, index = self._runs.list_members() if may_forget else (), self._versions.index
+        members = self._runs.list_members() if may_forget else ()
+        index = self._versions.index
 
         def is_unsettled(job: Job) -> bool:
             name = job.name
@@ -150,9 +152,10 @@ class ClusterHistories:
     ) -> None:
         """Fill the lists of parents that a skip or an edit calls for, one generation at a time."""
         read: dict[str, list[JobHistory]] = {}
-        reach: dict[str, EpochSeconds] = {}
+        reach: dict[str, EpochSeconds] = {}  # by parent: how far back it has been read
         while children := _list_needs(links, since):
-            links, missing = [], dict[str, EpochSeconds]()
+            links = []  # The read below adds the links of the next generation.
+            missing: dict[str, EpochSeconds] = {}
             for link, first in children:
                 for parent in filter(None, map(self._versions.find_job, link.names)):
                     if (start := self._find_reach(parent, first)) < reach.get(parent.name, math.inf):
@@ -204,7 +207,8 @@ class ClusterHistories:
     # -- reading ------------------------------------------------------------------------------------------------------
 
     async def _read_own(self, jobs: Sequence[Job], since: EpochSeconds, limit: int, reading: _Reading) -> None:
-        waiting, errors = iter(jobs), list[TimeoutError]()
+        waiting = iter(jobs)  # The readers share this iterator, so each job is read once.
+        errors: list[TimeoutError] = []
 
         async def read() -> None:
             try:
@@ -231,7 +235,10 @@ class ClusterHistories:
                 found[node] = replace(found[self._replica.node], rows=(), due_after=since)
 
     def _make_question(self, jobs: Sequence[Job], reading: _Reading) -> AskHistory:
-        former_names = {job.name: [*names] for job in jobs if (names := self._loaded.names.list_former(job.name))}
+        former_names = {}
+        for job in jobs:
+            if names := self._loaded.names.list_former(job.name):
+                former_names[job.name] = [*names]
         question = replace(reading.request, jobs=tuple(reading.found), former_names=former_names)
         if any(self._is_per_node(job, reading.members.values()) for job in jobs):
             return replace(question, until=None)  # A node's later rows tell for how long the job was due there.
@@ -240,7 +247,9 @@ class ClusterHistories:
     async def _ask_peers(
         self, jobs: Sequence[Job], request: AskHistory, timeout: Seconds | None, reading: _Reading
     ) -> None:
-        exchange, view = self._exchange(), self._own.get_view()
+        """Add each peer's rows to ``reading``, and a problem for each node that cannot be asked."""
+        exchange = self._exchange()
+        view = self._own.get_view()
         reached = () if exchange is None else exchange.list_peers()
         listed: set[str] = set()  # the members that the peers have
 
@@ -302,7 +311,8 @@ class ClusterHistories:
         rows += late
         if not self._is_per_node(job, reading.members.values()):
             return [(None, NodeShare(rows, -math.inf, math.inf))]
-        nodes = sorted({row.node for row in rows if row.node} | set(filter(job.options.runs_on, reading.members)))
+        nodes_with_rows = {row.node for row in rows if row.node}
+        nodes = sorted(nodes_with_rows.union(filter(job.options.runs_on, reading.members)))
         starts = {node: found.get(node, ReachedRows()).due_after or math.inf for node in nodes}
         if not starts and job.options.on_nodes:
             starts = {job.options.on_nodes[0]: self._versions.index.get_start(job.name) or math.inf}
@@ -311,8 +321,9 @@ class ClusterHistories:
         return divide(job, rows, starts or {self._replica.node: math.inf}, left).items()
 
     def _combine(self, job: Job, node: str | None, share: NodeShare, reading: _Reading) -> JobHistory:
+        """Build the job's history on ``node``, or for None in the whole cluster, from what the nodes have answered."""
         found = reading.found[job.name]
-        own = merge_rows(len(share.rows), select_period(share.rows, reading.request.since, reading.request.until))
+        rows = merge_rows(len(share.rows), select_period(share.rows, reading.request.since, reading.request.until))
         sources = [each for name, each in sorted(found.items()) if node in (None, name)]
         if not sources and self._state.shared:
             sources = [replace(found[self._replica.node], due_after=None)]
@@ -325,15 +336,18 @@ class ClusterHistories:
         active = dict(self._list_active(job, node, reading, {row.key.run_id for row in share.rows}))
         added_at, joined_at = self._versions.index.find_beginnings(job.name)
         complete_after = max((each.complete_after for each in sources), default=math.inf)
+        if problems:
+            complete_after = math.inf  # A store or a node that has not answered may have rows of any time.
         now = self._clock.now().wall
+        paused_after = math.inf if self._pauses is None else find_pause_start(self._pauses, job.name, now)
         return JobHistory(
             job,
-            own,
+            rows,
             node,
             active,
             due_after=due_after,
             due_until=share.until,
-            complete_after=math.inf if problems else complete_after,
+            complete_after=complete_after,
             settled_until=self._find_settled_time(job, active),
             origin=_name_origin(job, first),
             problems=tuple(dict.fromkeys(problems)),
@@ -341,14 +355,15 @@ class ClusterHistories:
             added_at=added_at,
             joined_at=joined_at,
             repairs_paused_after=self._versions.index.get_repairs_paused_after(job.name),
-            paused_after=math.inf if self._pauses is None else find_pause_start(self._pauses, job.name, now),
+            paused_after=paused_after,
             lost_until=self._roster.lost_until if node is None else 0,
             may_begin_unknown=not (self._roster.is_in_use or self._own_history.get_beginning(job)),
         )
 
     def _add_versions(self, history: JobHistory, share: NodeShare, reading: _Reading, links: list[_Link]) -> JobHistory:
         """Return the history with its former versions. That of a removed job is its last version."""
-        name, former = history.job.name, None
+        name = history.job.name
+        former = None
         versions = list(self._versions.index.list_former(name))
         if versions:
             # A node that was down has seen the edit later than the others.
@@ -363,7 +378,8 @@ class ClusterHistories:
         return _link(history, former, [*dict.fromkeys(each for scope in scopes for each in scope.required)], links)
 
     def _make_former(self, history: JobHistory, version: JobVersion, share: NodeShare) -> JobHistory:
-        job, until = self._versions.make_job(version), version.until or 0
+        job = self._versions.make_job(version)
+        until = version.until or 0
         # A job that ran on one node at a time was due on none of them in particular.
         is_its_node = history.node is None or (is_every_node(job) and job.options.runs_on(history.node))
         is_due = job.options.enabled and is_its_node
@@ -381,12 +397,12 @@ class ClusterHistories:
     def _list_active(
         self, job: Job, node: str | None, reading: _Reading, ended: set[str]
     ) -> Iterator[tuple[EpochSeconds, str]]:
-        """Yield the occurrences that have not ended. Of two entries for one time, the later is the better word."""
-        name, me = job.name, self._replica.node
+        """Yield the time and the state of each occurrence that has not ended. For a time, the last state counts."""
+        name = job.name
         others = [each for each in reading.members.values() if node in (None, each.name)]
         waits = [each.scheduled_at for member in others for each in member.waiting.get(name, ())]
         retries = [member.retries.get(name) for member in others]
-        if node in (None, me):
+        if node in (None, self._replica.node):
             waits += [*self._own.list_times(name), *self._catch_up.list_backlog(job)]
             retries.append(self._own.retries.get(name))
         yield from ((at, "waiting") for at in waits if at is not None)
@@ -398,7 +414,10 @@ class ClusterHistories:
                 yield at, "running"
 
     def _find_settled_time(self, job: Job, active: Mapping[EpochSeconds, str]) -> float:
-        """Only the node that owns a job knows its backlog and its queue. They are newer than its active run."""
+        """Return the time up to which an occurrence without a row is no longer expected to start.
+
+        Only the node that owns a job knows its backlog and its queue. Their times are later than its active run.
+        """
         options = job.options
         settled = self._clock.now().wall - SETTLING_TIME - options.catch_up_jitter
         has_backlog = options.on_missed is not OnMissed.SKIP or options.concurrency_policy is ConcurrencyPolicy.QUEUE
@@ -408,11 +427,13 @@ class ClusterHistories:
 async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> HistoryPage:
     """Return a peer's answer for each job, from as many pages as it takes."""
     parts: list[HistoryPart] = []
-    begun: tuple[dict[str, object], ...] = ()
+    begun: tuple[dict[str, object], ...] = ()  # the rows so far of a job that continues on the next page
     for _ in range(MAX_PAGES_PER_JOB * len(request.jobs)):
         question = replace(request, jobs=request.jobs[len(parts) :], skip=len(begun))
         page: HistoryPage = decode(await exchange.ask(node, encode(question)), HistoryPage)
-        parts += [replace(part, rows=(*begun, *part.rows)) for part in page.parts[:1]] + [*page.parts[1:]]
+        if page.parts:
+            first, *others = page.parts
+            parts += [replace(first, rows=(*begun, *first.rows)), *others]
         begun = parts.pop().rows if page.more and parts else ()
         if len(parts) >= len(request.jobs):
             return HistoryPage(tuple(parts), roster=page.roster)
@@ -443,7 +464,10 @@ def _name_origin(job: Job, first: ReachedRows | None) -> Literal["new", "restart
 
 
 def _link(history: JobHistory, former: JobHistory | None, names: Sequence[str], links: list[_Link]) -> JobHistory:
-    """Return the history with ``former``, and with an empty list of parents that a new one of the ``links`` names."""
+    """Return the history with its ``former`` version, and with an empty list of parents.
+
+    If the job needs the parents ``names``, append an entry to ``links``. ``_add_ancestors`` fills the list through it.
+    """
     parents: list[JobHistory] = []
     linked = replace_fields(history, former=former, parents=parents)
     if names:

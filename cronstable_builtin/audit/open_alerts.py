@@ -1,4 +1,4 @@
-"""Tells the list of the open alerts of all nodes, so that each alert has an entry."""
+"""Collects the open alerts of all nodes, so that each alert has an entry in the list of what is to repair."""
 
 from __future__ import annotations
 
@@ -45,12 +45,14 @@ class AlertSharer:
             self._inputs = None
             self._statuses.share_alerts(())
             return
-        snapshot, own = self._host.snapshot(), dict(self._alerts.open)
+        snapshot = self._host.snapshot()
+        own = dict(self._alerts.open)
         inputs = own, snapshot.jobs, snapshot.undone, snapshot.cluster_runs and snapshot.cluster_runs.version
         if inputs == self._inputs:
             return
         self._inputs = inputs
-        by_rows, by_alerts = make_judge(replace(snapshot, alerts={})), make_judge(replace(snapshot, alerts=own))
+        by_rows = make_judge(replace(snapshot, alerts={}))
+        by_alerts = make_judge(replace(snapshot, alerts=own))
         shared: list[SharedAlert] = []
         for job in filter(None, map(snapshot.jobs.get, own)):
             if by_rows.judge(job).to_repair < by_alerts.judge(job).to_repair:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import ClassVar, Final
 
@@ -134,28 +134,54 @@ class OwnHistory:
 
     @property
     def _kept(self) -> float:
-        return (None if self._state.policy is None else self._state.policy.max_runs_per_job) or math.inf
+        """The number of rows that the store keeps of each job, or infinity."""
+        if self._state.policy is None:
+            return math.inf
+        return self._state.policy.max_runs_per_job or math.inf
 
     def _find_oldest(self, job: Job, stored: Sequence[RunRecord]) -> float:
         """Return the time up to which rows may be gone. The store does not say that, and its limit may have changed."""
-        former = self._versions.index.list_former(job.name)
         if not stored:
-            own = () if self._state.configured else self._replica.table.get_rows(job.name, self._replica.node)
-            oldest = own[-ROWS_KEPT].order if len(own) >= ROWS_KEPT else -math.inf
-            # The memory and garbage collection drop the rows of a name that is no longer in use.
-            dropped = (each.until or 0 for each in former if each.former_name or job.name not in self._loaded.jobs)
-            grace = 0.0 if (policy := self._state.policy) is None else policy.gc_grace or math.inf
-            is_line = any(each.line for each in former)  # The rows of the next line may have pushed its own out.
-            return max([oldest, *(at for at in dropped if is_line or at + grace <= self._clock.now().wall)])
-        start = former[0].since if former else self._versions.index.get_start(job.name)
-        schedule, first = (self._versions.make_job(former[0]) if former else job).schedule, stored[0].key
+            return max([self._find_memory_trim(job), *self._list_dropped_versions(job)])
+        start: EpochSeconds | None
+        if former := self._versions.index.list_former(job.name):
+            start = former[0].since
+            schedule = self._versions.make_job(former[0]).schedule
+        else:
+            start = self._versions.index.get_start(job.name)
+            schedule = job.schedule
+        first = stored[0].key
         if start and first.scheduled_at == schedule.next_after(start) and not (first.attempt or first.started_by):
             return start  # The job's very first row is still there.
         return max(row.order for row in stored[:LATE_ROWS])
 
+    def _find_memory_trim(self, job: Job) -> float:
+        """Return the time up to which a node without a store may have dropped the job's rows from its memory."""
+        if self._state.configured:
+            return -math.inf
+        rows = self._replica.table.get_rows(job.name, self._replica.node)
+        return rows[-ROWS_KEPT].order if len(rows) >= ROWS_KEPT else -math.inf
+
+    def _list_dropped_versions(self, job: Job) -> Iterator[EpochSeconds]:
+        """Yield the end of each former version whose rows may be gone.
+
+        The memory and garbage collection drop the rows of a name that is no longer in use.
+        """
+        former = self._versions.index.list_former(job.name)
+        policy = self._state.policy
+        grace = 0.0 if policy is None else (policy.gc_grace or math.inf)
+        # The name of a crontab's line passes to the next line, whose rows may have pushed the old rows out.
+        is_crontab_line = any(each.line for each in former)
+        for version in former:
+            is_name_unused = version.former_name or job.name not in self._loaded.jobs
+            until = version.until or 0
+            if is_name_unused and (is_crontab_line or until + grace <= self._clock.now().wall):
+                yield until
+
     async def _read_stored(self, job: Job, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
         """Read the job's rows back to ``since``. Return None if the store does not answer."""
-        name, now = job.name, self._clock.now().wall
+        name = job.name
+        now = self._clock.now().wall
         expected = count_occurrences(job.schedule, since - 1, int(now)) if since and job.schedule.timed else limit
         count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
         while (rows := await self._rows.read(name, count, since=since - ROLLOUT_TIME)) is not None:
@@ -198,19 +224,25 @@ class OwnHistory:
         self._replica.copy_own_running()
         table = self._replica.table
         running = (run.key.scheduled_at or 0 for _, run in table.list_running(job.name))
-        counts = {at: 1 for at in running if at >= first_due}
+        counts = {at: 1 for at in running if at >= first_due}  # by first time: the occurrences that are accounted for
         newest = 0
         for row in (*stored, *table.list_newest(job.name)):
-            if (at := row.key.scheduled_at) and (last := row.skipped_until or at) >= first_due:
-                counts[at], newest = max(counts.get(at, 0), row.occurrences), max(newest, last)
+            if not (at := row.key.scheduled_at):
+                continue
+            last = row.skipped_until or at
+            if last >= first_due:
+                counts[at] = max(counts.get(at, 0), row.occurrences)
+                newest = max(newest, last)
         return newest > 0 and sum(counts.values()) < count_occurrences(job.schedule, first_due - 1, newest)
 
     def _skip_rollout(self, due_after: EpochSeconds, stored: Sequence[RunRecord]) -> EpochSeconds:
         """Let a new job begin with its first row. This node may have loaded it before the leader did."""
-        first = min((at for row in stored if (at := row.key.scheduled_at) is not None), default=due_after)
+        first = min((row.key.scheduled_at for row in stored if row.key.scheduled_at is not None), default=due_after)
         if any(row.key.scheduled_at == first and row.skip_reason == Reason.FATE_UNKNOWN for row in stored):
             return due_after  # The account needs the real start, to tell a new cluster from a lost leader.
-        return first - 1 if due_after < first <= due_after + ROLLOUT_TIME and len(stored) < self._kept else due_after
+        is_in_rollout = due_after < first <= due_after + ROLLOUT_TIME
+        is_untrimmed = len(stored) < self._kept
+        return first - 1 if is_in_rollout and is_untrimmed else due_after
 
     def _find_start(self, job: Job) -> EpochSeconds:
         """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
@@ -222,9 +254,11 @@ class OwnHistory:
         """Return the rows of the first jobs that a peer asks for, as many as fit into a message."""
         await self._versions.wait_current()
         parts: list[HistoryPart] = []
-        room, deadline = PAGE_BYTES, self._clock.now().boot + ANSWER_TIME
+        room = PAGE_BYTES
+        deadline = self._clock.now().boot + ANSWER_TIME
         for name in request.jobs:
-            part, more = await self._describe(name, request, 0 if parts else request.skip, room)
+            skip = 0 if parts else request.skip  # Only the first job can continue from an earlier page.
+            part, more = await self._describe(name, request, skip, room)
             parts.append(part)
             room -= len(encode(part))
             if more or room <= 0 or self._clock.now().boot > deadline:
@@ -237,19 +271,32 @@ class OwnHistory:
             return HistoryPart(), False
         found = await self.read(job, request.since, max(1, min(request.limit, MAX_HISTORY_ROWS)))
         period = select_period(found.rows, request.since, request.until)
-        wanted = (row for row in period if max(row.finished_at, row.key.nominal_time or 0) >= request.since)
+        wanted = (row for row in period if _is_since(row, request.since))
         newest = sorted(wanted, key=lambda row: -row.order)[skip:]
         rows, more = take_page((dict(encode_run(row, self._replica.node)) for row in newest), room)
-        complete_after = (
-            None if found.complete_after == -math.inf else min(found.complete_after, self._clock.now().wall)
+        complete_after = None
+        if found.complete_after != -math.inf:
+            complete_after = min(found.complete_after, self._clock.now().wall)
+        part = HistoryPart(
+            rows=rows,
+            complete_after=complete_after,
+            due_after=found.due_after,
+            schedule=identify_schedule(job),
+            is_volatile=found.is_volatile,
+            problem=found.problem,
+            edited_at=found.edited_at,
         )
-        facts = identify_schedule(job), found.is_volatile, found.problem, found.edited_at
-        return HistoryPart(rows, complete_after, found.due_after, *facts), more
+        return part, more
 
     def _find_asked(self, name: str, request: AskHistory) -> Job | None:
         """Return the job that a peer asks for. Either of the two nodes may lack a rename."""
         names = (self._loaded.names.get_present(name), *request.former_names.get(name, ()))
         return next(filter(None, map(self._versions.find_job, names)), None)
+
+
+def _is_since(row: RunRecord, since: EpochSeconds) -> bool:
+    """Return True if the row has ended, or was due, at ``since`` or later."""
+    return row.finished_at >= since or (row.key.nominal_time or 0) >= since
 
 
 def _get_last_time(row: RunRecord) -> float:
@@ -258,5 +305,5 @@ def _get_last_time(row: RunRecord) -> float:
 
 def _begins_too_late(rows: Sequence[RunRecord], since: EpochSeconds, first_due: EpochSeconds | None) -> bool:
     """Return True if the rows of the period begin after ``first_due``, its first occurrence."""
-    times = [at for row in rows if (at := row.key.scheduled_at) and (row.skipped_until or at) >= since]
-    return min(times, default=0) > (first_due or math.inf)
+    times = (row.key.scheduled_at for row in rows if _get_last_time(row) >= since)
+    return min(filter(None, times), default=0) > (first_due or math.inf)

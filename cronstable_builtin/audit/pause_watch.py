@@ -40,10 +40,15 @@ class PauseWatch(ReplicaObserver):
             now = self._clock.now().wall
             ends = {name: pause.until for name, pause in self._pauses.active.items() if pause.until > now}
             starts = {name: find_pause_start(self._pauses, name, now) for name in ends}
-            for name, start in sorted(before.items() ^ starts.items()):
+            begun_or_ended = before.items() ^ starts.items()
+            for name, start in sorted(begun_or_ended):
                 self._undone.review_pause(name, int(start))
             before = starts
-            await self._changed.wait(math.ceil(min(MAX_WAIT, min(ends.values()) - now)) if ends else None)
+            timeout = None
+            if ends:
+                next_end = min(ends.values())
+                timeout = math.ceil(min(MAX_WAIT, next_end - now))
+            await self._changed.wait(timeout)
 
 
 def find_pause_start(pauses: PauseTracker, job: str, now: float) -> float:

@@ -78,7 +78,8 @@ class RollbackHandler(RunObserver, ReplicaObserver):
         self._log_gaps.note_work()  # A restore can also lose the run of a follower.
 
     def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
-        text, loaded = self._describe(after, until), self._loaded
+        text = self._describe(after, until)
+        loaded = self._loaded
         self._log.warning("cluster: %s", text)
         message = HealthChange("store_rollback", loaded.node, self._clock.now().wall, text, loaded.hostname)
         self._reports.announce(message)
@@ -91,8 +92,10 @@ class RollbackHandler(RunObserver, ReplicaObserver):
         if not after:
             return EMPTIED.format(end)
         period = f"from {format_scheduled_at(after)} to {end}" if after < until else f"between its backup and {end}"
-        text, index = TEXT.format(period), self._versions.index
-        if edited := sorted(name for name in self._loaded.jobs if (index.get_start(name) or 0) >= after):
+        text = TEXT.format(period)
+        starts = {name: self._versions.index.get_start(name) or 0 for name in self._loaded.jobs}
+        edited = sorted(name for name, start in starts.items() if start >= after)
+        if edited:
             text += EDITED.format(format_names(edited, NAMED_JOBS))
         return text
 
@@ -121,8 +124,11 @@ class RollbackHandler(RunObserver, ReplicaObserver):
         own = self._recorder.recent.get_history()
         for name in tuple(self._loaded.jobs):
             rows = (*self._replica.table.list_rows(name), *own.get(name, ()))
-            if recent := [row for row in rows if after <= int(row.finished_at) <= until]:
-                await self._missed.wait_for_capacity()
-                stored = await self._history.read_stored(name, MAX_SEARCHED_ROWS)
-                for row in () if stored is None else list_lost_rows(recent, stored):
+            recent = [row for row in rows if after <= int(row.finished_at) <= until]
+            if not recent:
+                continue
+            await self._missed.wait_for_capacity()
+            stored = await self._history.read_stored(name, MAX_SEARCHED_ROWS)
+            if stored is not None:
+                for row in list_lost_rows(recent, stored):
                     self._history.store(row)

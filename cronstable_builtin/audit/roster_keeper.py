@@ -74,15 +74,17 @@ class RosterKeeper(ReplicaObserver):
             await self._woken.wait(None if is_done else RETRY_INTERVAL)
 
     async def _greet_peers(self) -> bool:
-        """Return False if a peer must be asked again."""
-        roster, exchange = await self.refresh(), self._exchange()
+        """Exchange rosters with the daemons that have not answered yet. Return False if one must be asked again."""
+        roster = await self.refresh()
+        exchange = self._exchange()
         if roster is None or exchange is None:
             return True
         updates = filter(None, map(self._replica.get_update, exchange.list_peers()))
         instances = {update.sender.name: update.sender.instance for update in updates}
         for node, instance in sorted(instances.items() - self._greeted.items()):
             with suppress(OSError, ValueError):
-                answer = await exchange.ask(node, encode(AskHistory((), 0, 0, roster=self._roster)))
+                greeting = AskHistory(jobs=(), since=0, limit=0, roster=self._roster)
+                answer = await exchange.ask(node, encode(greeting))
                 self.learn(decode(answer, HistoryPage).roster or Roster(node))  # A node before 2.8 sends none.
                 self._greeted[node] = instance
         return instances.items() <= self._greeted.items()
@@ -113,19 +115,24 @@ class RosterKeeper(ReplicaObserver):
             self._keep(add_peer(self._roster, peer, int(self._clock.now().wall)))
 
     async def _read(self) -> None:
-        generation, node = self._state.generation, self._replica.node
+        """Load the roster from the store, or begin a new roster if the store has none."""
+        generation = self._state.generation
+        node = self._replica.node
         if not self._state.configured:
-            self._generation, self._roster = generation, Roster(node)
+            self._generation = generation
+            self._roster = Roster(node)
             return
         newest = await self._state.newest(STREAM, gaps=True) if self._snapshots.is_read else None
         if newest is None or self._generation == generation:  # Another task may have read it meanwhile.
             return
-        self._generation, self._greeted = generation, {}
+        self._generation = generation
+        self._greeted = {}
         if (stored := decode_as(Roster, newest.record)) is not None:
             self._roster = replace(stored, node=node)
             return
         is_empty = self._snapshots.is_first_daemon or not self._snapshots.is_first_store
-        self._keep(Roster(node, int(self._clock.now().wall) if is_empty and self._state.is_lasting else 0))
+        created_at = int(self._clock.now().wall) if is_empty and self._state.is_lasting else 0
+        self._keep(Roster(node, created_at))
 
     def _keep(self, roster: Roster) -> None:
         if roster == self._roster:

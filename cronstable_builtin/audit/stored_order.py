@@ -40,7 +40,8 @@ class StoredOrder(RunObserver, ReplicaObserver):
         self._checked: set[str] = set()  # the names that were read whole since the clock was set back
 
     def on_recorded(self, record: RunRecord) -> None:
-        if self._latest > (now := self._clock.now().wall) + TOLERANCE and is_fresh(record, now):
+        now = self._clock.now().wall
+        if self._latest > now + TOLERANCE and is_fresh(record, now):
             self._note_set_back(self._latest)
         self._latest = max(self._latest, record.finished_at)
 
@@ -54,7 +55,9 @@ class StoredOrder(RunObserver, ReplicaObserver):
 
     def note_read(self, name: str, rows: Sequence[RunRecord], *, is_whole: bool) -> None:
         """Check the newest rows of a name, which are in stored order."""
-        latest, overtaken = -math.inf, -math.inf if is_whole else self._by_name.get(name, -math.inf)
+        latest = -math.inf
+        # The latest time of a row that is stored before an older row. Only a whole read can clear an earlier finding.
+        overtaken = -math.inf if is_whole else self._by_name.get(name, -math.inf)
         # The next row will be stored after these, and dated now.
         for at in (*(row.finished_at for row in rows), self._clock.now().wall):
             if at < latest - TOLERANCE:
@@ -73,9 +76,9 @@ class StoredOrder(RunObserver, ReplicaObserver):
         if self._generation != generation and (found := await self._state.read(STREAM, gaps=True)) is not None:
             self._generation = generation
             self._doubt_all(max((decode_as(float, each.get("from")) or 0.0 for each in found), default=-math.inf))
-        return since <= self._by_name.get(name, -math.inf) or (
-            name not in self._checked and since <= self._set_back_from
-        )
+        if since <= self._by_name.get(name, -math.inf):
+            return True
+        return name not in self._checked and since <= self._set_back_from
 
     def _note_set_back(self, latest: float) -> None:
         if latest > self._set_back_from:
@@ -84,4 +87,5 @@ class StoredOrder(RunObserver, ReplicaObserver):
 
     def _doubt_all(self, until: float) -> None:
         if until > self._set_back_from:
-            self._set_back_from, self._checked = until, set()
+            self._set_back_from = until
+            self._checked = set()

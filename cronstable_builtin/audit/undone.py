@@ -81,13 +81,17 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def load(self) -> None:
         """Follow a new configuration."""
-        rules, jobs, counted = self._loaded.config.rules, self._loaded.jobs, self._versions.counted
+        rules = self._loaded.config.rules
+        jobs = self._loaded.jobs
+        counted = self._versions.counted
         children = filter(self._has_required_parent, rules.scopes)
         others = [job.name for job in filter(None, map(jobs.get, children)) if job.options.enabled]
         before = {name: self.get_owed_until(name) for name in self.watched}
-        self.counted, self.counted_until = counted, self._versions.counted_until
+        self.counted = counted
+        self.counted_until = self._versions.counted_until
         self.watched = dict.fromkeys([*counted, *self.counted_until, *others])
         self.blockable = set(others) - counted.keys()
+        # What is known of a job stays valid only if the job owes its occurrences for the same period as before.
         kept = {name for name in self.watched if before.get(name) == self.get_owed_until(name)}
         self.unread = self.watched.keys() - (kept - self.unread)
         self.incomplete = {name: at for name, at in self.incomplete.items() if name in kept}
@@ -160,6 +164,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         return tuple(sorted(found, key=lambda each: each.first))
 
     def _is_repeated(self, skip: Series) -> bool:
+        """Return True if a rerun of a single skipped occurrence was accepted, waits or runs."""
         if skip.count > 1:
             return False
         rerun = self._accepted.get(skip.job)
@@ -179,7 +184,8 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def on_recorded(self, record: RunRecord) -> None:
         """Request a read if a row of any node can change what is undone. An ordinary success cannot."""
-        job, at = self._loaded.names.get_present(record.key.job), record.key.nominal_time
+        job = self._loaded.names.get_present(record.key.job)
+        at = record.key.nominal_time
         is_blocked = job not in self.counted and (job in self._found or job == self._reading)
         if record.kind is RowKind.DISMISSAL or (is_blocked and record.kind in CLOSING):
             self.request(job, at or int(record.finished_at))
@@ -331,7 +337,8 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         self._found.pop(job, None)
         self._in_progress.pop(job, None)
         if found:
-            self._found[job], self._in_progress[job] = found, in_progress
+            self._found[job] = found
+            self._in_progress[job] = in_progress
         elif job not in self.unread and job not in self._requests:
             self._with_undone.discard(job)
 
@@ -339,5 +346,6 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """Wake those who wait for a read."""
         if self._reading is not None and self._reading not in self._requests:
             self._overdue.discard(self._reading)
-        has_read, self._has_read, self._reading = self._has_read, anyio.Event(), None
-        has_read.set()
+        self._reading = None
+        self._has_read.set()
+        self._has_read = anyio.Event()  # An event cannot be cleared.

@@ -21,7 +21,7 @@ from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.system import Threads
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.own_history import PARSE_TIMEOUT, ROWS_ON_THE_LOOP
-from cronstable_builtin.audit.peer_repairs import PeerRepairs
+from cronstable_builtin.audit.peer_repair_copier import PeerRepairCopier
 from cronstable_builtin.audit.rules.blocked import has_recovered, update_blocked
 from cronstable_builtin.audit.rules.undone import find_reach, is_repair, is_trimmed, list_rowless, update_undone
 from cronstable_builtin.audit.undone import ByNode, UndoneList
@@ -42,7 +42,7 @@ class UndoneWatch:
     _versions: JobVersions
     _undone: UndoneList
     _histories: Histories
-    _peer_repairs: PeerRepairs
+    _peer_repair_copier: PeerRepairCopier
     _copier: UndoneCopier
     _alerts: AlertSender
     _threads: Threads
@@ -96,9 +96,11 @@ class UndoneWatch:
             await self._undone.wait_for_request()
 
     async def _read(self, name: str, since: EpochSeconds) -> None:
+        """Read a job's rows back to ``since`` at least. Update its undone occurrences, its alerts and its copies."""
         if (job := self._versions.find_job(name)) is None:
             return
-        known, now = self._undone.get(name), int(self._clock.now().wall)
+        known = self._undone.get(name)
+        now = int(self._clock.now().wall)
         if name in self._undone.unread:
             since = 0
         elif name in self._undone.watched:
@@ -111,7 +113,7 @@ class UndoneWatch:
             self._plan_next(job, reach, is_complete=False)
             return
         is_complete = not any(each.problems for each in histories)
-        if is_complete and not reach:
+        if is_complete and reach == 0:  # The whole history has been read.
             self._undone.unread.discard(name)
         if is_complete and self._undone.get_owed_until(name):
             self._undone.rechecks.note_read(
@@ -125,7 +127,7 @@ class UndoneWatch:
         has_changed = name in self._undone.counted and _concerns_alerts(known, self._undone.get(name), own)
         self._alerts.review_undone(job, own, has_changed=has_changed)
         for history in histories:
-            await self._peer_repairs.store(history)
+            await self._peer_repair_copier.store(history)
             await self._copier.store(history, found[history.node], reach)
 
     async def _read_histories(self, name: str, since: EpochSeconds) -> Sequence[JobHistory]:
@@ -156,10 +158,13 @@ class UndoneWatch:
         return await self._threads.run(update, timeout=PARSE_TIMEOUT, lane="web")
 
     def _plan_next(self, job: Job, read_until: EpochSeconds, *, is_complete: bool) -> None:
-        name, pause = job.name, self._pauses.pop(job.name, None)
+        """Plan the job's next read: soon after an incomplete read, and periodically while work is undone."""
+        name = job.name
+        pause = self._pauses.pop(name, None)
         if name not in self._undone.watched:
             return
-        self._read_until[name], now = read_until, self._clock.now().boot
+        self._read_until[name] = read_until
+        now = self._clock.now().boot
         self._undone.incomplete.pop(name, None)
         if not is_complete:
             self._undone.incomplete[name] = now

@@ -65,7 +65,8 @@ class UnrecordedWatch:
         await self._snapshots.wait_read()
         if not self._snapshots.is_first_store or self._state.shared or not self._cluster.elects:
             return
-        slow_from, names = self._clock.now().boot + FIRST_PERIOD, list(self._gate.jobs)
+        slow_from = self._clock.now().boot + FIRST_PERIOD
+        names = list(self._gate.jobs)
         while names and self._cluster.claims is None:
             now = self._clock.now()
             interval = FIRST_INTERVAL if now.boot < slow_from else LATER_INTERVAL
@@ -77,7 +78,8 @@ class UnrecordedWatch:
 
     def _find_end(self) -> EpochSeconds | None:
         """Return the time from which the running nodes track all occurrences, or None while a node is missing."""
-        view, formed_at = self._own.get_view(), self._description.formed_at
+        view = self._own.get_view()
+        formed_at = self._description.formed_at
         if view is None or formed_at is None or len(self._feed.list_peers()) + 1 < view.cluster_size:
             return None
         return formed_at + SETTLING_TIME
@@ -86,7 +88,8 @@ class UnrecordedWatch:
         """Report the losses of the jobs that this node owns. Return the jobs to check again."""
         if (end := self._find_end()) is None:
             return names
-        left, ready = dict[str, None](), list[Job]()
+        left: dict[str, None] = {}
+        ready: list[Job] = []
         for job in filter(None, map(self._gate.jobs.get, names)):
             if (last := self._find_last_time(job, end)) is not None:
                 left[job.name] = None
@@ -112,12 +115,15 @@ class UnrecordedWatch:
 
     async def _report(self, jobs: list[Job], end: EpochSeconds) -> list[str]:
         """Record the jobs' occurrences up to ``end`` that have no row. Return the jobs for which that is done."""
-        starts, done = {job.name: self._snapshots.find_start(job) for job in jobs}, list[str]()
+        starts = {job.name: self._snapshots.find_start(job) for job in jobs}
+        done: list[str] = []
         try:
             found = await self._histories.read(list(starts), min(starts.values()), ROWS_READ)
         except TimeoutError:
             return done
-        kept = min(ROWS_READ, self._state.policy.max_runs_per_job or ROWS_READ) if self._state.policy else ROWS_READ
+        kept = ROWS_READ
+        if self._state.policy and self._state.policy.max_runs_per_job:
+            kept = min(kept, self._state.policy.max_runs_per_job)
         for history in found:
             job = history.job
             times = find_unrecorded(history, TimeRange(starts[job.name], end), kept)

@@ -45,7 +45,7 @@ def update_blocked(
 
 
 def _is_closed(history: JobHistory, series: Series) -> bool:
-    """A success or a dismissal without a time is no occurrence, but counts too."""
+    """Return True if a later success or dismissal closes the series. A row without a time counts too."""
     if series.row is None:
         return False
     later = (row for row in history.rows if row.order > series.row.order)

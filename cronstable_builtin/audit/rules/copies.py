@@ -18,8 +18,9 @@ def choose_copies(
     before: Sequence[RunRecord], history: JobHistory, undone: Sequence[Series], since: EpochSeconds
 ) -> Sequence[RunRecord]:
     """Return the copies after a read of ``history`` back to ``since``, which has found the ``undone`` occurrences."""
-    # An incomplete read cannot show that a copy is no longer needed.
-    unjudged = [row for row in before if history.problems or _get_times(row).after + 1 < since]
+    unjudged = list(before)
+    if not history.problems:  # Only a complete read can show that a copy is no longer needed.
+        unjudged = [row for row in before if _get_times(row).after + 1 < since]
     times = [TimeRange(each.first - 1, each.last) for each in undone if each.row is not None]
     rows = [*before, *(row for row in history.rows if row.kind is not RowKind.NOT_HERE)]
     needed = merge_rows(MAX_COPIES, unjudged, _select(rows, times[-MAX_COPIES:]))
@@ -33,6 +34,8 @@ def _get_times(row: RunRecord) -> TimeRange:
 
 
 def _select(rows: Iterable[RunRecord], times: Sequence[TimeRange]) -> list[RunRecord]:
+    """Return the rows whose scheduled times overlap one of the ranges."""
+
     def is_wanted(row: RunRecord) -> bool:
         own = _get_times(row)
         return any(each.after < own.until and own.after < each.until for each in times)

@@ -9,6 +9,7 @@ from typing import Final
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import DISMISSED, Series, Standing
+from cronstable.model.rows import make_skipped_row, make_unstarted_row
 from cronstable.model.runs import MAX_LABEL, Outcome, RunKey, RunRecord, Trigger
 
 MAX_REASON: Final = 300
@@ -17,8 +18,8 @@ MAX_REASON: Final = 300
 def make_row(series: Series, node: str | None, by: str, reason: str, now: float) -> RunRecord:
     """Return the row that dismisses a series. It is a skip of attempt 0, so it replaces the result of no run."""
     key = RunKey("", series.job, series.first, trigger=Trigger.MANUAL, started_by=by[:MAX_LABEL])
-    at, detail = _find_order(series.row, now), " ".join(reason.split())
-    row = RunRecord(key, Outcome.SKIPPED, None, None, at, None, None, DISMISSED, node=node, skip_detail=detail)
+    detail = " ".join(reason.split())
+    row = make_skipped_row(key, at=_find_order(series.row, now), reason=DISMISSED, detail=detail, node=node)
     return replace(row, skipped_until=series.last, skipped_count=series.count) if series.last > series.first else row
 
 
@@ -30,11 +31,16 @@ def make_closing_row(job: str, last: RunRecord | None, node: str | None, by: str
 
 def make_confirmation(series: Series, node: str | None, by: str, reason: str, now: float, run_id: str) -> RunRecord:
     """Return the row that confirms an occurrence. It is the success of a manual run, which every release counts."""
-    key = RunKey(run_id, series.job, None, 0, Trigger.MANUAL, series.first, started_by=by[:MAX_LABEL])
-    detail = " ".join(reason.split()) or "its work was checked"
-    return RunRecord(
-        key, Outcome.SUCCESS, None, None, _find_order(series.row, now), None, node=node, skip_detail=detail
+    key = RunKey(
+        run_id,
+        series.job,
+        scheduled_at=None,
+        trigger=Trigger.MANUAL,
+        requested_for=series.first,
+        started_by=by[:MAX_LABEL],
     )
+    row = make_unstarted_row(key, Outcome.SUCCESS, at=_find_order(series.row, now))
+    return replace(row, node=node, skip_detail=" ".join(reason.split()) or "its work was checked")
 
 
 def _find_order(settled: RunRecord | None, now: float) -> float:

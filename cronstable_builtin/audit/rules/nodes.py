@@ -32,7 +32,8 @@ def divide(
         if row.node in shares:
             shares[row.node].rows.append(row)
     for node, share in shares.items():
-        times = [at for row in share.rows if not _is_by_operator(row) and (at := row.key.scheduled_at) is not None]
+        by_schedule = (row.key for row in share.rows if not _is_by_operator(row))
+        times = [key.scheduled_at for key in by_schedule if key.scheduled_at is not None]
         share.after = min(share.after, min(times, default=math.inf) - 1)
         share.until = max(times, default=0) if node in left else math.inf
     if job.options.on_nodes:
@@ -46,12 +47,17 @@ def _hand_over(share: NodeShare, later: Sequence[NodeShare]) -> None:
     """Extend a share to the start of the next, and give it the rows with which the ``later`` ones have repaired it."""
     share.until = max(share.until, min((each.after for each in later), default=math.inf))
     for other in later:
-        is_repair = [_is_by_operator(row) and _is_before(row, other, share) for row in other.rows]
-        share.rows += (row for row, moves in zip(other.rows, is_repair, strict=True) if moves)
-        other.rows = [row for row, moves in zip(other.rows, is_repair, strict=True) if not moves]
+        kept = []
+        for row in other.rows:
+            if _is_by_operator(row) and _is_before(row, other, share):
+                share.rows.append(row)
+            else:
+                kept.append(row)
+        other.rows = kept
 
 
 def _is_before(row: RunRecord, own: NodeShare, earlier: NodeShare) -> bool:
+    """Return True if the row is for a time of the ``earlier`` share, before its ``own`` share began."""
     return earlier.after < (row.key.nominal_time or 0) <= min(own.after, earlier.until)
 
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from cronstable.model.account import JobHistory, Series, Standing, judge_row
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import ROLLED_BACK, Reason
-from cronstable.model.runs import Outcome, RowKind, RunKey, RunRecord
+from cronstable.model.rows import make_gap_row
+from cronstable.model.runs import RowKind, RunKey, RunRecord
 
 
 def find_backup_end(stored: Sequence[RunRecord], after: EpochSeconds, until: EpochSeconds) -> EpochSeconds:
@@ -41,20 +41,26 @@ def _needs_doubt(series: Series) -> bool:
 
 
 def _make_doubt(history: JobHistory, series: Series, now: float) -> RunRecord:
-    rows = [row for row in history.rows if series.first <= (row.key.scheduled_at or 0) <= series.last]
+    rows = [row for row in history.rows if _begins_in(row, series)]
     if series.row is not None:
         rows.append(series.row)
     attempt = 1 + max((row.key.attempt for row in rows), default=-1)
     key = RunKey("", series.job, series.first, attempt)
-    skip = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=Reason.FATE_UNKNOWN.value)
-    return replace(skip, skip_detail=ROLLED_BACK, skipped_until=series.last, skipped_count=series.count)
+    return make_gap_row(
+        key, at=now, reason=Reason.FATE_UNKNOWN.value, detail=ROLLED_BACK, last=series.last, count=series.count
+    )
+
+
+def _begins_in(row: RunRecord, series: Series) -> bool:
+    return series.first <= (row.key.scheduled_at or 0) <= series.last
 
 
 def list_lost_rows(remembered: Sequence[RunRecord], stored: Sequence[RunRecord]) -> list[RunRecord]:
     """Return the ``remembered`` rows that are not stored, oldest first. Of two copies, the later one counts."""
     known = set(map(_identify, stored))
-    lost = {key: row for row in remembered if (key := _identify(row)) not in known}
-    return sorted(lost.values(), key=lambda row: row.finished_at)
+    distinct = {_identify(row): row for row in remembered}
+    lost = [row for key, row in distinct.items() if key not in known]
+    return sorted(lost, key=lambda row: row.finished_at)
 
 
 def _identify(row: RunRecord) -> object:

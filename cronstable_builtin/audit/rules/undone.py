@@ -68,7 +68,8 @@ def update_undone(history: JobHistory, known: Sequence[Series], since: EpochSeco
 
 def _list_changes_of_need(history: JobHistory) -> list[EpochSeconds]:
     """Return the times from which a job began or ceased to need each occurrence, unless it needs them all now."""
-    times, version = [], history
+    times = []
+    version = history
     while version.former is not None and not history.needs_each:
         if version.former.needs_each != version.needs_each:
             times.append(int(version.former.in_force_until) + 1)
@@ -91,7 +92,7 @@ def _update_recorded(
     settled = min([history.settled_until, *history.active])
     holes = (each for each in found if each.cause == NO_HISTORY)
     whole_after = max((each.last for each in holes if each.first < settled), default=0)
-    undone = list(known[: len(known) - len(touched)])
+    undone = list(known[: len(known) - len(touched)])  # The touched series are the last ones, and are judged anew.
     for each in found:
         if each.row is None or each.standing not in _UNSETTLED:
             continue
@@ -143,7 +144,8 @@ def is_trimmed(history: JobHistory, series: Series) -> bool:
 
 def recall(history: JobHistory, known: Iterable[Series]) -> JobHistory:
     """Add one row for each known series to a history, which may lack the rows that the series came from."""
-    times, rows = {row.key.scheduled_at for row in history.rows}, list(history.rows)
+    times = {row.key.scheduled_at for row in history.rows}
+    rows = list(history.rows)
     for series in known:
         if (row := series.row) is None:
             continue

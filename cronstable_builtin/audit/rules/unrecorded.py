@@ -20,11 +20,14 @@ def find_unrecorded(history: JobHistory, period: TimeRange, rows_kept: int) -> l
     if any(each.cause == DUE for each in found):
         return None
     # Only the last outage counts. The nodes that came back first may have run the job in the period's last minute.
-    recorded = [each.first for each in found if each.row is not None and each.first < period.until - FIRST_MINUTE]
+    recorded = (each.first for each in found if each.row is not None)
+    before_outage = [at for at in recorded if at < period.until - FIRST_MINUTE]
     # A time before the job's first run was due while the cluster or the job was still being set up.
-    first_run = min((at for row in history.rows if row.key.run_id and (at := row.key.scheduled_at)), default=0)
-    after = max([first_run, *recorded])
-    return [TimeRange(each.first - 1, each.last) for each in found if each.cause == NO_RECORD and each.first > after]
+    run_times = (row.key.scheduled_at for row in history.rows if row.key.run_id)
+    first_run = min(filter(None, run_times), default=0)
+    after = max([first_run, *before_outage])
+    unrecorded = (each for each in found if each.cause == NO_RECORD)
+    return [TimeRange(each.first - 1, each.last) for each in unrecorded if each.first > after]
 
 
 def _find_trim(history: JobHistory, rows_kept: int) -> float:

@@ -17,7 +17,7 @@ from cronstable.model.runs import RunRecord
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class DroppedOccurrences(RunObserver):
+class DropReporter(RunObserver):
     """Only the first attempt counts. A later one belongs to an occurrence that was reported before."""
 
     _gate: Gate
@@ -33,6 +33,7 @@ class DroppedOccurrences(RunObserver):
         job = self._gate.jobs.get(key.job)
         # Without an election, the node that holds the slot may be running this very occurrence.
         if job is not None and (record.skip_reason != Reason.SLOT_HELD or self._scopes.is_elected(job)):
-            at, why = format_scheduled_at(key.scheduled_at), record.skip_reason or record.kind
+            at = format_scheduled_at(key.scheduled_at)
+            why = record.skip_reason or record.kind
             self._log.warning("job %s: missed the occurrence at %s (%s)", job.name, at, why)
             self._observers.notify(RunObserver.on_missed, job, record)

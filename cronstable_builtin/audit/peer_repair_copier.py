@@ -21,7 +21,7 @@ STORE_TIMEOUT: Final[Seconds] = 5.0
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class PeerRepairs:
+class PeerRepairCopier:
     """Gets each history that ``UndoneWatch`` reads."""
 
     _loaded: LoadedConfig
@@ -32,9 +32,12 @@ class PeerRepairs:
         """Store the repairs in a history that this node's store needs and lacks."""
         if self._state.shared or not self._state.is_open or history.node is not None:
             return
-        name, node = history.job.name, self._loaded.node
-        if repairs := [row for row in history.rows if row.node != node and is_repair(row)]:
-            await self._history.wait_stored(STORE_TIMEOUT)
-            stored = await self._history.read_stored(name, len(history.rows)) or ()
-            for row in select_settling(list_lost_rows(repairs, stored), stored):
-                self._history.store(row)
+        node = self._loaded.node
+        rows_of_peers = (row for row in history.rows if row.node != node)
+        repairs = [*filter(is_repair, rows_of_peers)]
+        if not repairs:
+            return
+        await self._history.wait_stored(STORE_TIMEOUT)
+        stored = await self._history.read_stored(history.job.name, len(history.rows)) or ()
+        for row in select_settling(list_lost_rows(repairs, stored), stored):
+            self._history.store(row)
