@@ -43,8 +43,15 @@ def cancel_command(job: str, node: NodeClient, all_nodes: bool, as_json: bool) -
 
 
 def _describe(part: CancelledJson | CancelledOnNodeJson) -> str:
-    count, retry = part.get("instances"), "the waiting retry" if part.get("retry") else ""
-    waiting = format_count(attempts, "waiting attempt") if (attempts := part.get("waiting")) else ""
-    runs = format_count(count, "run") if count or not (retry or waiting) else ""
-    where = f" on {sanitize(node)}" if (node := part.get("node")) else ""
-    return " and ".join(filter(None, (runs, retry, waiting))) + where
+    """Say what was cancelled, such as ``1 run and the waiting retry on node-a``."""
+    cancelled = []
+    if count := part.get("instances"):
+        cancelled.append(format_count(count, "run"))
+    if part.get("retry"):
+        cancelled.append("the waiting retry")
+    if attempts := part.get("waiting"):
+        cancelled.append(format_count(attempts, "waiting attempt"))
+    text = " and ".join(cancelled) or format_count(count, "run")
+    if node := part.get("node"):
+        text += f" on {sanitize(node)}"
+    return text

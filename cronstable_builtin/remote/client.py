@@ -199,7 +199,8 @@ class NodeClient:
 
         Return the JSON response, or raise ``ErrorResponse`` if it fails.
         """
-        body = body if self.reason is None else {**(body or {}), "reason": self.reason}
+        if self.reason is not None:
+            body = {**(body or {}), "reason": self.reason}
         content = b"" if body is None else json.dumps(body).encode("ascii")
         return self._parse_object(kind, *self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
 
@@ -267,10 +268,14 @@ class NodeClient:
             raise self._explain_failure(error, connection.timeout) from None
 
     def _build_headers(self, accept: str) -> dict[str, str]:
+        headers = {"Accept": accept}
         if self.proxy_login:
-            headers = {"Accept": accept, "Authorization": f"Basic {base64.b64encode(self.proxy_login).decode()}"}
-            return headers | ({} if self.token is None else {"X-Cronstable-Token": self.token})
-        return {"Accept": accept} | ({} if self.token is None else {"Authorization": f"Bearer {self.token}"})
+            headers["Authorization"] = f"Basic {base64.b64encode(self.proxy_login).decode()}"
+            if self.token is not None:
+                headers["X-Cronstable-Token"] = self.token
+        elif self.token is not None:
+            headers["Authorization"] = f"Bearer {self.token}"
+        return headers
 
     def _parse_object(self, kind: type[_Answer], status: int, body: bytes) -> _Answer:
         document: ErrorJson | None = _parse_json(body)
@@ -279,11 +284,12 @@ class NodeClient:
         if status == http.HTTPStatus.UNAUTHORIZED and self.token is not None and self.token_source:
             raise ErrorResponse(f"{self.label}: the token in {self.token_source} was refused", status, document)
         if status != http.HTTPStatus.OK:
-            remedy = (
-                f"the proxy has sent none that is valid; {self.token_hint}" if self.proxy_login else self.token_hint
-            )
-            hint = f"; {remedy}" if status == http.HTTPStatus.UNAUTHORIZED else ""
-            raise ErrorResponse(f"{self.label}: {document.get('error', f'status {status}')}{hint}", status, document)
+            message = f"{self.label}: {document.get('error', f'status {status}')}"
+            if status == http.HTTPStatus.UNAUTHORIZED:
+                if self.proxy_login:
+                    message += "; the proxy has sent none that is valid"
+                message += f"; {self.token_hint}"
+            raise ErrorResponse(message, status, document)
         return cast("_Answer", document)
 
     def _explain_bad_response(self, status: int) -> NodeError:
@@ -324,7 +330,9 @@ def to_object(value: _Object | None) -> _Object:
 
 def to_rows(value: Sequence[_Object | None] | None) -> list[_Object]:
     """Return the objects in a JSON list. Any other value gives an empty list."""
-    return [row for row in value if _is_object(row)] if isinstance(value, list) else []
+    if not isinstance(value, list):
+        return []
+    return [row for row in value if _is_object(row)]
 
 
 def build_job_path(job: str, rest: str = "") -> str:
@@ -354,7 +362,7 @@ def _parse_events(response: http.client.HTTPResponse) -> Generator[Message, None
             if data := fields.get("data"):
                 found.append((fields.get("event", "message"), _parse_data(data), last))
         for number, (event, document, position) in enumerate(found, 1):
-            yield Message(event, document, position, number < len(found))
+            yield Message(event, document, position, has_next=number < len(found))
 
 
 def _parse_data(data: str) -> EventData:

@@ -10,6 +10,7 @@ from typing import Final
 
 import click
 
+from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import read_clock, read_iso
 from cronstable.cli.terminal import format_time, sanitize, show_json
 from cronstable.cron.lengths import parse_length
@@ -87,7 +88,8 @@ def pause_command(
         body["protect"] = True
     if length is not None:
         body["durationSeconds"] = _parse_for(length)
-    selection, local = _select(node, jobs, tags, is_all), ""
+    selection = _select(node, jobs, tags, is_all)
+    local = ""
     if until is not None:
         moment, is_local = _parse_until(node, None if selection else jobs[0], until)
         body["until"] = moment.astimezone(UTC).isoformat()
@@ -98,16 +100,28 @@ def pause_command(
     response = _post(node, "/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
     paused = to_object(response.get("paused"))
     end = format_time(paused.get("until")) if paused else ""
-    _print(response, as_json, f"paused {_name_jobs(jobs, response)}{f' until {end}{local}' if end else ''}")
+    text = f"paused {_name_jobs(jobs, response)}"
+    if end:
+        text += f" until {end}{local}"
+    _print(response, as_json, text)
     if response.get("warning") != confirmed:
         _warn(response)
     if not as_json:
-        if blocked := name_blocked(response):
-            click.echo(f"cronstable: {sanitize(blocked)}", err=True)
-        with suppress(click.ClickException):  # A token may be allowed to pause jobs, but not to view them.
-            for text in list_effects(node, Selection(jobs, tags), paused):
-                click.echo(f"cronstable: {sanitize(text)}", err=True)
-    return int(strict and response.get("confirmed") is False)
+        _show_effects(node, Selection(jobs, tags), response)
+    return _choose_exit_code(response, strict=strict)
+
+
+def _show_effects(node: NodeClient, selection: Selection, response: PausedJson) -> None:
+    """Name the other jobs that a pause stops, and the needed occurrences that it skips."""
+    if blocked := name_blocked(response):
+        click.echo(f"cronstable: {sanitize(blocked)}", err=True)
+    with suppress(click.ClickException):  # A token may be allowed to pause jobs, but not to view them.
+        for text in list_effects(node, selection, to_object(response.get("paused"))):
+            click.echo(f"cronstable: {sanitize(text)}", err=True)
+
+
+def _choose_exit_code(response: PausedJson, *, strict: bool) -> int:
+    return FAILED if strict and response.get("confirmed") is False else OK
 
 
 @click.command("resume", epilog=EPILOG)
@@ -133,7 +147,7 @@ def resume_command(
     response = _post(node, "/resume" if selection else build_job_path(jobs[0], "/resume"), selection or None)
     _print(response, as_json, f"resumed {_name_jobs(jobs, response)}")
     _warn(response)
-    return int(strict and response.get("confirmed") is False)
+    return _choose_exit_code(response, strict=strict)
 
 
 def _confirm_shortening(node: NodeClient, body: dict[str, Json]) -> str | None:
@@ -171,10 +185,12 @@ def _select(node: NodeClient, jobs: Sequence[str], tags: Sequence[str], is_all: 
         raise click.UsageError("give either --tag or --all")
     if tags:
         return {"tags": [*tags], "patterns": [*jobs]}
-    if is_all == bool(jobs):
-        raise click.UsageError("give either JOB or --all" if is_all else "Missing argument 'JOB', or --all.")
+    if is_all and jobs:
+        raise click.UsageError("give either JOB or --all")
     if is_all:
         return {"all": True}
+    if not jobs:
+        raise click.UsageError("Missing argument 'JOB', or --all.")
     patterns = [job for job in jobs if is_pattern(node, job)]
     if len(jobs) == 1 and not patterns:
         return {}
@@ -209,18 +225,21 @@ def drain_command(node: NodeClient, wait: bool, force: bool, as_json: bool) -> N
     if wait and not response.get("idle"):
         click.echo(f"drained {name}; waiting for {_count_runs(response)}", err=True)
         response = response | _wait_until_idle(node, response.get("node"))
-    activity = "idle" if response.get("idle") else f"still has {_count_runs(response)}"
-    _print(response, as_json, f"drained {name}, which {'is ' if response.get('idle') else ''}{activity}")
+    activity = "is idle" if response.get("idle") else f"still has {_count_runs(response)}"
+    _print(response, as_json, f"drained {name}, which {activity}")
 
 
 def _wait_until_idle(node: NodeClient, name: str | None) -> DrainedJson:
     others = 0
     while others < MAX_OTHER_ANSWERS:
         answer = poll(lambda: node.get(DrainedJson, "/drain/status"))
-        others = 0 if answer.get("node") == name else others + 1
-        if not others and not answer.get("drained"):
+        if answer.get("node") != name:
+            others += 1
+            continue
+        others = 0
+        if not answer.get("drained"):
             raise NodeError(f"{sanitize(name)} was undrained or restarted before it was idle")
-        if not others and answer.get("idle"):
+        if answer.get("idle"):
             return answer
     raise NodeError(f"{node.label} does not lead to {sanitize(name)} any more; use that node's own address")
 
@@ -254,8 +273,11 @@ def _print(response: PausedJson | DrainedJson, as_json: bool, text: str) -> None
 
 def _parse_for(text: str) -> float:
     """Convert the value of ``--for`` to seconds, or raise ``click.UsageError``."""
-    found = _SINGLE_UNIT.fullmatch(text.strip())
-    seconds = parse_length(text if found is None else found[1] + (found[2][:1].lower() or "s"))
+    if found := _SINGLE_UNIT.fullmatch(text.strip()):
+        unit = found[2][:1].lower() or "s"
+        seconds = parse_length(found[1] + unit)
+    else:
+        seconds = parse_length(text)
     if seconds is None:
         raise click.UsageError(f"--for: {text!r} is not a length (hint: 90s, 30m, 1h30m, 2d)")
     if text.strip().endswith("M"):

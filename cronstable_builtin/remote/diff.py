@@ -6,7 +6,7 @@ import json
 import os
 import shlex
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
@@ -89,6 +89,10 @@ class Difference(Struct, frozen=True):
     calendars: Mapping[str, CalendarChange]
     successors: Successors
 
+    def list_changed(self, is_relevant: Callable[[Job, KeyChange], bool]) -> list[str]:
+        """Return the names of the jobs that have a relevant change."""
+        return [job.name for job in _select_changed(self.changed, is_relevant)]
+
     def __bool__(self) -> bool:
         return bool(self.added or self.removed or self.changed or self.other or self.calendars)
 
@@ -121,7 +125,8 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
 
     config = require_config(path, offline=True)
     refuse_gaps(path, list_time_gaps(config, (job.name for job in config.jobs if job.options.enabled)))
-    running, configured = node.get(DefinitionsJson, "/definitions"), config.job_set_id
+    running = node.get(DefinitionsJson, "/definitions")
+    configured = config.job_set_id
     if patterns := running.get("limited_to"):
         difference = _compare_own(running, config, tuple(patterns), node.token)
     else:
@@ -154,7 +159,7 @@ def _compare_own(running: DefinitionsJson, config: Config, patterns: tuple[str, 
 
 def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator[str]:
     """Yield the pending retries that the edit would end, and the histories that it would hide or give to other work."""
-    changed = {job.name for job, changes in difference.changed if any(_ends_retry(job, each) for each in changes)}
+    without_retry = {*difference.list_changed(_ends_retry), *difference.removed}
     successors = difference.successors
     for old, new in successors.reused.items():
         effect = f"{old} keeps its past and any active run, which {new} can overlap"
@@ -162,7 +167,8 @@ def _list_losses(difference: Difference, entries: Iterable[JobJson]) -> Iterator
         yield f"{old}: its work moves to {new}, but that is no rename while the name is in use; {effect}; {remedy}"
     for entry in entries:
         name = entry.get("name")
-        if isinstance(retry := entry.get("retry"), dict) and (name in changed or name in difference.removed):
+        retry = entry.get("retry")
+        if isinstance(retry, dict) and name in without_retry:
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
         if name in successors.ended and entry.get("last_run"):
             yield f"{name}: the edit hides its history from all commands but `audit`"
@@ -181,7 +187,7 @@ def _list_renamed_waits(renamed: Mapping[str, str], entries: Iterable[JobJson]) 
 
 def _list_moved(difference: Difference) -> list[str]:
     """Return the changed jobs that may be due at other times or on other nodes."""
-    return [job.name for job, changes in difference.changed if any(each.path[0] in _DUE_KEYS for each in changes)]
+    return difference.list_changed(lambda _, change: change.path[0] in _DUE_KEYS)
 
 
 def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]:
@@ -189,11 +195,12 @@ def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]
     if not (names := {*difference.successors.ended, *difference.successors.doubtful, *_list_moved(difference)}):
         return
     query: Query = [("job", name) for name in sorted(names)] if len(names) <= MAX_NAMES_ASKED else []
-    account, counts = fetch_period(node, AuditJson, "/audit", [*query, ("since", AUDITED_SECONDS)]), Counter[str]()
+    account = fetch_period(node, AuditJson, "/audit", [*query, ("since", AUDITED_SECONDS)])
     period = f"--since {AUDITED_SECONDS // DAY}d"  # The present time would make each node's warning differ.
     for older in to_rows([account.get("older")]):
         account = fetch_period(node, AuditJson, "/audit", [*query, ("from", str(older.get("first")))])
         period = f"--from {account.get('from')}"
+    counts = Counter[str]()
     for entry in to_rows(account.get("jobs")):
         counts[str(entry.get("name"))] += entry.get("not_done") or 0
     for name in sorted(name for name in names if counts[name]):
@@ -205,15 +212,18 @@ def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]
 def _list_moves(node: NodeClient, running: DefinitionsJson, config: Config, difference: Difference) -> Iterator[str]:
     """Yield a warning for each new date of a next run, and for each needed occurrence that is added or dropped."""
     jobs = {job.name: job for job in config.jobs}
-    counted, read_now = set(list_counted(jobs, config.rules)), cache(partial(read_node_time, node))
+    counted = set(list_counted(jobs, config.rules))
+    read_now = cache(partial(read_node_time, node))
     new_names = {name: name for name in _list_moved(difference)} | difference.successors.renamed
     for row in to_rows(running.get("jobs")):
-        keys, name = to_mapping(row.get("keys")), new_names.get(str(row.get("name")), "")
+        keys = to_mapping(row.get("keys"))
+        name = new_names.get(str(row.get("name")), "")
         if name not in jobs or keys.get("enabled") is False:
             continue
         used = decode_as(list[str], keys.get("except")) or ()
         old = read_old_schedule(row).with_calendars([each for each in config.calendars if each.name in used])
-        job, now = jobs[name], int(read_now())
+        job = jobs[name]
+        now = int(read_now())
         if name in counted and (text := explain_move(old, job.schedule, now)):
             yield f"{name}: {text}"
         if job.options.enabled and (text := explain_new_date(old, job.schedule, now)):
@@ -224,7 +234,7 @@ def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]
     """Yield a warning for each added job without a reporter for failures, if most other jobs have one."""
     new = {job.name for job in added}
     others = [_is_reported(job) for job in jobs if job.name not in new]
-    if sum(others) > len(others) / 2:
+    if others.count(True) > len(others) / 2:
         for name in (job.name for job in added if not _is_reported(job)):
             yield f"{name}: it has no alert, unlike most other jobs; `include` the file that has their `defaults`"
 
@@ -236,8 +246,20 @@ def _is_reported(job: Job) -> bool:
 
 def _ends_retry(job: Job, change: KeyChange) -> bool:
     """Return True if the key is part of the job's digest, which a pending retry must match."""
+    if change.hidden:
+        return False
+    if change.path[0] == job.runner:
+        return True
     key = JOB_KEYS.get(change.path[0])
-    return not change.hidden and (change.path[0] == job.runner or (key is not None and key.in_id is not InId.NEVER))
+    return key is not None and key.in_id is not InId.NEVER
+
+
+def _select_changed(
+    changed: Iterable[tuple[Job, Sequence[KeyChange]]], is_relevant: Callable[[Job, KeyChange], bool]
+) -> Iterator[Job]:
+    for job, changes in changed:
+        if any(is_relevant(job, change) for change in changes):
+            yield job
 
 
 def compare(
@@ -269,7 +291,7 @@ def compare(
     removed = tuple(name for name in before if name not in names)
     other = running.get("job_set_id") != job_set_id and not (added or removed or changed or lacking)
     calendars = dict(_compare_calendars(to_mapping(running.get("calendars")), define_calendars(defined)))
-    reworked = (job for job, changes in changed if any(each.path[0] in (*WORK_KEYS, job.runner) for each in changes))
+    reworked = _select_changed(changed, lambda job, change: change.path[0] in (*WORK_KEYS, job.runner))
     successors = find_successors(before, wanted, reworked, key)
     return Difference(added, removed, tuple(changed), not_compared, other, calendars, successors)
 
@@ -283,10 +305,15 @@ def _compare_job(
     """
     old, seals = to_mapping(running.get("keys")), to_object(running.get("hidden"))
     old_source = str(running.get("source"))
-    changes = [one for one in _find_changes(old, definition.keys) if not _is_copied(one, old_source, job.source)]
-    changes = [one for one in changes if not (one.path[0] in lacking and "${" in str(one.new))]
+    changes = []
+    for change in _find_changes(old, definition.keys):
+        has_unset_variable = change.path[0] in lacking and "${" in str(change.new)
+        if not (has_unset_variable or _is_copied(change, old_source, job.source)):
+            changes.append(change)
     unknown = sorted(lacking)
-    for name in [name for name in definition.hidden if name in seals and name not in lacking]:
+    for name in definition.hidden:
+        if name not in seals or name in lacking:
+            continue
         previous = seals[name]
         if previous is None or key is None or _find_masked(old, name) != _find_masked(definition.keys, name):
             unknown.append(name)
@@ -300,13 +327,24 @@ def _compare_calendars(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iter
     for name in sorted(old.keys() | new.keys()):
         sides = to_mapping(old.get(name)), to_mapping(new.get(name))
         end = min((str(side["horizon"]) for side in sides if side.get("horizon")), default="9999-99")
-        before, after = (
-            {str(each) for each in dates if str(each) < end} if isinstance(dates := side.get("dates"), list) else set()
-            for side in sides
-        )
-        sign = "+" if name not in old else "-" if name not in new else "~"
-        if before != after or sign != "~":
-            yield name, CalendarChange(sign, sorted(after - before), sorted(before - after))
+        before, after = (_read_dates(side, end) for side in sides)
+        if name not in old:
+            sign = "+"
+        elif name not in new:
+            sign = "-"
+        elif before != after:
+            sign = "~"
+        else:
+            continue
+        yield name, CalendarChange(sign, added=sorted(after - before), removed=sorted(before - after))
+
+
+def _read_dates(calendar: Mapping[str, Json], end: str) -> set[str]:
+    """Return the calendar's dates before ``end``. Dates in ISO format compare as text."""
+    dates = calendar.get("dates")
+    if not isinstance(dates, list):
+        return set()
+    return {date for date in map(str, dates) if date < end}
 
 
 def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[KeyChange]:
@@ -349,22 +387,28 @@ def _to_json(difference: Difference, locator: KeyLocator) -> dict[str, Json]:
     calendars: dict[str, Json] = {
         name: {"added": [*each.added], "removed": [*each.removed]} for name, each in difference.calendars.items()
     }
-    return {
+    document: dict[str, Json] = {
         "added": [job.name for job in difference.added],
         "removed": list(difference.removed),
         "changed": changed,
         "untold": {name: list(keys) for name, keys in difference.not_compared.items()},
         "other": difference.other,
-        **({"renamed": {**renamed}} if (renamed := difference.successors.renamed) else {}),
-        **({"calendars": calendars} if calendars else {}),
     }
+    if renamed := difference.successors.renamed:
+        document["renamed"] = {**renamed}
+    if calendars:
+        document["calendars"] = calendars
+    return document
 
 
 def _show(difference: Difference, locator: KeyLocator) -> None:
     colours = is_terminal()
 
     def print_line(text: str, colour: str) -> None:
-        click.secho(text, fg=colour) if colours else click.echo(text)
+        if colours:
+            click.secho(text, fg=colour)
+        else:
+            click.echo(text)
 
     for name in difference.removed:
         print_line(f"- {sanitize(name)}", "red")
@@ -374,23 +418,19 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
         print_line(f"~ {sanitize(job.name)}", "yellow")
         for change in changes:
             file, line = locator.locate(job, change.path)
-            detail = (
-                "a hidden value changes"
-                if change.hidden
-                else f"{_format_value(change.old)} -> {_format_value(change.new)}"
-            )
+            if change.hidden:
+                detail = "a hidden value changes"
+            else:
+                detail = f"{_format_value(change.old)} -> {_format_value(change.new)}"
             click.echo(f"    {sanitize('.'.join(change.path))}: {detail}  [{sanitize(file)}:{line}]")
     for text in _describe_renames(difference.successors):
         print_line(f"> {sanitize(text)}", "cyan")
     for name, calendar in difference.calendars.items():
-        print_line(
-            f"{calendar.sign} calendar {sanitize(name)}", {"+": "green", "-": "red"}.get(calendar.sign, "yellow")
-        )
-        for sign, dates in (("-", calendar.removed), ("+", calendar.added)) if calendar.sign == "~" else ():
-            for text in dates[:MAX_DATES_SHOWN]:
-                click.echo(f"    {sign} {sanitize(text)}")
-            if len(dates) > MAX_DATES_SHOWN:
-                click.echo(f"    {sign} and {len(dates) - MAX_DATES_SHOWN} more; --json shows all")
+        colour = {"+": "green", "-": "red", "~": "yellow"}[calendar.sign]
+        print_line(f"{calendar.sign} calendar {sanitize(name)}", colour)
+        if calendar.sign == "~":
+            _show_dates("-", calendar.removed)
+            _show_dates("+", calendar.added)
     if difference.other and difference.not_compared:
         click.echo("the job-set IDs differ: a hidden value such as a URL changes, or the names in an env_file do")
     elif difference.other:
@@ -401,6 +441,13 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
     if difference.not_compared:
         keys = ", ".join(sorted({key for names in difference.not_compared.values() for key in names}))
         click.echo(f"not compared: hidden values of {len(difference.not_compared)} job(s) under {sanitize(keys)}")
+
+
+def _show_dates(sign: str, dates: Sequence[str]) -> None:
+    for text in dates[:MAX_DATES_SHOWN]:
+        click.echo(f"    {sign} {sanitize(text)}")
+    if len(dates) > MAX_DATES_SHOWN:
+        click.echo(f"    {sign} and {len(dates) - MAX_DATES_SHOWN} more; --json shows all")
 
 
 def _describe_renames(successors: Successors) -> Iterator[str]:

@@ -67,18 +67,32 @@ def find_successors(
     before: Mapping[str, DefinitionJson], jobs: Sequence[Job], changed: Iterable[Job], key: bytes | None
 ) -> Successors:
     """Return what becomes of the running jobs. ``key`` seals hidden values."""
-    found, names = Successors(), {job.name for job in jobs}
-    crontabs = {_name_file(job.source) for job in jobs if job.options.from_crontab}
-    files = {name: _name_file(str(row.get("source"))) for name, row in before.items()}
-    lines = {name: before[name] for name, file in files.items() if file in crontabs or is_crontab(file)}
+    found = Successors()
+    lines = _select_crontab_lines(before, jobs)
     _follow_lines(found, lines, jobs)
-    gone = {name: row for name, row in before.items() if name not in names and name not in lines}
-    added = [job for job in jobs if job.name not in before and not job.options.from_crontab]
+    accounted_for = {job.name for job in jobs} | lines.keys()
+    gone = {name: row for name, row in before.items() if name not in accounted_for}
+    yaml_jobs = (job for job in jobs if not job.options.from_crontab)
+    added = [job for job in yaml_jobs if job.name not in before]
     _follow_work(found, gone, added, key)
-    if added and (edited := [job for job in changed if job.name not in lines]):
-        _follow_work(moves := Successors(), {job.name: before[job.name] for job in edited}, [*added, *edited], key)
+    edited = [job for job in changed if job.name not in lines]
+    if added and edited:
+        # Follow the former work of the edited jobs as if those jobs were gone.
+        moves = Successors()
+        _follow_work(moves, {job.name: before[job.name] for job in edited}, [*added, *edited], key)
         found.reused = {old: new for old, new in moves.renamed.items() if old != new}
     return found
+
+
+def _select_crontab_lines(before: Mapping[str, DefinitionJson], jobs: Sequence[Job]) -> dict[str, DefinitionJson]:
+    """Return the running jobs that are lines of a crontab, going by the names of their files."""
+    crontabs = {_name_file(job.source) for job in jobs if job.options.from_crontab}
+    lines = {}
+    for name, row in before.items():
+        file = _name_file(str(row.get("source")))
+        if file in crontabs or is_crontab(file):
+            lines[name] = row
+    return lines
 
 
 def _name_file(source: str) -> str:
@@ -86,7 +100,10 @@ def _name_file(source: str) -> str:
 
 
 def _follow_lines(found: Successors, rows: Mapping[str, DefinitionJson], jobs: Sequence[Job]) -> None:
-    """Variables are hidden, so the lines that differ only in them are taken in their order."""
+    """Add to ``found`` what becomes of the running lines of crontabs, ``rows``.
+
+    Variables are hidden, so the lines that differ only in their variables are taken in their order.
+    """
     old = {}
     for name, row in rows.items():
         command = str(to_mapping(row.get("keys")).get("command"))
@@ -101,13 +118,16 @@ def _follow_lines(found: Successors, rows: Mapping[str, DefinitionJson], jobs: S
             found.ended.append(name)
         elif owner != name:
             found.renamed[name] = owner
-        if rows[name].get("hidden") and new_count[text := (job.command, job.schedule.text)] not in (0, old_count[text]):
+        visible = job.command, job.schedule.text
+        # If lines that look the same have come or gone, their hidden variables decide which of them is this one.
+        if rows[name].get("hidden") and new_count[visible] not in (0, old_count[visible]):
             found.doubtful.append(name)
 
 
 def _follow_work(
     found: Successors, gone: Mapping[str, DefinitionJson], added: Sequence[Job], key: bytes | None
 ) -> None:
+    """Add each job that is ``gone`` to ``found``: as renamed if an ``added`` job takes over its work, or as ended."""
     names = [*WORK_KEYS, *{job.runner for job in added if job.runner}]
     sources = [*(str(row.get("source")) for row in gone.values()), *(job.source for job in added)]
     folders = sorted({os.path.join(os.path.dirname(each), "") for each in sources}, key=len, reverse=True)
@@ -115,11 +135,13 @@ def _follow_work(
     candidates: dict[str, list[tuple[tuple[str, bytes], ...]]] = {}  # the hidden values, by the visible ones
     for job, definition in definitions(added):
         visible = _describe_work(definition.keys, names, folders)
-        hidden = tuple((name, definition.hidden[name]) for name in names if key and name in definition.hidden)
+        comparable = definition.hidden if key else {}
+        hidden = tuple((name, comparable[name]) for name in names if name in comparable)
         new[job.name] = visible, hidden
         candidates.setdefault(visible, []).append(hidden)
     for old_name, row in gone.items():
-        visible, seals = _describe_work(to_mapping(row.get("keys")), names, folders), to_object(row.get("hidden"))
+        visible = _describe_work(to_mapping(row.get("keys")), names, folders)
+        seals = to_object(row.get("hidden"))
         for hidden in candidates.get(visible, ()):
             if key is None or all(seal(key, old_name, name, value) == seals.get(name) for name, value in hidden):
                 old[old_name] = visible, hidden

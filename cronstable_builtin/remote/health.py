@@ -47,8 +47,10 @@ def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as
         raise NodeError(f"{node.label} does not report {healthy!r}: is this the API of a cronstable 2?")
     problems = answer.get("problems")
     text = f"ready, but {sanitize('; '.join(map(str, problems)))}" if isinstance(problems, list) else ""
-    if as_json or not (strict and text):
-        click.echo(json.dumps(answer) if as_json else healthy)
+    if as_json:
+        click.echo(json.dumps(answer))
+    elif not (strict and text):
+        click.echo(healthy)
     if not text:
         return
     message = f"{node.label} is {text}; {_fetch_cause(node) or '`cronstable status` has the cause'}"

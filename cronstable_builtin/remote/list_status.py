@@ -46,6 +46,7 @@ from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJso
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
 from cronstable_builtin.remote.selection import Selection
+from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import choose_shown_zone
 from cronstable_builtin.remote.waiting import (
     explain_end,
@@ -95,19 +96,25 @@ def list_command(
         entries = _order_chains(entries)
     headings = ["JOB", "SCHEDULE", "WHEN", "NEXT", "COMMAND"]
     rows = [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries]
-    parents, pools = [each.get("parents") for each in entries], [each.get("pools") for each in entries]
-    lists = {"AFTER": parents, "POOL": pools, "TAGS": [each.get("tags") for each in entries]}
-    for heading, names in lists.items() if is_terminal() else ():
-        if any(names):
-            insert_column(headings, rows, heading, [Cell(sanitize(", ".join(each or ()))) for each in names])
+    if is_terminal():
+        lists = {
+            "AFTER": [entry.get("parents") for entry in entries],
+            "POOL": [entry.get("pools") for entry in entries],
+            "TAGS": [entry.get("tags") for entry in entries],
+        }
+        for heading, names in lists.items():
+            if any(names):
+                insert_column(headings, rows, heading, [Cell(sanitize(", ".join(each or ()))) for each in names])
     if _is_cluster(entries):
         insert_column(headings, rows, "LAST", [_format_last(entry) for entry in entries])
     if any(entry.get("runner") for entry in entries):
         insert_column(headings, rows, "RUNNER", [Cell(sanitize(entry.get("runner", "command"))) for entry in entries])
     optional = ("COMMAND", "RUNNER", "SCHEDULE", "LAST")
     show_table(headings, rows, stack=(*optional, "WHEN", "AFTER", "POOL", "TAGS"), optional=optional)
-    if note := next((entry["runs_note"] for entry in entries if entry.get("runs_note")), None):
-        click.echo(f"cronstable: {sanitize(note)}", err=True)
+    for entry in entries:
+        if note := entry.get("runs_note"):
+            click.echo(f"cronstable: {sanitize(note)}", err=True)
+            break
 
 
 @click.command("status", epilog=EPILOG)
@@ -148,10 +155,8 @@ def status_command(
         _watch(context, node, ran_on, selection, interval)
         return
     while True:
-        summary, entries = (
-            node.get(SummaryJson, f"/summary{build_query(node=ran_on)}"),
-            _fetch_jobs(node, ran_on, selection),
-        )
+        summary = node.get(SummaryJson, f"/summary{build_query(node=ran_on)}")
+        entries = _fetch_jobs(node, ran_on, selection)
         if as_json:
             show_json({"summary": summary, "jobs": entries})
         else:
@@ -173,10 +178,8 @@ def _watch(context: click.Context, node: NodeClient, ran_on: str | None, selecti
     with Live(console=console, auto_refresh=False, screen=True) as live:
         while True:
             try:
-                summary, entries = (
-                    node.get(SummaryJson, f"/summary{build_query(node=ran_on)}"),
-                    _fetch_jobs(node, ran_on, selection),
-                )
+                summary = node.get(SummaryJson, f"/summary{build_query(node=ran_on)}")
+                entries = _fetch_jobs(node, ran_on, selection)
                 lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
                 headings, rows = _build_status_table(entries, read_clock(context))
                 header, *jobs = render_table(
@@ -201,14 +204,18 @@ def _order_chains(entries: Sequence[JobJson]) -> list[JobJson]:
     for name in reversed(by_name):
         for parent in missing[name]:
             children.setdefault(parent, []).append(name)
-    ordered, ready = dict[str, None](), [name for name in reversed(by_name) if not missing[name]]
+    ordered = []
+    ready = [name for name in reversed(by_name) if not missing[name]]  # a stack, so that a child comes next
     while ready:
-        ordered[name := ready.pop()] = None
+        name = ready.pop()
+        ordered.append(name)
         for child in children.get(name, ()):
             missing[child].discard(name)
-            ready += [] if missing[child] else [child]
-    # A third party's rule may have a cycle.
-    return [by_name[name] for name in {**ordered, **dict.fromkeys(by_name)}]
+            if not missing[child]:
+                ready.append(child)
+    # A third party's rule may have a cycle, whose jobs never become ready.
+    ordered += (name for name in by_name if missing[name])
+    return [by_name[name] for name in ordered]
 
 
 def _is_cluster(entries: Sequence[JobJson]) -> bool:
@@ -223,8 +230,10 @@ def _split_by_node(entry: JobJson) -> list[JobPart]:
 
 def _name_nodes(entry: JobPart) -> str:
     """Return the nodes on which a job is running or waiting, or else the node of the run that is shown."""
-    runs = entry.get("running_on") or entry.get("waiting") or ()
-    nodes = [run.get("node") for run in runs] or [_get_shown_run(entry).get("node") or entry.get("node")]
+    if runs := entry.get("running_on") or entry.get("waiting"):
+        nodes = [run.get("node") for run in runs]
+    else:
+        nodes = [_get_shown_run(entry).get("node") or entry.get("node")]
     return sanitize(", ".join(sorted({node or "" for node in nodes})))
 
 
@@ -237,7 +246,9 @@ def _format_last(entry: JobJson) -> Cell:
 def _get_shown_run(entry: JobJson) -> RunJson:
     """Return the row that explains a job's state. A job that is ``undone`` runs again, and shows its last run."""
     last, incident = entry.get("last_run"), entry.get("incident")
-    return to_object((last or incident) if entry.get("health") == "undone" else (incident or last))
+    if entry.get("health") == "undone":
+        return to_object(last or incident)
+    return to_object(incident or last)
 
 
 def _fetch_jobs(node: NodeClient, ran_on: str | None, selection: Selection) -> list[JobJson]:
@@ -266,20 +277,25 @@ def _format_next(entry: JobJson) -> Cell:
     if entry.get("never_fires"):
         return Cell("never", WARNING)
     if not isinstance(left, int | float):
-        items = str(entry.get("schedule")).lower()
-        return Cell("by hand" if items == "@manual" else "at startup" if "@reboot" in items else "never", DIM)
+        schedule = str(entry.get("schedule")).lower()
+        if schedule == "@manual":
+            return Cell("by hand", DIM)
+        return Cell("at startup" if "@reboot" in schedule else "never", DIM)
+    # The fraction rounds the time up, because format_span cuts it to whole seconds.
     return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
 
 
 def _format_next_start(entry: JobJson, now: float) -> Cell:
     """Return when the job will really start next. A pause can make that later than its schedule, and a retry sooner."""
-    left = due if isinstance(due := entry.get("scheduled_in"), int | float) else math.inf
-    for pause in to_rows([entry.get("paused")]):
-        if (until := parse_time(pause.get("until"))) is not None and now + left < until.timestamp():
-            return Cell("after the pause", DIM)
-    for retry in to_rows([entry.get("retry")]):
-        if (at := parse_time(retry.get("nextRetryAt"))) is not None and at.timestamp() - now < left:
-            return _format_next({**entry, "scheduled_in": at.timestamp() - now, "never_fires": False})
+    left = entry.get("scheduled_in")
+    if not isinstance(left, int | float):
+        left = math.inf
+    pause_end = read_time(to_object(entry.get("paused")).get("until"))
+    if pause_end is not None and now + left < pause_end:
+        return Cell("after the pause", DIM)
+    retry_at = read_time(to_object(entry.get("retry")).get("nextRetryAt"))
+    if retry_at is not None and retry_at - now < left:
+        return _format_next({**entry, "scheduled_in": retry_at - now, "never_fires": False})
     return _format_next(entry)
 
 
@@ -296,12 +312,14 @@ def _build_status_table(entries: Sequence[JobJson], now: float) -> tuple[list[st
 
 
 def _format_status(entry: JobJson, now: float) -> list[Cell]:
-    state, run = entry["state"], _get_shown_run(entry)
+    state = entry["state"]
+    run = _get_shown_run(entry)
+    since = run.get("started_at") if state == "stuck" else run.get("finished_at")
     code = run.get("exit_code")
     return [
         Cell(sanitize(state), _STATES.get(state, "")),
         Cell(sanitize(entry.get("name")), "bold"),
-        Cell(format_age(run.get("started_at") if state == "stuck" else run.get("finished_at"), now)),
+        Cell(format_age(since, now)),
         Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
         Cell(format_duration(run.get("duration"))),
         _format_next_start(entry, now),
@@ -314,10 +332,14 @@ def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
     if not (runs := to_rows(entry.get("running_on"))):
         return
     yield from (f"running as {run['handle']}" for run in runs if run.get("handle") is not None)
-    started, usual = parse_time(runs[0].get("started_at")), format_duration(entry.get("usual_duration"))
-    again = " again" if entry.get("health") in TROUBLE.keys() - {"stuck"} else ""
-    age = "" if started is None else f" for {format_span(now - started.timestamp())}"
-    yield f"running{again}{age}{usual and f', usually {usual}'}{f', and {len(runs) - 1} more' if runs[1:] else ''}"
+    text = "running again" if entry.get("health") in TROUBLE.keys() - {"stuck"} else "running"
+    if started := parse_time(runs[0].get("started_at")):
+        text += f" for {format_span(now - started.timestamp())}"
+    if usual := format_duration(entry.get("usual_duration")):
+        text += f", usually {usual}"
+    if len(runs) > 1:
+        text += f", and {len(runs) - 1} more"
+    yield text
 
 
 def _describe_undone(entry: JobJson) -> Iterator[str]:
@@ -335,9 +357,7 @@ def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
     if entry.get("removed"):
         notes.append("not in this node's configuration")
     if isinstance(paused, dict):
-        until, note = format_time(paused.get("until"), choose_shown_zone(entry)), paused.get("note")
-        text = f"until {until}{f': {note}' if note else ''}" if until else str(note or "")
-        notes.append(f"paused {text}" if entry.get("health") in TROUBLE or entry["state"] == "not done" else text)
+        notes.append(_describe_pause(entry))
         notes += _describe_protection(entry, now)
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
@@ -350,6 +370,18 @@ def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
     return "; ".join(notes)
 
 
+def _describe_pause(entry: JobJson) -> str:
+    """Return the end and the note of the job's pause. Begin with "paused" if the job's state shows trouble instead."""
+    pause = to_object(entry.get("paused"))
+    parts = []
+    if until := format_time(pause.get("until"), choose_shown_zone(entry)):
+        parts.append(f"until {until}")
+    if note := pause.get("note"):
+        parts.append(str(note))
+    text = ": ".join(parts)
+    return f"paused {text}" if entry.get("health") in TROUBLE or entry["state"] == "not done" else text
+
+
 def _describe_protection(entry: JobJson, now: float) -> Iterator[str]:
     pause = to_object(entry.get("paused"))
     end = pause.get("protected_until")
@@ -360,11 +392,12 @@ def _describe_protection(entry: JobJson, now: float) -> Iterator[str]:
 
 def _describe_cause(entry: JobJson, run: RunJson) -> Iterator[str]:
     """Yield why the shown run has ended or was skipped. After a pause or an edit, yield the oldest cause to repair."""
+    is_skip_of_past_pause = run.get("skip_reason") == "paused" and not entry.get("paused")
     if run.get("skip_detail") and run.get("outcome") == "success":
         yield f"confirmed by {run.get('started_by')}: {run['skip_detail']}"
     elif run.get("skip_detail") and run.get("skip_reason") != "paused":
         yield explain_reason(run.get("skip_reason"), run["skip_detail"])
-    elif entry.get("undone") and (not run or (run.get("skip_reason") == "paused" and not entry.get("paused"))):
+    elif entry.get("undone") and (not run or is_skip_of_past_pause):
         oldest = to_rows(to_object(entry["undone"]).get("series"))[:1]
         yield from filter(None, (each.get("text") for each in oldest))
     elif run.get("skip_reason"):
@@ -380,7 +413,10 @@ def _count_jobs(summary: SummaryJson) -> str:
     jobs, health = to_object(summary.get("jobs")), summary.get("health")
     active = summary.get("runs") or jobs
     counts = {"running": active.get("running"), "waiting": jobs.get("waiting")}
-    counts |= {"failing": jobs.get("failing")} if health is None else {key: health.get(key) for key in TROUBLE}
+    if health is None:
+        counts["failing"] = jobs.get("failing")
+    else:
+        counts |= {key: health.get(key) for key in TROUBLE}
     if doubtful := summary.get("may_have_run"):
         counts["missed"] = (counts.get("missed") or 0) - doubtful.get("missed", 0)
         counts["may have run"] = sum(doubtful.get(key, 0) for key in NOT_RUN)
@@ -393,9 +429,11 @@ def _count_jobs(summary: SummaryJson) -> str:
 
 def _format_summary(summary: SummaryJson) -> list[Cell]:
     runs, cluster, reload = summary.get("runs"), summary.get("cluster"), summary.get("reload")
-    total, words = format_count(to_object(summary.get("jobs")).get("total", 0), "job"), _count_jobs(summary)
+    totals = format_count(to_object(summary.get("jobs")).get("total", 0), "job")
+    if by_state := _count_jobs(summary):
+        totals += f", {by_state}"
     lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
-    lines += [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
+    lines.append(Cell(f"{summary.get('node_name')}: {totals}", "bold"))
     if isinstance(count := summary.get("to_repair"), int):
         lines.append(Cell(f"{count:,} to repair, see `cronstable audit --to-repair`", BAD))
     conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
@@ -403,9 +441,8 @@ def _format_summary(summary: SummaryJson) -> list[Cell]:
         lines.append(_format_cluster(cluster, conditions))
     lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
     for reason, text in _join_store_errors(conditions).items():
-        lines.append(
-            Cell(sanitize(text), WARNING if reason in ("stopping", "drained") or reason.endswith("-warning") else BAD)
-        )
+        is_warning = reason in ("stopping", "drained") or reason.endswith("-warning")
+        lines.append(Cell(sanitize(text), WARNING if is_warning else BAD))
     if isinstance(runs, dict) and runs.get("note"):
         lines.append(Cell(sanitize(runs["note"]), WARNING))
     if isinstance(reload, dict) and reload.get("ok") is False:
@@ -426,8 +463,12 @@ def _format_nodes(nodes: NodeCountsJson, summary: SummaryJson) -> Cell:
     parts = [f"{nodes.get('up')} of {format_count(nodes.get('total', 0), 'node')} up"]
     for row in to_rows(nodes.get("silent")):
         since, now = parse_time(row.get("since")), parse_time(summary.get("generated_at"))
-        day = "" if since and now and since.date() == now.date() else "%Y-%m-%d "
-        parts.append(f"{row.get('node')} silent{f' since {since:{day}%H:%M} UTC' if since else ''}")
+        text = f"{row.get('node')} silent"
+        if since and now and since.date() == now.date():
+            text += f" since {since:%H:%M} UTC"
+        elif since:
+            text += f" since {since:%Y-%m-%d %H:%M} UTC"
+        parts.append(text)
     parts += [f"{name} drained" for name in nodes.get("drained") or ()]
     if any(row.get("reason") == "node-unreachable" for row in to_rows(summary.get("conditions"))):
         return Cell(sanitize("; ".join(["a peer cannot reach this node", *parts])), BAD)

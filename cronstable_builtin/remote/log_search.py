@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from datetime import tzinfo
-from itertools import islice
 from typing import Final
 
 from msgspec import Struct, field
@@ -67,26 +66,36 @@ class LogSearch(Struct, kw_only=True):
 
     def print_matches(self, writer: LineWriter) -> int:
         """Print the matches, newest run first, and then the runs that were left out. Return the exit code."""
-        found, summary = 0, _SearchSummary()
+        found = 0
+        summary = _SearchSummary()
         for page in self._fetch_pages():
-            matches = to_rows(page.get("matches"))[: self.limit and self.limit - found]
+            matches = to_rows(page.get("matches"))
+            if self.limit is not None:
+                matches = matches[: self.limit - found]
             for match in matches:
                 writer.add(json.dumps(match) if self.as_json else self._format_match(match))
             writer.flush()
             summary.add(page)
-            if (found := found + len(matches)) == self.limit:
+            found += len(matches)
+            if found == self.limit:
                 break
         if self.run_id and not (found or summary.searched or summary.has_failed):
             require_run(self.node, self.job, self.run_id)
         writer.finish()
-        for detail, runs in islice(summary.left_out.items(), NAMED_CAUSES):
+        causes = [*summary.left_out.items()]
+        for detail, runs in causes[:NAMED_CAUSES]:
             writer.notify(f"{_name_runs(runs)} not searched in full: {detail}")
-        if others := [run for runs in islice(summary.left_out.values(), NAMED_CAUSES, None) for run in runs]:
+        if len(causes) > NAMED_CAUSES:
+            others = [run for _, runs in causes[NAMED_CAUSES:] for run in runs]
             writer.notify(f"{_name_runs(others)} not searched in full either; --run names the cause")
         if found:
             return FOUND
-        scope = format_count(summary.searched, "run") + (", but the search is incomplete" if summary.left_out else "")
-        writer.notify(f"no match in {scope}{summary.hint and f'; {summary.hint}'}")
+        text = f"no match in {format_count(summary.searched, 'run')}"
+        if summary.left_out:
+            text += ", but the search is incomplete"
+        if summary.hint:
+            text += f"; {summary.hint}"
+        writer.notify(text)
         return TROUBLE if summary.left_out else NOT_FOUND
 
     def _fetch_pages(self) -> Iterator[LogSearchJson]:
@@ -99,13 +108,15 @@ class LogSearch(Struct, kw_only=True):
         }
         while True:
             path = build_job_path(self.job, f"/logs/search{build_query(**query)}")
-            yield (page := self.node.get(LogSearchJson, path, DOCUMENT_TIMEOUT))
+            page = self.node.get(LogSearchJson, path, DOCUMENT_TIMEOUT)
+            yield page
             if not page.get("next"):
                 return
             query["cursor"] = str(page["next"])
 
     def _format_match(self, match: LogMatchJson) -> str:
-        when = format_time((None if self.times else match.get("started_at")) or match.get("at"), self.zone)
+        run_start = match.get("started_at") or match.get("at")
+        when = format_time(match.get("at") if self.times else run_start, self.zone)
         place = sanitize(f"{match.get('run_id')}  {when}  {match.get('number')}")
         return f"{place}: {sanitize_output(str(match.get('line', '')))}"
 

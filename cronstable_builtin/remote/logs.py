@@ -84,9 +84,14 @@ class _LogOptions(Struct, frozen=True, kw_only=True):
     as_json: bool
 
     @property
+    def selects_lines(self) -> bool:
+        """True if only a part of a log is wanted."""
+        return any(each is not None for each in (self.tail, self.from_line, self.limit))
+
+    @property
     def saves_whole_log(self) -> bool:
         """True if a file is to get all of a log."""
-        return self.output is not None and (self.tail, self.from_line, self.limit) == (None,) * 3
+        return self.output is not None and not self.selects_lines
 
     def check(self) -> None:
         """Raise ``UsageError`` for options that exclude each other."""
@@ -135,7 +140,8 @@ class _RunPrinter(Struct, kw_only=True):
                     self._show_present_state(message, is_first=not printed)
                     break
                 self._show(message)
-                if (printed := printed + 1) == self.options.limit:
+                printed += 1
+                if printed == self.options.limit:
                     break
             elif message.event == "run":
                 self._begin(message.data)
@@ -158,7 +164,8 @@ class _RunPrinter(Struct, kw_only=True):
         at = line.data.get("at")
         if self._cutoff is None or at == self._checked_time:
             return False
-        self._checked_time, written = at, parse_time(at)
+        self._checked_time = at
+        written = parse_time(at)
         return written is not None and written > self._cutoff
 
     def _show_present_state(self, newer: Message, *, is_first: bool) -> None:
@@ -223,10 +230,13 @@ class _RunPrinter(Struct, kw_only=True):
 
     def _add_hints(self, text: str, *hints: str | None) -> str:
         """Return ``text`` with those sentences of the node's hints that were not printed yet."""
-        sentences = dict.fromkeys(sentence for hint in hints if hint for sentence in str(hint).split(". "))
-        new = [sentence for sentence in sentences if sentence not in self._told]
-        self._told.update(new)
-        return "; ".join(filter(None, (text, *new)))
+        parts = [text]
+        for hint in filter(None, hints):
+            for sentence in str(hint).split(". "):
+                if sentence not in self._told:
+                    self._told.add(sentence)
+                    parts.append(sentence)
+        return "; ".join(filter(None, parts))
 
     def _explain(self, text: str, *hints: str | None) -> None:
         if notice := self._add_hints(text, *hints):
@@ -236,11 +246,13 @@ class _RunPrinter(Struct, kw_only=True):
         options = self.options
         if options.run_id and end.get("reason") == "no-output":
             require_run(options.node, options.job, options.run_id)
-        self._has_ended, problem = True, _explain_end(end, self.shown)
+        self._has_ended = True
+        problem = _explain_end(end, self.shown)
         self.writer.draw(())
         # The hint of a run without output may only say that it has printed nothing.
         is_silent = end.get("reason") == "no-output" and not (end.get("lost") or end.get("detail"))
-        if self.shown and not is_silent and (cause := end.get("detail") or end.get("hint") or problem):
+        cause = end.get("detail") or end.get("hint") or problem
+        if self.shown and cause and not is_silent:
             self.writer.end_early(str(cause))
         self._explain(problem, end.get("hint"), self._hint)
         if self.shown and end.get("detail") and not options.follow:
@@ -342,12 +354,17 @@ def _print_runs(options: _LogOptions, zone: tzinfo | None) -> None:
 
 def _open_first_log(options: _LogOptions, writer: LineWriter) -> Generator[Message, None, None]:
     """Yield the events of the first run's log, from the line that the options name."""
-    if (options.tail, options.from_line, options.limit, options.output) == (None,) * 4:
+    if not options.selects_lines and options.output is None:
         yield from _stream_log(options, options.run_id)
         return
     end = fetch_log_page(options.node, options.job, run=options.run_id, node=options.ran_on, last=1)
-    run_id, total = str(end.get("run_id") or ""), end.get("total") or 0
-    after = (options.from_line or 1) - 1 if options.tail is None else total - options.tail
+    run_id = str(end.get("run_id") or "")
+    total = end.get("total") or 0
+    after = 0  # the number of lines to pass over
+    if options.tail is not None:
+        after = total - options.tail
+    elif options.from_line:
+        after = options.from_line - 1
     if after <= 0 or not total:
         yield from _stream_log(options, run_id or options.run_id)
         return
@@ -369,13 +386,18 @@ def _fetch_zone(node: NodeClient, job: str) -> tzinfo | None:
 
 def _format_heading(history: Sequence[RunRowJson], run_id: str, other: str | None, handle: str | None) -> str:
     """Say which run is shown, unless it is this node's command and nothing has happened to the job since."""
-    at = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
-    if other is None and handle is None and not at:
+    index = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
+    has_newer_rows = index is not None and index > 0
+    if other is None and handle is None and not has_newer_rows:
         return ""
-    text = f"run {run_id}{'' if other is None else f' on {other}'}{'' if handle is None else f' as {handle}'}"
-    if at is not None:
-        text += f", started {format_time(history[at].get('started_at'))}: {name_outcome(history[at])}"
-    if at and history[0].get("skip_reason"):
+    text = f"run {run_id}"
+    if other is not None:
+        text += f" on {other}"
+    if handle is not None:
+        text += f" as {handle}"
+    if index is not None:
+        text += f", started {format_time(history[index].get('started_at'))}: {name_outcome(history[index])}"
+    if has_newer_rows and history[0].get("skip_reason"):
         text += f"; the job was skipped later, at {format_time(history[0].get('finished_at'))}"
     return text
 
@@ -424,7 +446,8 @@ class _LogStream(Struct):
             except TimeoutError:
                 if not self.options.follow and not self._expects_more():
                     # The stream of an active run may also be silent because the log store is slow.
-                    yield from _end_active_log((yield from self._read_pages()))
+                    last_page = yield from self._read_pages()
+                    yield from _end_active_log(last_page)
                     return
             except NodeError as error:
                 self._failures += 1
@@ -458,7 +481,9 @@ class _LogStream(Struct):
 
     def _accept(self, message: Message) -> bool:
         """Note the position of an event. Return False if a reconnect has repeated it."""
-        self._failures, self._received, self.last = 0, True, message.id or self.last
+        self._failures = 0
+        self._received = True
+        self.last = message.id or self.last
         if message.event == "line":
             self._doubts = 0
         elif message.event == "run":
@@ -477,21 +502,27 @@ class _LogStream(Struct):
 
     def _read_pages(self) -> Generator[Message, None, LogPageJson]:
         """Yield the lines that the node has now after the last one, and the gaps between them. Return the last page."""
-        options, is_saved = self.options, SAVED_LINE in self.last
-        run_id, _, position = self.last.rpartition(SAVED_LINE if is_saved else ":")
-        run_id, after, end = run_id or self.run_id or "", int(position or 0), None
-        prefix = f"{run_id}{SAVED_LINE if is_saved else ':'}"
+        options = self.options
+        is_saved = SAVED_LINE in self.last
+        separator = SAVED_LINE if is_saved else ":"  # between the run and the number in the id of a line
+        run_id, _, position = self.last.rpartition(separator)
+        run_id = run_id or self.run_id or ""
+        after = int(position or 0)
+        end: int | None = None  # the length of the log at the first page
         query: dict[str, str | int | None] = {"run": run_id, "node": options.ran_on, "saved": str(is_saved).lower()}
         page: LogPageJson | None = None
         while run_id and (end is None or after < end):
             page = fetch_log_page(options.node, options.job, **query, after=after, limit=PAGE_LINES)
             lines = to_rows(page.get("lines"))
-            end = (end or page.get("total") or 0) if lines else after
+            if not lines:
+                break
+            end = end or page.get("total") or 0
             for line in lines:
                 if (number := line.get("number") or 0) > after + 1:
                     cause = page.get("detail") or page.get("hint")
                     yield Message("gap", {"from": after + 1, "to": number - 1, "hint": cause}, self.last)
-                after, self.last = number, f"{prefix}{number}"
+                after = number
+                self.last = f"{run_id}{separator}{number}"
                 yield Message("line", line, self.last, has_next=line is not lines[-1])
         return to_object(page)
 

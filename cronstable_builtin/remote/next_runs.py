@@ -97,7 +97,8 @@ def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, pars
                 raise
             raise NodeError(f"{node.label} has no job {name!r}, and as an expression: {parse_error}") from None
 
-    after, rows = None, list[OccurrenceJson]()
+    after = None
+    rows: list[OccurrenceJson] = []
     if query.after is not None:
         is_local = (moment := read_iso(query.after)) is not None and moment.tzinfo is None
         after = parse_start(query.after, _find_zone(fetch(1, None).get("timezone")) if is_local else UTC)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final, TypeVar, cast
@@ -120,8 +120,9 @@ def _read_web_section(path: str) -> tuple[str, Mapping[str, Json], str | None]:
     first = listen[0] if isinstance(listen, list) and listen else listen
     if not isinstance(first, str):
         raise NodeError(f"{path} has no web.listen, so its daemon cannot be reached")
-    certificate = str(tls["cert"]) if isinstance(tls := web.get("tls"), dict) and tls.get("cert") else None
-    return first, web, certificate
+    tls = web.get("tls")
+    certificate = tls.get("cert") if isinstance(tls, dict) else None
+    return first, web, str(certificate) if certificate else None
 
 
 def find_local_token(web: Mapping[str, Json]) -> tuple[str, str]:
@@ -129,19 +130,30 @@ def find_local_token(web: Mapping[str, Json]) -> tuple[str, str]:
 
     The label ``local`` comes first, so that actions are not recorded under the label of a person.
     """
-    tokens = given if isinstance(given := web.get("authTokens"), list) else []
-    labelled = (row for row in tokens if isinstance(row, dict) and "control" in str(row.get("scopes")))
-    rows = [row for row in (web.get("authToken"), *labelled) if isinstance(row, dict)]
     problems = []
-    for row in sorted(rows, key=lambda row: row.get("label") != "local"):
-        if isinstance(file := row.get("fromFile"), str) and not any(map(row.get, ("value", "jobs", "userHeader"))):
+    for row in sorted(_list_control_tokens(web), key=lambda row: row.get("label") != "local"):
+        file = row.get("fromFile")
+        if isinstance(file, str) and not any(map(row.get, ("value", "jobs", "userHeader"))):
             try:
                 return read_token(file), file
             except NodeError as error:
                 problems.append(error.message)
+    if problems:
+        raise NodeError("; ".join([*problems, "--token-file names another file"]))
     remedy = "add one with the label `local` to web.authTokens, or give --token-file"
     lack = "no token of the configuration has `fromFile` and the scope `control`, without `jobs` and `userHeader`"
-    raise NodeError("; ".join([*problems, "--token-file names another file"] if problems else [lack, remedy]))
+    raise NodeError(f"{lack}; {remedy}")
+
+
+def _list_control_tokens(web: Mapping[str, Json]) -> Iterator[Mapping[str, Json]]:
+    """Yield ``authToken``, which has all scopes, and each of ``authTokens`` that has the scope ``control``."""
+    single, labelled = web.get("authToken"), web.get("authTokens")
+    if isinstance(single, dict):
+        yield single
+    if isinstance(labelled, list):
+        for row in labelled:
+            if isinstance(row, dict) and "control" in str(row.get("scopes")):
+                yield row
 
 
 def is_pattern(node: NodeClient, text: str) -> bool:

@@ -23,18 +23,23 @@ def start_with_consent(post: Callable[[dict[str, str]], StartedJson], *, yes: bo
     With ``once``, a repeat is always refused.
     """
     query = dict.fromkeys(_QUERIES.values(), "refuse") if not yes and can_ask() else {}
-    always = {"onRepeat": query.pop("onRepeat", "refuse")} if once else {}
+    always = {}  # the refusals that the user cannot lift
+    if once:
+        query.pop("onRepeat", None)
+        always["onRepeat"] = "refuse"
     answered: list[str] = []
     while True:
         try:
             response = post(query | always)
         except ErrorResponse as error:
-            if not (names := [name for field, name in _QUERIES.items() if error.document.get(field) and name in query]):
+            causes = (name for field, name in _QUERIES.items() if error.document.get(field))
+            liftable = [name for name in causes if name in query]
+            if not liftable:
                 raise
             answered.append(str(error.document.get("error")))
             if not click.confirm(f"{sanitize(answered[-1])}. Start another run?", err=True):
                 raise click.ClickException("not started") from None
-            del query[names[0]]
+            del query[liftable[0]]
             continue
         warning = str(response.get("warning") or "")
         for text in answered:

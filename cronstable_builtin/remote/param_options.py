@@ -39,7 +39,8 @@ def _parse_sources(context: click.Context, option: click.Parameter, texts: Seque
     for text in texts:
         name, _, source = text.partition("=")
         kind, _, place = source.partition(":")
-        if not (name and (source in ("stdin", "prompt") or (kind in ("file", "env") and place))):
+        is_source = bool(place) if kind in ("file", "env") else source in ("stdin", "prompt")
+        if not (name and is_source):
             # The text may be the secret itself.
             raise click.BadParameter(f"write NAME=SOURCE, where SOURCE is {SOURCES} (hint: --param-from OTP=prompt)")
         if sources.setdefault(name, source) != source:
@@ -80,7 +81,7 @@ def read_params(
 def read_values(
     options: JobOptions, given: Mapping[str, str], sources: Mapping[str, str], check: Callable[[dict[str, str]], object]
 ) -> dict[str, str]:
-    """Do the same for a job with these ``options``. ``check`` raises if the job refuses some values."""
+    """Return the values of ``-p`` and ``--param-from``. ``check`` raises if the job refuses some values."""
     if twice := given.keys() & sources.keys():
         raise click.UsageError(f"{min(twice)!r} is given twice, with -p and with --param-from")
     # Nobody should type a secret for a command that is wrong anyway.
@@ -112,7 +113,8 @@ def _read_value(name: str, source: str) -> str:
         raise click.ClickException(f"{name} cannot be read from {sanitize(source)}: {error.strerror}") from None
     if not value:
         # The run would otherwise start without its secret.
-        raise click.ClickException(f"{name} has no value: {sanitize(source)} is {'unset or ' * (kind == 'env')}empty")
+        state = "unset or empty" if kind == "env" else "empty"
+        raise click.ClickException(f"{name} has no value: {sanitize(source)} is {state}")
     return value
 
 

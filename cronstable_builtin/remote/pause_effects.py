@@ -69,15 +69,19 @@ def _link_jobs(entries: Mapping[str, JobJson]) -> tuple[dict[str, list[str]], di
 def _follow(names: Iterable[str], links: Mapping[str, Sequence[str]]) -> list[str]:
     """Return the names, and then all that the links lead to."""
     found = dict.fromkeys(names)
-    for name in (queue := list(found)):
-        queue += (new := [each for each in links.get(name, ()) if each not in found])
-        found |= dict.fromkeys(new)
-    return list(found)
+    queue = list(found)
+    for name in queue:  # It grows during the loop.
+        for linked in links.get(name, ()):
+            if linked not in found:
+                found[linked] = None
+                queue.append(linked)
+    return queue
 
 
 def _fetch_keys(node: NodeClient, names: Sequence[str]) -> Iterator[tuple[str, Mapping[str, object]]]:
     is_few = len(names) <= MAX_JOBS_NAMED
-    for path in [build_job_path(name, "/definition") for name in names] if is_few else ["/definitions"]:
+    paths = [build_job_path(name, "/definition") for name in names] if is_few else ["/definitions"]
+    for path in paths:
         for row in to_rows(node.get(DefinitionsJson, path).get("jobs")):
             yield str(row.get("name")), to_object(row.get("keys"))
 
@@ -92,14 +96,21 @@ def _warn_of_skips(
 ) -> Iterator[str]:
     """Yield a warning if the job is due during the pause. Unless it ``is_paused``, its rules decide whether it runs."""
     query = build_query(job=job, after=str(pause.get("since")), count=str(MAX_TIMES_NAMED + 1))
-    coming, end = (
-        to_rows(node.get(PreviewJson, f"/schedule/preview{query}").get("next")),
-        read_time(pause.get("until")) or 0,
-    )
-    if times := [str(each.get("local")) for each in coming if (read_time(each.get("at")) or 0) < end]:
-        is_cut = len(times) > MAX_TIMES_NAMED
-        named = f"all from {times[0]} until it ends" if is_cut else ", ".join(times)
-        span = ["--from", times[0], "--to", str(pause.get("until")) if is_cut else times[-1]]
-        command = shlex.join(["cronstable", "backfill", job, *span, *(["--with-children"] if has_children else [])])
-        skips = f"the pause {'skips' if is_paused else 'can skip'} {named}"
-        yield f"warning: {job} needs each occurrence, but {skips}; to catch that up afterwards, use `{command}`"
+    end = read_time(pause.get("until")) or 0
+    times = []
+    for coming in to_rows(node.get(PreviewJson, f"/schedule/preview{query}").get("next")):
+        if (read_time(coming.get("at")) or 0) < end:
+            times.append(str(coming.get("local")))
+    if not times:
+        return
+    if len(times) > MAX_TIMES_NAMED:
+        named = f"all from {times[0]} until it ends"
+        last = str(pause.get("until"))
+    else:
+        named = ", ".join(times)
+        last = times[-1]
+    command = shlex.join(["cronstable", "backfill", job, "--from", times[0], "--to", last])
+    if has_children:
+        command += " --with-children"
+    skips = f"the pause {'skips' if is_paused else 'can skip'} {named}"
+    yield f"warning: {job} needs each occurrence, but {skips}; to catch that up afterwards, use `{command}`"

@@ -23,7 +23,8 @@ T = TypeVar("T")
 
 def poll(look: Callable[[], T | None], longest: Seconds = MAX_POLL) -> T:
     """Call ``look`` until it returns a result. Raise its ``NodeError`` if that is final, or keeps coming."""
-    failures, pause = 0, MIN_POLL
+    failures = 0
+    pause = MIN_POLL
     while True:
         pause = sleep(pause, MAX_POLL if failures else longest)
         try:
@@ -31,7 +32,8 @@ def poll(look: Callable[[], T | None], longest: Seconds = MAX_POLL) -> T:
                 return found
             failures = 0
         except NodeError as error:
-            if not may_pass(error) or (failures := failures + 1) > MAX_FAILURES:
+            failures += 1
+            if not may_pass(error) or failures > MAX_FAILURES:
                 raise
 
 

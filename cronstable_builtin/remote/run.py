@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from datetime import UTC
+from functools import partial
 from http import HTTPStatus
 from typing import Final, TypeVar, cast
 
 import click
 
+from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import format_duration, format_time, sanitize, show_json
+from cronstable.cli.terminal import format_time, sanitize, show_json
 from cronstable.model.job import Json
-from cronstable.model.runs import explain_failure
 from cronstable.system.clock import SystemIds
 from cronstable_builtin.answers.actions import RerunsJson, StartedJson
 from cronstable_builtin.answers.common import Answer
@@ -25,6 +26,7 @@ from cronstable_builtin.remote.polling import poll
 from cronstable_builtin.remote.repair.rerun_plans import format_batch, post_batch
 from cronstable_builtin.remote.run_time import choose_run_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
+from cronstable_builtin.remote.waiting import format_result
 
 POLLS_PER_CHECK: Final = 5
 """How often ``--wait`` reads the history between two checks that the run still exists."""
@@ -85,7 +87,8 @@ def run_command(
     moment = None if when is None else parse_moment(when)
     ask = not yes and can_ask()
     needs_view = _name_reading_option(moment, wait=wait, repair=repair)
-    seen = _fetch_entry(node, job, needs_view) if any((needs_view, params, sources, moment, ask)) else None
+    uses_entry = any((needs_view, params, sources, moment, ask))
+    seen = _fetch_entry(node, job, needs_view) if uses_entry else None
     # Without the scope `view`, only the node can check the parameters.
     entry = seen or cast("JobJson", {"params": [{"name": name} for name in (*params, *sources)]})
     params = read_params(node, entry, params, sources)
@@ -95,35 +98,36 @@ def run_command(
     if params:
         check_params(node, entry, params)
         body["params"] = {**params}
-    key, started = None, f"started {job}"
+    key = None
+    started = f"started {job}"
     if moment is not None:
         at = format_rfc3339(choose_run_time(node, job, seen, moment, force=force, ask=ask, has_params=bool(params)))
+        body["scheduledAt"] = at
         # Without a key of its own, a second start for the same time would count as a repeated delivery.
-        body["scheduledAt"], key = at, SystemIds().token(16)
+        key = SystemIds().token(16)
         started += f" for {format_time(at, choose_shown_zone(entry))}"
-
-    def start(query: dict[str, str]) -> StartedJson:
-        forced = build_query(**query, force="true" if force else None)
-        try:
-            return node.post(StartedJson, build_job_path(job, f"/start{forced}"), body or None, key)
-        except ErrorResponse as error:
-            if error.document.get("admission"):
-                raise NodeError(f"{sanitize(error.message)} (--force)") from None
-            raise
-
-    response = start_with_consent(start, yes=yes, once=repair)
+    response = start_with_consent(partial(_post_start, node, job, body, key, force=force), yes=yes, once=repair)
     run_id = response.get("run_id")
     if not (wait or repair):
-        _print_result(response, as_json, f"{started}{f', run {run_id}' if run_id else ''}")
-        return 0
-    if not isinstance(run_id, str):
-        raise NodeError(f"{node.label} started {job!r} but returned no run ID")
-    if not as_json:
-        click.echo(f"{started}, run {run_id}; waiting for it to finish", err=True)
-    code = _show_end(job, _wait_for_run(node, job, run_id), as_json=as_json)
-    if repair and not code:
+        _print_result(response, as_json, f"{started}, run {run_id}" if run_id else started)
+        return OK
+    code = _follow_run(node, job, run_id, started, as_json=as_json)
+    if repair and code == OK:
         _rerun_children(node, job, body["scheduledAt"])
     return code
+
+
+def _post_start(
+    node: NodeClient, job: str, body: dict[str, Json], key: str | None, query: dict[str, str], *, force: bool
+) -> StartedJson:
+    """Send a start with the idempotency ``key``. If an admission rule refuses the start, point to ``--force``."""
+    path = build_job_path(job, "/start") + build_query(**query, force="true" if force else None)
+    try:
+        return node.post(StartedJson, path, body or None, key)
+    except ErrorResponse as error:
+        if error.document.get("admission"):
+            raise NodeError(f"{sanitize(error.message)} (--force)") from None
+        raise
 
 
 def _name_reading_option(moment: TimeArgument | None, *, wait: bool, repair: bool) -> str:
@@ -154,20 +158,22 @@ def _rerun_children(node: NodeClient, job: str, at: Json) -> None:
         click.echo(format_batch(post_batch(node, wanted), "rerunning", UTC), err=True)
 
 
-def _show_end(job: str, run: RunRowJson, *, as_json: bool) -> int:
-    """Print how a run has ended, and return the exit code."""
-    outcome, reason = run.get("outcome"), run.get("fail_reason")
-    detail = f": {explain_failure(str(reason))}" if reason and reason != outcome else ""
-    took = f" in {duration}" if (duration := format_duration(run.get("duration"))) else ""
-    _print_result(run, as_json, f"{job}: {outcome}{took}{detail}")
-    return 0 if outcome == "success" else 1
+def _follow_run(node: NodeClient, job: str, run_id: str | None, started: str, *, as_json: bool) -> int:
+    """Print the text ``started``, wait for the run, and print how it has ended. Return the exit code."""
+    if not isinstance(run_id, str):
+        raise NodeError(f"{node.label} started {job!r} but returned no run ID")
+    if not as_json:
+        click.echo(f"{started}, run {run_id}; waiting for it to finish", err=True)
+    run = _wait_for_run(node, job, run_id)
+    _print_result(run, as_json, f"{job}: {format_result(run)}")
+    return OK if run.get("outcome") == "success" else FAILED
 
 
 def _offer_repair(entry: JobJson) -> None:
     """Ask before a run without a time if the job has undone work, which that run does not repair."""
     series = to_rows(to_object(entry.get("undone")).get("series"))
-    if (repair := next((found for each in series for found in to_rows([each.get("repair")])), None)) is not None:
-        click.echo(f"The job has work that is not done. To repair it: {sanitize(repair.get('command'))}", err=True)
+    if repairs := to_rows([each.get("repair") for each in series]):
+        click.echo(f"The job has work that is not done. To repair it: {sanitize(repairs[0].get('command'))}", err=True)
         if not click.confirm("Start a new run instead?", err=True):
             raise click.ClickException("not started")
 
@@ -184,14 +190,16 @@ class _RunWatch:
     """Looks for a run in the history, and notices when a restart has lost it."""
 
     def __init__(self, node: NodeClient, job: str, run_id: str) -> None:
-        self._node, self._job, self._run_id = node, job, run_id
+        self._node = node
+        self._job = job
+        self._run_id = run_id
         self._polls = self._misses = 0
         self._in_cluster = False
 
     def look(self) -> RunRowJson | None:
         """Return the run's record, or None while it may still come."""
         self._polls += 1
-        is_check = not self._polls % POLLS_PER_CHECK
+        is_check = self._polls % POLLS_PER_CHECK == 0
         if (found := self._find_row(20)) is not None or not is_check:
             return found
         # Only the node of a queued run knows of it.
@@ -211,7 +219,9 @@ class _RunWatch:
         entry = self._fetch(JobJson, "?removed=true")
         self._in_cluster |= "runs_source" in entry
         active = [row.get("run_id") for row in to_rows(entry.get("running_on"))]
-        return bool(entry.get("queued") or (self._run_id in active if active else entry.get("running")))
+        if entry.get("queued"):
+            return True
+        return self._run_id in active if active else bool(entry.get("running"))
 
     def _fetch(self, kind: type[_Answer], rest: str) -> _Answer:
         """Return an empty answer if this node lacks the job, as it may during a deployment."""

@@ -29,7 +29,8 @@ def choose_run_time(
     """
     if entry is None:
         now = SystemClock().now().wall
-        at, is_due = moment.get_spans(now, UTC)[0][0], True
+        at = moment.get_first_second(now, UTC)
+        is_due = True
     else:
         now = read_node_time(node)
         at, is_due = resolve_moment(node, job, entry, moment, now)

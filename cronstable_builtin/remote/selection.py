@@ -30,7 +30,9 @@ class Selection(Struct, frozen=True):
             raise click.ClickException(str(error)) from None
 
     def _matches(self, name: str) -> bool:
-        return not self.patterns or any(name == each or fnmatchcase(name, each) for each in self.patterns)
+        if not self.patterns or name in self.patterns:
+            return True
+        return any(fnmatchcase(name, pattern) for pattern in self.patterns)
 
     def to_query(self) -> list[tuple[str, str | int]]:
         """Return the parameters of a request about these jobs."""

@@ -30,11 +30,14 @@ class KeyLocator:
             document = self._load_document(self._section_files[path[0]])
             return document.file, document.locate(path)[0]
         file, _, line = job.source.rpartition(":")
-        best, place = 0, (file, int(line))
+        place = file, int(line)
+        deepest = 0
         for layer in self._list_layers(file, int(line)):
             found, _, steps = layer.document.locate((*layer.prefix, *_resolve_indexes(layer, path)))
-            if steps - len(layer.prefix) > best:
-                best, place = steps - len(layer.prefix), (layer.document.file, found)
+            depth = steps - len(layer.prefix)  # how many parts of the path this layer has
+            if depth > deepest:
+                deepest = depth
+                place = layer.document.file, found
         return place
 
     def _list_layers(self, file: str, line: int) -> Iterator[Layer]:
@@ -78,11 +81,18 @@ def _resolve_indexes(layer: Layer, path: tuple[str, ...]) -> KeyPath:
     found: list[str | int] = []
     for part in path:
         if isinstance(node, list):
-            named = (i for i, item in enumerate(node) if isinstance(item, dict) and item.get("key") == part)
-            number = int(part) if part.isdecimal() else next(named, len(node))
+            number = int(part) if part.isdecimal() else _find_item(node, part)
             found.append(number)
             node = node[number] if number < len(node) else None
         else:
             found.append(part)
             node = node.get(part) if isinstance(node, Map) else None
     return tuple(found)
+
+
+def _find_item(items: list[Json], key: str) -> int:
+    """Return the index of the item with this ``key``, or else the length of the list."""
+    for index, item in enumerate(items):
+        if isinstance(item, dict) and item.get("key") == key:
+            return index
+    return len(items)

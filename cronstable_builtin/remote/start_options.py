@@ -46,7 +46,8 @@ def list_occurrences(node: NodeClient, job: str, first: int, last: int, limit: i
     check_range(first, last)
     times: list[int] = []
     while len(times) < limit:
-        count, after = min(PAGE, limit - len(times)), times[-1] if times else first - 1
+        count = min(PAGE, limit - len(times))
+        after = times[-1] if times else first - 1
         page = node.get(
             PreviewJson, f"/schedule/preview{build_query(job=job, after=format_rfc3339(after), count=count)}"
         )
@@ -73,4 +74,6 @@ def choose_occurrence(
     if moment.day is not None and len(due) > 1:
         first = datetime.fromtimestamp(due[0], zone).isoformat()
         raise click.ClickException(f"{job} is due more than once on {moment.day}; give a time (hint: {first})")
-    return max((at for at in due if at <= now), default=due[0] if due else spans[0][0]), bool(due)
+    if not due:
+        return moment.get_first_second(now, zone), False
+    return max((at for at in due if at <= now), default=due[0]), True

@@ -49,6 +49,16 @@ class TimeArgument(Struct, frozen=True):
         starts = sorted({int(wall.replace(fold=fold).timestamp()) for fold in (0, 1)})
         return [(start, start + self.length) for start in starts]
 
+    def get_first_second(self, now: float, zone: tzinfo | None) -> int:
+        """Return the first Unix time that T covers."""
+        start, _ = self.get_spans(now, zone)[0]
+        return start
+
+    def get_last_second(self, now: float, zone: tzinfo | None) -> int:
+        """Return the last Unix time that T covers."""
+        _, end = self.get_spans(now, zone)[-1]
+        return end - 1
+
     def is_in_dst_gap(self, now: float, zone: tzinfo | None) -> bool:
         """Return True if T does not exist in ``zone`` because clocks are set forward."""
         if self.instant is None:
@@ -67,8 +77,9 @@ def parse_moment(text: str) -> TimeArgument:
         hour, minute, second = map(int, found.groups("0"))
         if hour > 23 or minute > 59 or second > 59:
             raise click.UsageError(f"{text!r} is not a time of day (hint: 02:30)")
-        return TimeArgument(text, None, hour, minute, second, 1 if found[3] else 60)
-    moment, is_date = read_iso(text), bool(re.fullmatch(r"\d{4}-\d\d-\d\d", text))
+        return TimeArgument(text, hour=hour, minute=minute, second=second, length=1 if found[3] else 60)
+    moment = read_iso(text)
+    is_date = bool(re.fullmatch(r"\d{4}-\d\d-\d\d", text))
     if moment is not None and moment.tzinfo is not None:
         return TimeArgument(text, moment)
     if moment is None or not date.min < moment.date() < date.max - timedelta(2):
@@ -78,7 +89,18 @@ def parse_moment(text: str) -> TimeArgument:
     if is_date:
         return TimeArgument(text, day=moment.date())
     length = 60 if text.count(":") == 1 else 1
-    return TimeArgument(text, None, moment.hour, moment.minute, moment.second, length, on=moment.date())
+    return TimeArgument(
+        text, hour=moment.hour, minute=moment.minute, second=moment.second, length=length, on=moment.date()
+    )
+
+
+def parse_range(first: str, last: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
+    """Return the first and the last second that the values of ``--from`` and ``--to`` cover."""
+    begin = parse_moment(first).get_first_second(now, zone)
+    end = parse_moment(last).get_last_second(now, zone)
+    if end < begin:
+        raise click.UsageError("--to is before --from")
+    return begin, end
 
 
 def get_job_zone(entry: ZonedJson) -> tzinfo | None:
@@ -119,7 +141,8 @@ def find_next(wanted: time, now: float, zone: tzinfo | None) -> datetime:
 
     A time that a clock change skips moves forward by the length of the gap.
     """
-    today, candidates = datetime.fromtimestamp(now, zone).date(), []
+    today = datetime.fromtimestamp(now, zone).date()
+    candidates = []
     for day in (today, today + timedelta(days=1)):
         first, second = (datetime.combine(day, wanted.replace(fold=fold), zone).timestamp() for fold in (0, 1))
         candidates += [first, max(first, second)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, NotRequired, TypeAlias
 
-from cronstable.cli.terminal import format_span, format_time, is_terminal, parse_time, sanitize
+from cronstable.cli.terminal import format_duration, format_span, format_time, is_terminal, parse_time, sanitize
 from cronstable.model.decision import because
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
@@ -48,7 +48,21 @@ def explain_end(run: AnyRun) -> str:
     if not text.endswith("(SIGKILL)"):
         return text
     peak = to_object(run.get("resources")).get("max_rss_bytes")
-    return f"{text}, perhaps out of memory{f'; its peak was {peak / 2**20:,.0f} MiB' if isinstance(peak, int) else ''}"
+    text += ", perhaps out of memory"
+    if isinstance(peak, int):
+        text += f"; its peak was {peak / 2**20:,.0f} MiB"
+    return text
+
+
+def format_result(run: RunRowJson | ActiveRunJson) -> str:
+    """Return a run's outcome, followed by its duration and the cause of its failure if it has them."""
+    outcome, reason = run.get("outcome"), run.get("fail_reason")
+    text = str(outcome)
+    if duration := format_duration(run.get("duration")):
+        text += f" in {duration}"
+    if reason and reason != outcome:
+        text += f": {explain_failure(str(reason))}"
+    return text
 
 
 def name_attempt(run: HistoryRow | WaitingAttemptJson) -> str:
@@ -70,22 +84,25 @@ def name_run(run: HistoryRow) -> str:
 def format_waiting(waiting: Sequence[WaitingAttemptJson], now: float) -> str:
     """Describe the oldest of a job's waiting attempts, such as ``waits for orders (for 3m, missed in 27m)``."""
     first = waiting[0]
-    since, deadline = parse_time(first.get("since")), parse_time(first.get("deadline"))
-    facts = [
-        name_attempt(first),
-        "" if since is None else f"for {format_span(max(0, now - since.timestamp()))}",
-        "" if deadline is None else f"missed in {format_span(max(0, deadline.timestamp() - now))}",
-        f"{len(waiting) - 1} more waiting" if len(waiting) > 1 else "",
-    ]
+    facts = [name_attempt(first)]
+    if since := parse_time(first.get("since")):
+        facts.append(f"for {format_span(max(0, now - since.timestamp()))}")
+    if deadline := parse_time(first.get("deadline")):
+        facts.append(f"missed in {format_span(max(0, deadline.timestamp() - now))}")
+    if len(waiting) > 1:
+        facts.append(f"{len(waiting) - 1} more waiting")
     return f"{first.get('detail')} ({', '.join(filter(None, facts))})"
 
 
 def format_retry(entry: JobJson, now: float) -> str:
     """Describe a job's pending retry, such as ``retry 1 of 3 in 9m, at 2026-11-30T02:40:00Z on node-a``, or nothing."""
-    if not isinstance(retry := entry.get("retry"), dict) or (due := parse_time(retry.get("nextRetryAt"))) is None:
+    retry = to_object(entry.get("retry"))
+    due = parse_time(retry.get("nextRetryAt"))
+    if due is None:
         return ""
     limit = "" if retry.get("maxAttempts") is None else f" of {retry['maxAttempts']}"
-    left, at = due.timestamp() - now, format_time(retry.get("nextRetryAt"), choose_shown_zone(entry))
+    left = due.timestamp() - now
+    at = format_time(retry.get("nextRetryAt"), choose_shown_zone(entry))
     when = f"in {format_span(left + 0.999)}, at {at}" if left > 0 else f"due since {at}"
     where = f" on {retry['node']}" if retry.get("node") and entry.get("runs_source") else ""
     return sanitize(f"retry {retry.get('attempt')}{limit} {when}{where}")
@@ -99,8 +116,14 @@ def format_pools(pools: Sequence[PoolUseJson]) -> Iterator[str]:
         active = pool.get("active") or []
         node = f" on {pool.get('node')}" if names.count(pool.get("name")) > 1 else ""
         limit = "" if pool.get("limit") is None else f" of {pool['limit']}"
-        shown = ", ".join([*active[:MAX_NAMES_SHOWN], *(["..."] if len(active) > MAX_NAMES_SHOWN else [])])
-        queue = f", {pool['waiting']} waiting" if pool.get("waiting") else ""
-        yield f"pool {pool.get('name')}{node}: {len(active)}{limit} in use{f' ({shown})' if shown else ''}{queue}"
+        text = f"pool {pool.get('name')}{node}: {len(active)}{limit} in use"
+        shown = ", ".join(active[:MAX_NAMES_SHOWN])
+        if len(active) > MAX_NAMES_SHOWN:
+            shown += ", ..."
+        if shown:
+            text += f" ({shown})"
+        if pool.get("waiting"):
+            text += f", {pool['waiting']} waiting"
+        yield text
     if len(pools) > MAX_POOLS_SHOWN:
         yield f"and {len(pools) - MAX_POOLS_SHOWN} more; --json shows all pools"

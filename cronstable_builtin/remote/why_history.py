@@ -44,19 +44,22 @@ def add_history(
 
     For each time, the cluster's verdict comes first. With ``per_node``, each node has its own occurrences.
     """
-    runs = [row for row in reversed(history) if _is_run(row) and _find_overlap(row, spans) is not None]
-    skips = [row for row in history if row["outcome"] == "skipped" and _find_overlap(row, spans) is not None]
+    in_spans = [row for row in history if _find_overlap(row, spans) is not None]
+    runs = [row for row in reversed(in_spans) if _is_run(row)]
+    skips = [row for row in in_spans if row["outcome"] == "skipped"]
 
     def place(row: AnyDecision | HistoryRow) -> tuple[int | None, str]:
         return _read_time(row["scheduled_at"]), str(row.get("node")) if per_node else ""
 
     found = [row for row in decisions if not any(_is_about(skip, row) for skip in skips)]
-    started = {place(row) for row in found if row["verdict"] == "run" or row["run_id"] is not None}
+    started = {place(row) for row in found if _has_started(row)}
+    # One run stands for each occurrence without a remembered start: if possible, the schedule's first attempt.
     for run in sorted(runs, key=lambda run: (_is_manual(run), bool(run["attempt"]))):
         if place(run) not in started:
             started.add(place(run))
             found.append(_to_decision(run, "run", run["scheduled_at"]))
-    on_schedule = {place(row) for row in found if row["verdict"] == "run" and not _is_manual(row)}
+    starts = (row for row in found if row["verdict"] == "run")
+    on_schedule = {place(row) for row in starts if not _is_manual(row)}
     for skip in skips:
         at = datetime.fromtimestamp(_find_overlap(skip, spans) or 0, UTC).isoformat()
         decision = _to_decision(skip, "skip", at)
@@ -76,7 +79,8 @@ def find_latest(
     if latest is not None and (not decisions or _get_due_time(latest) > _get_due_time(decisions[0])):
         if latest["scheduled_at"] is None:
             return [_to_decision(latest, "run" if _is_run(latest) else "skip", None)]
-        decisions, at = [], _get_due_time(latest)
+        decisions = []  # They are about an earlier time.
+        at = _get_due_time(latest)
     elif decisions and decisions[0]["scheduled_at"] is not None:
         at = _get_due_time(decisions[0])
     else:
@@ -112,7 +116,14 @@ def is_detail(row: AnyDecision, group: Sequence[AnyDecision]) -> bool:
 
 
 def _rank(row: AnyDecision) -> int:
-    return 0 if row["verdict"] == "run" else 2 if row["reason"] in SILENT_SKIPS else 1
+    """Sort a start first, and a follower's routine skip last."""
+    if row["verdict"] == "run":
+        return 0
+    return 2 if row["reason"] in SILENT_SKIPS else 1
+
+
+def _has_started(row: AnyDecision) -> bool:
+    return row["verdict"] == "run" or row["run_id"] is not None
 
 
 def _get_due_time(row: AnyDecision | HistoryRow) -> int:
@@ -154,7 +165,10 @@ def _find_overlap(row: HistoryRow, spans: Spans) -> int | None:
     if first is None:
         return None
     last = _read_time(row.get("skipped_until")) or first
-    return next((max(first, start) for start, end in spans if first < end and start <= last), None)
+    for start, end in spans:
+        if first < end and start <= last:
+            return max(first, start)
+    return None
 
 
 def _to_decision(row: HistoryRow, verdict: str, at: str | None) -> DerivedDecision:
@@ -165,13 +179,14 @@ def _to_decision(row: HistoryRow, verdict: str, at: str | None) -> DerivedDecisi
         evidence["by"] = row.get("started_by")
     if detail := row.get("skip_detail"):
         evidence["detail"] = detail
+    reason = Reason.MANUAL.value if _is_manual(row) and not _is_dismissal(row) else row.get("skip_reason")
     missed: MissedJson = {"missed": True} if is_missed(str(row.get("skip_reason"))) else {}
     return {
         "node": row.get("node"),
         "scheduled_at": at,
         "decided_at": row.get("started_at") or row.get("finished_at"),
         "verdict": verdict,
-        "reason": Reason.MANUAL.value if _is_manual(row) and not _is_dismissal(row) else row.get("skip_reason"),
+        "reason": reason,
         **missed,
         "evidence": evidence,
         "run_id": row["run_id"],

@@ -37,8 +37,9 @@ def fetch_not_due_reason(node: NodeClient, job: str, start: int, end: int) -> Wh
     if not isinstance(response.get("fires"), bool):
         return None
     following = _parse_time(response.get("next"))
-    due = start < end and (response["fires"] is True or (following is not None and following < end))
-    return None if due else response
+    fires_later = following is not None and following < end
+    is_due = start < end and (response["fires"] or fires_later)
+    return None if is_due else response
 
 
 def fetch_latest_exclusion(node: NodeClient, job: str, after: int, now: int) -> ExcludedJson | None:
@@ -77,14 +78,22 @@ def format_not_due(
     else:
         if not is_day:
             yield f"  that is {response.get('local')} in its time zone, {response.get('timezone')}"
-        columns = response.get("columns")
-        results = columns.items() if isinstance(columns, dict) else ()
-        ignored = ("second", "minute", "hour") if is_day else ()
-        if mismatches := [COLUMNS.get(name, name) for name, fits in results if fits is False and name not in ignored]:
+        if mismatches := [*_list_mismatches(response, is_day=is_day)]:
             yield f"  does not match: {', '.join(mismatches)}"
     yield from (f"  {line}" for line in format_exclusion(response.get("excluded")))
     yield f"  due before: {_format_occurrence(response.get('previous'))}"
     yield f"  due after: {_format_occurrence(response.get('next'))}"
+
+
+def _list_mismatches(response: WhyJson, *, is_day: bool) -> Iterator[str]:
+    """Yield the columns of the schedule that the time does not match. For a whole day, only the date counts."""
+    columns = response.get("columns")
+    if not isinstance(columns, dict):
+        return
+    ignored = ("second", "minute", "hour") if is_day else ()
+    for name, fits in columns.items():
+        if fits is False and name not in ignored:
+            yield COLUMNS.get(name, name)
 
 
 def _format_occurrence(value: OccurrenceJson | None) -> str:

@@ -97,7 +97,8 @@ def audit_command(
     account: AuditJson | ToRepairJson
     if to_repair:
         account = fetch_period(node, ToRepairJson, "/audit/to-repair", query)
-        counts, lines = [account.get("to_repair")], format_repairs(account, options)
+        counts = [account.get("to_repair")]
+        lines = format_repairs(account, options)
     else:
         account = fetch_period(node, AuditJson, "/audit", query)
         counts = [account.get(key) for key in COUNTS | RARE_COUNTS]
@@ -121,7 +122,8 @@ def audit_command(
 
 def _add_summary(lines: Iterable[str], account: AuditJson) -> Iterator[str]:
     """A job's report in a chat has only the last lines, and stderr may take half of them."""
-    yield from (shown := [*lines])
+    shown = [*lines]
+    yield from shown
     if len(shown) > CHAT_LINES // 2:
         yield from format_summary(account)
 
@@ -137,8 +139,10 @@ def _warn_of_unmatched(account: AuditJson | ToRepairJson, without: Sequence[str]
 def _choose_exit_code(account: AuditJson | ToRepairJson, *, allow_short_history: bool) -> int:
     if any(account.get(key) for key in ("to_repair", "not_done", "older")):
         return FAILED
+    if account.get("problems"):
+        return INCOMPLETE
     is_short = any(map(_lacks_rows, to_rows(account.get("jobs"))))
-    return INCOMPLETE if account.get("problems") or (is_short and not allow_short_history) else OK
+    return INCOMPLETE if is_short and not allow_short_history else OK
 
 
 def _lacks_rows(entry: AuditJobJson | JobBeginningJson) -> bool:
@@ -155,4 +159,6 @@ def _list_node_options(given: Mapping[str, object], node: NodeClient) -> Reach:
         options = {"--url": node.label + node.prefix if node.proxy_login else url, **options}
     # With --url, a command does not read the token that the configuration names.
     token = {"--token-file": os.path.abspath(node.token_source)} if os.path.isfile(node.token_source) else {}
-    return Reach(options | token if "-c" in options else options, token)
+    if "-c" in options:
+        options |= token
+    return Reach(here=options, elsewhere=token)

@@ -79,10 +79,9 @@ def format_repairs(document: ToRepairJson, reach: Reach) -> Iterator[str]:
     for row in to_rows(document.get("incidents")):
         yield from format_incident(row, reach)
     undone, owed = to_rows(document.get("undone")), to_object(document.get("owed"))
-    last = {str(to_object(row.get("repair")).get("command")) for row in undone if row.get("job") in owed}
-    yield from _format_undone(
-        sorted(undone, key=lambda row: to_object(row.get("repair")).get("command") in last), reach
-    )
+    owed_commands = {str(to_object(row.get("repair")).get("command")) for row in undone if row.get("job") in owed}
+    owed_last = sorted(undone, key=lambda row: to_object(row.get("repair")).get("command") in owed_commands)
+    yield from _format_undone(owed_last, reach)
     yield from format_repair_holes(document)
     yield from format_owed(document)
     yield click.style(f"{document['to_repair']:,} to repair", bold=True)
@@ -147,16 +146,19 @@ def _format_beginnings(account: AuditJson | ToRepairJson, zone: tzinfo | None) -
         if not groups or not _is_same_beginning(groups[-1][0], history):
             groups.append((history, []))
         groups[-1][1].append(_name(entry.get("name"), entry.get("node")))
-    for first, names in ((first, sorted(names)) for first, names in groups):
+    for first, names in groups:
         more = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
-        start = (
-            "" if (begins := first.get("begins")) is None else f"the history begins at {format_time(begins, zone)}: "
-        )
-        text, reason = str(first.get("text")), str(first.get("reason"))
-        if reason == "new" and text.endswith(" then"):
-            start, text = "", f"{text.removesuffix(' then')} at {format_time(begins, zone)}"
-        remedy = f"; {REMEDIES[reason]}" if reason in REMEDIES else ""
-        yield sanitize(f"{', '.join(names[:MAX_NAMES])}{more}: {start}{text}{remedy}")
+        yield sanitize(f"{', '.join(sorted(names)[:MAX_NAMES])}{more}: {_describe_beginning(first, zone)}")
+
+
+def _describe_beginning(beginning: BeginningJson, zone: tzinfo | None) -> str:
+    text, reason = str(beginning.get("text")), str(beginning.get("reason"))
+    begins = beginning.get("begins")
+    if reason == "new" and text.endswith(" then"):
+        text = f"{text.removesuffix(' then')} at {format_time(begins, zone)}"
+    elif begins is not None:
+        text = f"the history begins at {format_time(begins, zone)}: {text}"
+    return f"{text}; {REMEDIES[reason]}" if reason in REMEDIES else text
 
 
 def _is_same_beginning(first: BeginningJson, other: BeginningJson) -> bool:
@@ -168,10 +170,12 @@ def _format_left_out(rows: Sequence[OmittedJson]) -> Iterator[str]:
     """Yield which occurrences were left out on purpose, and why. Children are counted with their ancestor."""
     roots = {(row.get("job"), row.get("text")) for row in rows if row.get("with") is None}
     shown = [row for row in rows if (row.get("with"), row.get("text")) not in roots]
+    children_by_root = Counter((row.get("with"), row.get("text")) for row in rows)
     for row in shown[-MAX_LEFT_OUT:]:
-        children = sum((each.get("with"), each.get("text")) == (row.get("job"), row.get("text")) for each in rows)
+        children = children_by_root[row.get("job"), row.get("text")]
         cause = f"{row['with']}: {row.get('text')}" if row.get("with") else row.get("text")
-        end = f", with {children} {'child' if children == 1 else 'children'}" if children else ""
+        noun = "child" if children == 1 else "children"
+        end = f", with {children} {noun}" if children else ""
         yield f"left out: {_name(row.get('job'), row.get('node'))}  {_format_times(row)}  {sanitize(cause)}{end}"
     if len(shown) > MAX_LEFT_OUT:
         yield f"left out: {format_count(len(shown) - MAX_LEFT_OUT, 'earlier line')} more; --json has all"
@@ -189,19 +193,22 @@ def _format_undone(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[
 def format_series(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[list[str]]:
     """Yield the lines of each series: its cause, and its repair unless an earlier series has the same."""
     names = [_name(row.get("job"), row.get("node")) for row in undone]
-    width, printed = min(40, max(map(len, names), default=0)), set[str]()
+    width = min(40, max(map(len, names), default=0))
+    printed: set[str] = set()
     for name, row in zip(names, undone, strict=True):
         repair = to_object(row.get("repair"))
         command = format_command(repair.get("command"), repair, reach)
-        is_shown, facts = command in printed, [convert_times(str(row.get("text")), find_zone(row))]
+        is_shown = command in printed
         printed.add(command)
+        facts = [convert_times(str(row.get("text")), find_zone(row))]
         if row.get("error"):
             facts[0] += f" ({row['error']})"
         if isinstance(blocks := row.get("blocks"), list) and blocks:
             facts.append(f"blocks {', '.join(map(str, blocks))}")
-        facts.append(
-            f"the repair of {repair.get('job')} also repairs it" if is_shown else str(repair.get("note") or "")
-        )
+        if is_shown:
+            facts.append(f"the repair of {repair.get('job')} also repairs it")
+        elif note := repair.get("note"):
+            facts.append(str(note))
         cause = sanitize("; ".join(filter(None, facts)))
         lines = [f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row)}  {cause}"]
         if not is_shown and repair.get("confirm"):
@@ -227,7 +234,9 @@ def format_command(command: str | None, repair: CommandJson | None, reach: Reach
     is_passed_on = "--node" in words and "--url" not in words
     options = reach.here
     if repair is not None and not (repair.get("here") or is_passed_on):
-        options = {**({} if repair.get("address") else {"--url": f"URL-OF-{repair['node']}"}), **reach.elsewhere}
+        options = reach.elsewhere
+        if not repair.get("address"):
+            options = {"--url": f"URL-OF-{repair['node']}", **options}
     end = words.index("--") if "--" in words else len(words)
     text = shlex.join([*words[:end], *(word for pair in options.items() for word in pair), *words[end:]])
     return f"    {text if text.isprintable() else sanitize(text)}"

@@ -56,7 +56,8 @@ def format_digest(document: ToRepairJson, reach: Reach, selection: Sequence[str]
 
     ``selection`` has the arguments that limit that command to the audited jobs.
     """
-    count, entries = document["to_repair"], _list_entries(document, reach)
+    count = document["to_repair"]
+    entries = _list_entries(document, reach)
     title = f"{count:,} to repair" if count else "The list of what to repair is incomplete"
     ending = _format_repair_all(entries, reach, selection) if count else []
     holes = [*format_repair_holes(document)]
@@ -78,7 +79,8 @@ def _list_entries(document: ToRepairJson, reach: Reach) -> list[_Entry]:
 
 
 def _sort_series(document: ToRepairJson) -> list[AuditSeriesJson]:
-    owed, seen = to_object(document.get("owed")), Counter[str]()
+    owed = to_object(document.get("owed"))
+    seen = Counter[str]()
     errors: set[str] = set()
     ranked = []
     for row in to_rows(document.get("undone")):

@@ -65,21 +65,24 @@ def build_period_query(node: NodeClient, selection: Selection, first: Bound | No
         return query
     is_local = any(isinstance(each, TimeArgument) and each.instant is None for each in (first, last))
     entries = selection.filter(node.get_rows(JobJson, "/jobs")) if is_local else []
-    now, zone = read_node_time(node), find_common_zone(entries)
+    now = read_node_time(node)
+    zone = find_common_zone(entries)
     if isinstance(first, TimeArgument):
-        start = first.get_spans(now, zone)[0][0]
-        # In the morning, 22:00 means last night.
-        query.append(("from", max(0, start if start <= now else first.get_spans(now - DAY, zone)[0][0])))
+        start = first.get_first_second(now, zone)
+        if start > now:  # In the morning, 22:00 means last night.
+            start = first.get_first_second(now - DAY, zone)
+        query.append(("from", max(0, start)))
     if last is not None:
-        end = int(now) - last if isinstance(last, int) else last.get_spans(now, zone)[-1][1] - 1
+        end = int(now) - last if isinstance(last, int) else last.get_last_second(now, zone)
         query.append(("to", max(0, min(end, int(now)))))
     return query
 
 
 def find_common_zone(entries: Sequence[ZonedJson]) -> tzinfo | None:
     """Return the time zone that most of the jobs have, or None for local time."""
-    names = Counter(name if isinstance(name := entry.get("timezone"), str) else None for entry in entries)
-    return get_job_zone({"timezone": max(names, key=names.__getitem__, default="UTC")})
+    names = (entry.get("timezone") for entry in entries)
+    counts = Counter(name if isinstance(name, str) else None for name in names)
+    return get_job_zone({"timezone": max(counts, key=lambda name: counts[name], default="UTC")})
 
 
 def fetch_period(node: NodeClient, kind: type[_Answer], path: str, query: Query) -> _Answer:

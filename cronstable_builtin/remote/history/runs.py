@@ -140,7 +140,8 @@ def _fetch_job(node: NodeClient, job: str, ran_on: str | None, count: int) -> Ru
 def _fetch_all(node: NodeClient, query: Query, count: int) -> RunListJson:
     """Return the pages of GET /runs as one document with at most ``count`` finished runs."""
     document = fetch_period(node, RunListJson, "/runs", [*query, ("limit", count)])
-    runs, page = to_rows(document.get("runs")), document
+    runs = to_rows(document.get("runs"))
+    page = document
     while len(runs) < count and isinstance(before := page.get("next"), str) and page.get("runs"):
         page = fetch_period(node, RunListJson, "/runs", [*query, ("limit", count - len(runs)), ("before", before)])
         runs += to_rows(page.get("runs"))
@@ -149,15 +150,15 @@ def _fetch_all(node: NodeClient, query: Query, count: int) -> RunListJson:
 
 
 def _show_job(document: RunsJson, entry: JobJson, ran_on: str | None, now: float) -> None:
-    runs, ended = to_rows(document.get("runs")), {row.get("run_id") for row in to_rows(document.get("runs"))}
+    runs = to_rows(document.get("runs"))
     if summary := _summarise(runs, document.get("stats")):
         click.echo(summary)
-    active = [
-        _mark_running(run, entry.get("usual_duration"), now)
-        for run in reversed(to_rows(entry.get("running_on")))
-        if run.get("run_id") not in ended and ran_on in (None, run.get("node"))
-    ]
-    rows: list[HistoryRow] = [*active, *runs]
+    ended = {row.get("run_id") for row in runs}
+    rows: list[HistoryRow] = []
+    for run in reversed(to_rows(entry.get("running_on"))):
+        if run.get("run_id") not in ended and ran_on in (None, run.get("node")):
+            rows.append(_mark_running(run, entry.get("usual_duration"), now))
+    rows += runs
     zone = choose_shown_zone(entry)
     show_table(*_build_table(rows, [zone] * len(rows), keeps_unknown=not is_terminal()), stack=_STACK)
 
@@ -185,11 +186,15 @@ def _summarise(runs: Sequence[RunRowJson], stats: StatsJson | None) -> str:
     """Return the line above a job's table. Scripts read the piped line, which therefore also has the average."""
     if not isinstance(stats, dict) or not stats.get("total"):
         return ""
-    rate, durations = stats.get("success_rate"), (row.get("duration") for row in runs if row["outcome"] == "success")
     parts = [format_count(stats["total"], "run")]
-    parts += [f"{rate:.0%} successful"] if isinstance(rate, int | float) else []
-    parts += [] if is_terminal() else [f"average {format_duration(stats.get('avg_duration')) or '-'}"]
-    if seconds := [each for each in durations if isinstance(each, int | float)]:
+    rate = stats.get("success_rate")
+    if isinstance(rate, int | float):
+        parts.append(f"{rate:.0%} successful")
+    if not is_terminal():
+        parts.append(f"average {format_duration(stats.get('avg_duration')) or '-'}")
+    durations = (row.get("duration") for row in runs if row["outcome"] == "success")
+    seconds = [each for each in durations if isinstance(each, int | float)]
+    if seconds:
         parts.append(f"usually {format_duration(median(seconds))}")
     # A refused manual start has no time, and is no occurrence.
     counts = (row.get("skipped_count") for row in runs if _is_skipped_occurrence(row))
@@ -233,14 +238,17 @@ def _format_caller(label: str | None) -> str:
 
 def format_run(row: HistoryRow, zone: tzinfo | None, *, keeps_unknown: bool = False) -> list[Cell]:
     """Return the cells that every list of runs has."""
-    outcome, code = str(row.get("outcome")) if keeps_unknown else name_outcome(row), row.get("exit_code")
+    outcome = str(row.get("outcome")) if keeps_unknown else name_outcome(row)
     if is_missed(str(row.get("skip_reason"))) and row.get("skip_detail") != NEW_CLUSTER:
         outcome = "missed"
-    by = (name_attempt(row) if keeps_unknown else name_run(row)) or str(row.get("trigger") or "")
+    attempt = name_attempt(row) if keeps_unknown else name_run(row)
+    by = attempt or str(row.get("trigger") or "")
     if starter := _format_caller(row.get("started_by")):
         by = f"{by} ({starter})" if by else starter
+    when = format_time(row.get("started_at"), zone) or format_time(row.get("finished_at"), zone)  # A skip has no start.
+    code = row.get("exit_code")
     return [
-        Cell(format_time(row.get("started_at"), zone) or format_time(row.get("finished_at"), zone)),
+        Cell(when),
         Cell(outcome, _STYLES.get(outcome, "")),
         Cell("" if code is None else str(code)),
         Cell(format_duration(row.get("duration"))),
@@ -253,13 +261,14 @@ def format_run(row: HistoryRow, zone: tzinfo | None, *, keeps_unknown: bool = Fa
 def _explain(row: HistoryRow, outcome: str, zone: tzinfo | None) -> str:
     if outcome == "running":
         usual = format_duration(row.get("usual_duration"))
-        return f"for {format_duration(row.get('duration'))}{usual and f', usually {usual}'}"
+        age = format_duration(row.get("duration"))
+        return f"for {age}, usually {usual}" if usual else f"for {age}"
     if skipped := row.get("skip_reason"):
         reason = explain_skip(skipped, row.get("skip_detail"))
     else:
         reason = "" if explain_end(row) == outcome else explain_end(row).removeprefix(f"{outcome}: ")
     if canceller := _format_caller(row.get("cancelled_by")):
-        reason = f"by {canceller}{f': {reason}' if reason else ''}"
+        reason = f"by {canceller}: {reason}" if reason else f"by {canceller}"
     if isinstance(count := row.get("skipped_count"), int) and count > 1:
         first, last = format_time(row.get("scheduled_at"), zone), format_time(row.get("skipped_until"), zone)
         reason = f"{count} occurrences from {first} to {last}: {reason}"

@@ -26,9 +26,9 @@ from cronstable_builtin.remote.param_options import check_params, param_options,
 from cronstable_builtin.remote.repair.backfill_account import Account, Judged
 from cronstable_builtin.remote.repair.backfill_driver import Backfill, BackfillPlan, Event, Step
 from cronstable_builtin.remote.repair.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner, Times
-from cronstable_builtin.remote.repair.backfill_rules import SeenRuns, find_horizon
+from cronstable_builtin.remote.repair.backfill_rules import RunTracker, find_horizon
 from cronstable_builtin.remote.start_options import LAST_TIME, read_node_time
-from cronstable_builtin.remote.time_of_day import choose_shown_zone, get_job_zone, parse_moment
+from cronstable_builtin.remote.time_of_day import choose_shown_zone, get_job_zone, parse_range
 
 MAX_PARALLEL: Final = 100
 INTERRUPTED: Final = 130
@@ -100,36 +100,53 @@ def backfill_command(
 
     Exit code: 0 if nothing is left to run, 1 if a run or a request fails, 2 for wrong usage, 130 after Ctrl-C.
     """
-    entry, timer = node.get(JobJson, build_job_path(job)), NodeTimer(node)
+    entry = node.get(JobJson, build_job_path(job))
+    timer = NodeTimer(node)
     params = read_params(node, entry, params, sources)
     has_own_params = bool(check_params(node, entry, params))
     if with_children and has_own_params:
         raise click.UsageError("no job follows a run with parameters of its own; leave out -p or --with-children")
-    if hidden := ", ".join(map(sanitize, entry.get("hidden_descendants", ()))):
-        text = (
-            f"your token does not reach {hidden}, which must run after {job}; `cronstable rerun --to-repair` runs all"
-        )
-        if with_children:
-            raise click.ClickException(text)
-        _warn(text)
+    _check_hidden_descendants(job, entry, with_children=with_children)
     span = _parse_range(entry, (first, last), timer.now())
     check_period(node, job, get_job_zone(entry), (first, last), timer.now())
-    planner, options = Planner(node, timer.now(), force=force), _Options(parallel, dry_run, keep_going, force)
-    times = _list_times(account := planner.open_account(job), span, choose_shown_zone(entry))
+    planner = Planner(node, timer.now(), force=force)
+    options = _Options(parallel, dry_run, keep_going, force)
+    account = planner.open_account(job)
+    times = _list_times(account, span, choose_shown_zone(entry))
     history = planner.read(job, tuple(sorted(params.items())))
     codes = [_fill(node, planner, history, times, options, timer, is_named=True)]
-    for child, due in planner.list_descendants(job, times, account.added_at) if times and not has_own_params else ():
+    descendants = planner.list_descendants(job, times, account.added_at) if times and not has_own_params else ()
+    for child, due in descendants:
         if INTERRUPTED in codes or (with_children and STOPPED in codes):
             break
         if with_children and len(due) <= MAX_OCCURRENCES:
             codes.append(_fill(node, planner, planner.read(child), due, options, timer, is_named=False))
-            continue
-        left = planner.find_left(planner.read(child), due, is_named=False)
-        if left.count:
-            remedy = "backfill it in shorter ranges" if with_children else "--with-children runs them"
-            _note(f"{child} comes after {job}, and has {_count(left.count)} left; {remedy}")
-            codes += [FAILED] if with_children else []
-    return INTERRUPTED if INTERRUPTED in codes else OK if set(codes) == {OK} else FAILED
+        else:
+            codes.append(_report_child(planner, job, child, due, with_children=with_children))
+    if INTERRUPTED in codes:
+        return INTERRUPTED
+    return OK if set(codes) == {OK} else FAILED
+
+
+def _check_hidden_descendants(job: str, entry: JobJson, *, with_children: bool) -> None:
+    """Warn of descendants that the caller's token does not reach. Refuse ``--with-children`` then."""
+    hidden = ", ".join(map(sanitize, entry.get("hidden_descendants", ())))
+    if not hidden:
+        return
+    text = f"your token does not reach {hidden}, which must run after {job}; `cronstable rerun --to-repair` runs all"
+    if with_children:
+        raise click.ClickException(text)
+    _warn(text)
+
+
+def _report_child(planner: Planner, job: str, child: str, due: Times, *, with_children: bool) -> int:
+    """Say how many occurrences are left of a child that the command does not run. Return an exit code."""
+    left = planner.find_left(planner.read(child), due, is_named=False)
+    if not left.count:
+        return OK
+    remedy = "backfill it in shorter ranges" if with_children else "--with-children runs them"
+    _note(f"{child} comes after {job}, and has {_count(left.count)} left; {remedy}")
+    return FAILED if with_children else OK
 
 
 def _fill(
@@ -143,15 +160,20 @@ def _fill(
     is_named: bool,
 ) -> int:
     """Run the ``times`` of one job that are left. Return an exit code or ``STOPPED``."""
-    job, rows, kept, evidence = history.name, history.rows, history.kept, history.evidence
-    left, zone = planner.find_left(history, times, is_named=is_named), choose_shown_zone(history.entry)
-    todo, horizon = left.todo, find_horizon(rows, kept)
-    if not options.force and (unknown := sorted({*left.too_old, *(at for at in todo if at <= horizon)})):
+    job, rows, kept, tracker = history.name, history.rows, history.kept, history.tracker
+    left = planner.find_left(history, times, is_named=is_named)
+    todo = left.todo
+    zone = choose_shown_zone(history.entry)
+    horizon = find_horizon(rows, kept)
+    trimmed = {at for at in todo if at <= horizon}
+    unknown = sorted(trimmed.union(left.too_old))
+    if unknown and not options.force:
         raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None, zone))
     due = len(times) - len(left.covered) - len(left.before_joining)
     _note(f"{job}: {_count(due)} in the range, {left.succeeded} succeeded, {left.count} left")
     _explain_left_out(left, times, zone, can_force=not options.force)
-    code = FAILED if left.count > len(todo) and not options.dry_run else OK
+    leaves_work_undone = left.count > len(todo)
+    code = FAILED if leaves_work_undone and not options.dry_run else OK
     if not todo:
         return code
     if min(times) <= find_horizon(rows, kept, len(todo)):
@@ -159,7 +181,8 @@ def _fill(
             f"the history keeps {kept} rows, and will not cover this range; continuing after a stop then needs "
             "--force, which may repeat a scheduled run that has succeeded"
         )
-    parallel, policy = options.parallel, history.keys.get("concurrencyPolicy", "Allow")
+    parallel = options.parallel
+    policy = history.keys.get("concurrencyPolicy", "Allow")
     if parallel > 1 and policy != "Allow":
         _warn(f"the job's concurrencyPolicy is {policy}, so it runs one occurrence at a time")
         parallel = 1
@@ -168,15 +191,21 @@ def _fill(
     if options.dry_run:
         planner.planned[job] = {*todo}
         for at in todo:
-            click.echo(f"{_format_time(at, zone)}  {_describe_state(evidence, at, times[at], timer.now())}")
+            click.echo(f"{_format_time(at, zone)}  {_describe_state(tracker, at, times[at], timer.now())}")
         return code
     if history.entry.get("enabled") is False:
         raise NodeError(f"{node.label}: the job is disabled")
     can_drain = history.entry.get("clusterPolicy") is not None
     plan = BackfillPlan(
-        job, parallel, policy != "Allow", options.keep_going, horizon, can_drain, frozenset(left.forced)
+        job,
+        parallel,
+        exclusive=policy != "Allow",
+        keep_going=options.keep_going,
+        horizon=horizon,
+        can_drain=can_drain,
+        forced=frozenset(left.forced),
     )
-    return _execute(job, Backfill(node, plan, evidence, timer), todo, zone) or code
+    return _execute(job, Backfill(node, plan, tracker, timer), todo, zone) or code
 
 
 def _explain_left_out(left: Left, judged: Times, zone: tzinfo | None, *, can_force: bool) -> None:
@@ -219,10 +248,8 @@ def _name_times(times: Sequence[EpochSeconds], zone: tzinfo | None) -> str:
 
 def _parse_range(entry: JobJson, bounds: tuple[str, str], now: float) -> tuple[EpochSeconds, EpochSeconds]:
     """Return the first and the last second of the range."""
-    zone, shown = get_job_zone(entry), choose_shown_zone(entry)
-    first, last = _parse_span(bounds[0], now, zone)[0], _parse_span(bounds[1], now, zone)[1] - 1
-    if last < first:
-        raise click.UsageError("--to is before --from")
+    first, last = parse_range(*bounds, now, get_job_zone(entry))
+    shown = choose_shown_zone(entry)
     if first > now:
         raise click.ClickException(f"{_format_time(first, shown)} is in the future; only past occurrences can be run")
     if not 0 < first <= LAST_TIME:
@@ -232,16 +259,11 @@ def _parse_range(entry: JobJson, bounds: tuple[str, str], now: float) -> tuple[E
 
 def _list_times(account: Account, span: tuple[EpochSeconds, EpochSeconds], zone: tzinfo | None) -> Times:
     """Return the past occurrences of the range."""
-    if len(times := account.fetch(*span, MAX_OCCURRENCES + 1)) > MAX_OCCURRENCES:
+    times = account.fetch(*span, MAX_OCCURRENCES + 1)
+    if len(times) > MAX_OCCURRENCES:
         end = _format_time([*times][MAX_OCCURRENCES - 1], zone)
         raise click.ClickException(f"the range has more than {MAX_OCCURRENCES:,} occurrences; begin with --to {end}")
     return times
-
-
-def _parse_span(text: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
-    """Return the first second that an argument covers, and the first after it."""
-    spans = parse_moment(text).get_spans(now, zone)
-    return spans[0][0], spans[-1][1]
 
 
 def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None, zone: tzinfo | None) -> str:
@@ -253,12 +275,12 @@ def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None, zone: tz
     )
 
 
-def _describe_state(evidence: SeenRuns, at: EpochSeconds, judged: Judged, now: float) -> str:
-    if evidence.get_running(at) is not None or evidence.expects_retry(at, now):
+def _describe_state(tracker: RunTracker, at: EpochSeconds, judged: Judged, now: float) -> str:
+    if tracker.get_running(at) is not None or tracker.expects_retry(at, now):
         return "would wait: already in progress"
-    if judged.standing is not None and not evidence.params:
+    if judged.standing is not None and not tracker.params:
         return f"would run: {sanitize(judged.text)}"
-    latest = evidence.get_latest(at)
+    latest = tracker.get_latest(at)
     return f"would run: {'no run yet' if latest is None else sanitize(latest.row.get('outcome'))}"
 
 
@@ -277,11 +299,15 @@ def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds], zone: t
     finally:
         steps = list(ends.values())
         counts = [f"{steps.count(Step.SUCCEEDED)} succeeded", f"{steps.count(Step.FAILED)} failed"]
-        counts += [f"{steps.count(Step.FORGOTTEN)} not repeated"] if Step.FORGOTTEN in steps else []
+        if Step.FORGOTTEN in steps:
+            counts.append(f"{steps.count(Step.FORGOTTEN)} not repeated")
         _note(f"{job}: {', '.join(counts)}, {len(todo) - len(ends)} left")
-        if rest := [at for at in todo if ends.get(at, Step.FAILED) is Step.FAILED]:
+        rest = [at for at in todo if ends.get(at) in (None, Step.FAILED)]
+        if rest:
             _note(f"the same command continues at {_format_time(rest[0], zone)}")
-    return STOPPED if backfill.is_stopped else FAILED if rest else OK
+    if backfill.is_stopped:
+        return STOPPED
+    return FAILED if rest else OK
 
 
 @contextmanager

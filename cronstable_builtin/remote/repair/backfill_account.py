@@ -49,7 +49,9 @@ class Account:
     """The occurrences of one job, up to the node's time ``now``."""
 
     def __init__(self, node: NodeClient, job: str, now: float) -> None:
-        self._node, self._job, self._now = node, job, int(now)
+        self._node = node
+        self._job = job
+        self._now = int(now)
         self._page: list[tuple[EpochSeconds, Judged]] = []
         self._page_span = (0, -1)
         self.added_at = self.joined_at = 0
@@ -57,7 +59,8 @@ class Account:
 
     def fetch(self, first: EpochSeconds, last: EpochSeconds, limit: int) -> dict[EpochSeconds, Judged]:
         """Return the oldest ``limit`` times of a range. If several nodes run the job, the best standing counts."""
-        if first > (last := min(last, self._now)):
+        last = min(last, self._now)
+        if first > last:
             return {}
         query: Query = [("job", self._job), ("from", first), ("to", last), ("each", limit), ("parents", "true")]
         document = fetch_period(self._node, AuditJson, "/audit", query)
@@ -69,8 +72,10 @@ class Account:
                 )
             self.added_at, self.joined_at = (int(read_time(entry.get(key)) or 0) for key in ("added_at", "joined_at"))
             for row in to_rows(entry["occurrences"]):
-                at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, row)
-                if judged is not None and _RANKS[judged.standing] <= _RANKS[found.get(at, judged).standing]:
+                if (judged := decode_as(Judged, row)) is None:
+                    continue
+                at = int(read_time(row.get("scheduled_at")) or 0)
+                if at not in found or _RANKS[judged.standing] <= _RANKS[found[at].standing]:
                     found[at] = judged
         return dict(sorted(found.items())[:limit])
 
@@ -118,4 +123,6 @@ class Account:
 
     def _find_previous(self, before: EpochSeconds) -> EpochSeconds:
         answer = self._node.get(WhyJson, f"/schedule/why{build_query(job=self._job, at=format_rfc3339(before))}")
-        return int(read_time(previous.get("at")) or before) if (previous := answer.get("previous")) else before - 1
+        if previous := answer.get("previous"):
+            return int(read_time(previous.get("at")) or before)
+        return before - 1

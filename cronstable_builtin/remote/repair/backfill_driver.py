@@ -11,16 +11,15 @@ from typing import Final, Protocol, TypeVar
 from msgspec import Struct
 
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import format_duration
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
-from cronstable.model.runs import explain_failure
 from cronstable_builtin.answers.actions import DrainedJson, StartedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable_builtin.remote.polling import may_pass
-from cronstable_builtin.remote.repair.backfill_rules import SETTLE_TIME, Run, SeenRuns
+from cronstable_builtin.remote.repair.backfill_rules import SETTLE_TIME, Run, RunTracker
+from cronstable_builtin.remote.waiting import format_result
 
 T = TypeVar("T")
 
@@ -101,10 +100,10 @@ def fetch_rows(node: NodeClient, job: str, limit: int) -> tuple[list[RunRowJson]
 class Backfill:
     """Runs one backfill. It saves no state, because a later backfill continues from the job's history."""
 
-    def __init__(self, node: NodeClient, plan: BackfillPlan, evidence: SeenRuns, timer: BackfillClock) -> None:
+    def __init__(self, node: NodeClient, plan: BackfillPlan, tracker: RunTracker, timer: BackfillClock) -> None:
         self._node = node
         self._plan = plan
-        self._evidence = evidence
+        self._tracker = tracker
         self._timer = timer
         self._waiting: deque[EpochSeconds] = deque()
         self._flights: dict[EpochSeconds, _Flight] = {}
@@ -116,15 +115,16 @@ class Backfill:
     def run(self, times: Iterable[EpochSeconds]) -> Iterator[Event]:
         """Run the occurrences in order. After a failure, start no more, but wait for those in progress."""
         self._waiting.extend(times)
-        pause, last = MIN_POLL, dict[EpochSeconds, Event]()
+        pause = MIN_POLL
+        last: dict[EpochSeconds, Event] = {}
         while self._flights or (self._waiting and not self.is_stopped):
             self._insist(self._refresh)
             for event in self._advance():
-                self.is_stopped |= event.step is Step.STOPPED or (
-                    event.step is Step.FAILED and not self._plan.keep_going
-                )
+                if event.step is Step.STOPPED or (event.step is Step.FAILED and not self._plan.keep_going):
+                    self.is_stopped = True
                 if event != last.get(event.at):
-                    pause, last[event.at] = MIN_POLL, event
+                    pause = MIN_POLL
+                    last[event.at] = event
                     yield event
             self._timer.sleep(pause)
             pause = min(MAX_POLL, pause * 1.5)
@@ -135,7 +135,7 @@ class Backfill:
         if has_more and self._newest is not None and self._newest not in rows:
             rows, _ = fetch_rows(self._node, self._plan.job, MAX_ROWS)
         self._newest = rows[0] if rows else None
-        self._evidence.add(entry, rows, self._timer.now())
+        self._tracker.add(entry, rows, self._timer.now())
 
     def _advance(self) -> Iterator[Event]:
         for at, flight in tuple(self._flights.items()):
@@ -151,44 +151,53 @@ class Backfill:
 
     def _begin(self, at: EpochSeconds) -> Event | None:
         """Start an occurrence, or join the run that it already has."""
-        evidence, now = self._evidence, self._timer.now()
-        if (success := evidence.get_success(at)) is not None:
+        tracker, now = self._tracker, self._timer.now()
+        if (success := tracker.get_success(at)) is not None:
             return Event(at, Step.SUCCEEDED, _describe(success))
-        latest = evidence.get_latest(at) if evidence.expects_retry(at, now) else None
-        if run_id := evidence.get_running(at) or (latest and latest.id):
+        retried = tracker.get_latest(at) if tracker.expects_retry(at, now) else None
+        run_id = tracker.get_running(at)
+        if not run_id and retried is not None:
+            run_id = retried.id
+        if run_id:
             self._flights[at] = _Flight(run_id, now + LOST_TIME, is_own=False)
             return Event(at, Step.WAITING, f"already in progress (run {run_id})")
-        if (wait := evidence.find_wait(at)) is not None:
+        if (wait := tracker.find_wait(at)) is not None:
             self._refused_since = None
             return Event(at, Step.WAITING, f"already in progress: {wait}")
         if now < at + SETTLE_TIME:
             # The schedule may be starting it.
             return None
-        if self._plan.exclusive and evidence.is_busy:
+        if self._plan.exclusive and tracker.is_busy:
             self._refused_since = None
             return Event(at, Step.WAITING, "waiting for another run of the job to end")
         return None if now < self._held_until else self._start(at, now)
 
     def _start(self, at: EpochSeconds, now: float) -> Event | None:
-        if self._plan.can_drain and (node := self._insist(self._find_drained)[0]) is not None:
-            return Event(at, Step.STOPPED, f"not started, because {node} is drained; continue on another node")
-        body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._evidence.values)}
+        """Ask the node to start an occurrence. Return None if there is nothing to show yet."""
+        if self._plan.can_drain:
+            drained, _ = self._insist(self._find_drained)
+            if drained is not None:
+                return Event(at, Step.STOPPED, f"not started, because {drained} is drained; continue on another node")
+        body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._tracker.values)}
         force = "&force=true" if at in self._plan.forced else ""
         path = build_job_path(self._plan.job, f"/start?onOverlap=refuse&onRepeat=refuse{force}")
-        key = self._evidence.make_key(at)
+        key = self._tracker.make_key(at)
         try:
             answer, is_repeated = self._insist(lambda: self._node.post(StartedJson, path, body, key))
         except ErrorResponse as error:
             if error.status != HTTPStatus.CONFLICT:
                 raise
             if error.document.get("admission") == "wait":
-                self._refused_since, self._held_until = None, self._timer.now() + HELD_POLL
+                self._refused_since = None
+                self._held_until = self._timer.now() + HELD_POLL
                 return Event(at, Step.WAITING, str(error.document.get("error")).rpartition("; ")[0])
             self._refused_since = self._refused_since or now
             if now < self._refused_since + REFUSAL_TIME:
                 return None
             raise
-        self._refused_since, run_id = None, str(answer.get("run_id"))
+        self._refused_since = None
+        run_id = str(answer.get("run_id"))
+        # A request that was sent twice may be its own duplicate. Otherwise another backfill has used the key.
         is_old = bool(answer.get("duplicate")) and not is_repeated
         if is_old and at <= self._plan.horizon:
             self._flights[at] = _Flight(run_id, self._began + SETTLE_TIME, is_own=True, may_be_forgotten=True)
@@ -207,14 +216,17 @@ class Backfill:
         return str(status.get("node")) if status.get("drained") else None
 
     def _follow(self, at: EpochSeconds, flight: _Flight) -> Event | None:
-        evidence, now = self._evidence, self._timer.now()
-        if (success := evidence.get_success(at)) is not None:
+        """Return the news of an occurrence in progress, if any, and end its flight once the result is final."""
+        tracker, now = self._tracker, self._timer.now()
+        if (success := tracker.get_success(at)) is not None:
             return self._end(Event(at, Step.SUCCEEDED, _describe(success)))
-        if (run_id := evidence.get_running(at)) is not None:
-            flight.run_id, flight.deadline, flight.may_be_forgotten = run_id, now + LOST_TIME, False
+        if (run_id := tracker.get_running(at)) is not None:
+            flight.run_id = run_id
+            flight.deadline = now + LOST_TIME
+            flight.may_be_forgotten = False
             return None
-        if (run := evidence.get_finished(flight.run_id)) is None:
-            if evidence.is_queued:
+        if (run := tracker.get_finished(flight.run_id)) is None:
+            if tracker.is_queued:
                 flight.deadline = max(flight.deadline, now + SETTLE_TIME)
             if now < flight.deadline:
                 return None
@@ -223,12 +235,13 @@ class Backfill:
                 return self._end(Event(at, Step.FORGOTTEN, text))
             text = f"no node knows the result of run {flight.run_id}; `cronstable rerun --scheduled-at` repeats it"
             return self._end(Event(at, Step.FAILED, text))
-        run = evidence.get_latest(at) or run
-        if evidence.expects_retry(at, now):
+        run = tracker.get_latest(at) or run
+        if tracker.expects_retry(at, now):
             return Event(at, Step.WAITING, f"{_describe(run)}; waiting for a retry")
         if flight.is_own:
-            note = "; the job is paused, which holds back retries" if evidence.is_paused else ""
+            note = "; the job is paused, which holds back retries" if tracker.is_paused else ""
             return self._end(Event(at, Step.FAILED, _describe(run) + note))
+        # The backfill has only joined this failed run, so the occurrence still gets a start of its own.
         del self._flights[at]
         self._waiting = deque(sorted((at, *self._waiting)))
         return None
@@ -239,7 +252,8 @@ class Backfill:
 
     def _insist(self, request: Callable[[], T]) -> tuple[T, bool]:
         """Repeat a request during an outage. Return its answer, and whether it was sent more than once."""
-        deadline, is_repeated = self._timer.now() + OUTAGE_TIME, False
+        deadline = self._timer.now() + OUTAGE_TIME
+        is_repeated = False
         while True:
             try:
                 return request(), is_repeated
@@ -251,7 +265,5 @@ class Backfill:
 
 
 def _describe(run: Run) -> str:
-    outcome, reason = run.row.get("outcome"), run.row.get("fail_reason")
-    took = f" in {duration}" if (duration := format_duration(run.row.get("duration"))) else ""
-    detail = f": {explain_failure(str(reason))}" if reason and reason != outcome else ""
-    return f"{outcome}{took}{detail} (run {run.id}{f', retry {run.attempt}' if run.attempt else ''})"
+    retry = f", retry {run.attempt}" if run.attempt else ""
+    return f"{format_result(run.row)} (run {run.id}{retry})"

@@ -25,7 +25,7 @@ from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeErro
 from cronstable_builtin.remote.param_options import read_param_options
 from cronstable_builtin.remote.repair.backfill_account import OTHER_SCHEDULE, Account, Judged
 from cronstable_builtin.remote.repair.backfill_driver import MAX_ROWS, fetch_rows
-from cronstable_builtin.remote.repair.backfill_rules import SeenRuns
+from cronstable_builtin.remote.repair.backfill_rules import RunTracker
 from cronstable_builtin.remote.start_options import read_time
 
 MAX_OCCURRENCES: Final = 5000
@@ -43,7 +43,7 @@ class PastRuns(Struct, frozen=True):
     keys: Mapping[str, Json]
     rows: Sequence[RunRowJson]
     kept: int | None
-    evidence: SeenRuns
+    tracker: RunTracker
 
 
 class Left(Struct):
@@ -93,10 +93,10 @@ class Planner:
         definitions = to_rows(node.get(DefinitionsJson, build_job_path(job, "/definition")).get("jobs"))
         keys = to_object(definitions[0].get("keys") if definitions else None)
         defaults = tuple((str(each.get("name")), str(each.get("default"))) for each in to_rows(entry.get("params")))
-        evidence = SeenRuns(read_param_options(entry).mask_params(params), defaults, read_retry_policy(keys))
-        evidence.values = params
-        evidence.add(entry, rows, self._now)
-        return PastRuns(job, entry, keys, rows, kept, evidence)
+        tracker = RunTracker(read_param_options(entry).mask_params(params), defaults, read_retry_policy(keys))
+        tracker.values = params
+        tracker.add(entry, rows, self._now)
+        return PastRuns(job, entry, keys, rows, kept, tracker)
 
     def _read_rows(self, job: str, entry: JobJson) -> tuple[Sequence[RunRowJson], int | None]:
         node = self._node
@@ -143,7 +143,7 @@ class Planner:
                 left.covered.append(at)
             elif self._stays_dismissed(job, judged, is_named=is_named):
                 left.dismissed.append(at)
-            elif judged.cause == MEMBER_LEFT and not job.evidence.params:
+            elif judged.cause == MEMBER_LEFT and not job.tracker.params:
                 left.member_left.append(at)
             else:
                 checks = [] if skips_parents else _list_checks(job, at, judged, accounts)
@@ -207,13 +207,16 @@ class Planner:
             order = []
         spans = {job: self._find_span(job, times)}
         for name in order:
-            if name != job and (own := [spans[parent] for parent in parents.get(name, ()) if parent in spans]):
-                first, last = min(span[0] for span in own), max(span[1] for span in own)
-                if found := (account := self.open_account(name)).fetch(first, last, MAX_OCCURRENCES + 1):
-                    is_early = partial(has_joined_later, joined_at=account.joined_at, ancestor_added_at=added_at)
-                    self._before_joining[name] = set(filter(is_early, found))
-                    spans[name] = self._find_span(name, found)
-                    yield name, found
+            parent_spans = [spans[parent] for parent in parents.get(name, ()) if parent in spans]
+            if name == job or not parent_spans:
+                continue
+            firsts, lasts = zip(*parent_spans, strict=True)
+            account = self.open_account(name)
+            if found := account.fetch(min(firsts), max(lasts), MAX_OCCURRENCES + 1):
+                is_early = partial(has_joined_later, joined_at=account.joined_at, ancestor_added_at=added_at)
+                self._before_joining[name] = set(filter(is_early, found))
+                spans[name] = self._find_span(name, found)
+                yield name, found
 
     def _find_span(self, job: str, times: Times) -> tuple[EpochSeconds, EpochSeconds]:
         """Return the past time in which one of the ``times`` is the job's newest occurrence."""
@@ -232,13 +235,13 @@ def _list_checks(
 
 
 def _is_dismissed(job: PastRuns, judged: Judged) -> bool:
-    return judged.dismissed and job.evidence.is_scheduled_work
+    return judged.dismissed and job.tracker.is_scheduled_work
 
 
 def _is_done(job: PastRuns, at: EpochSeconds, judged: Judged) -> bool:
     """The audit judges the work of the schedule. Runs with named parameters, or for other times, are not in it."""
-    if job.evidence.params or judged.standing is None:
-        return job.evidence.get_success(at) is not None
+    if job.tracker.params or judged.standing is None:
+        return job.tracker.get_success(at) is not None
     return judged.standing is Standing.DONE
 
 
@@ -246,8 +249,8 @@ def _find_doubt(job: PastRuns, at: EpochSeconds, judged: Judged) -> tuple[bool, 
     """Return whether a time's run was interrupted, and whether it may have succeeded. A job may be safe to repeat."""
     if job.keys.get("onUnfinishedClaim") == "rerun":
         return False, False
-    is_judged = job.evidence.is_scheduled_work and judged.standing is not None
-    is_interrupted = judged.cause == INTERRUPTED if is_judged else job.evidence.is_interrupted(at)
+    is_judged = job.tracker.is_scheduled_work and judged.standing is not None
+    is_interrupted = judged.cause == INTERRUPTED if is_judged else job.tracker.is_interrupted(at)
     return is_interrupted, is_interrupted or (is_judged and judged.may_have_run and judged.cause != NO_HISTORY)
 
 

@@ -48,7 +48,7 @@ def find_horizon(rows: Sequence[RunRowJson], kept: int | None, added: int = 0) -
     return (read_time(left[-1].get("finished_at")) or math.inf) if left else math.inf
 
 
-class SeenRuns:
+class RunTracker:
     """What a backfill has seen of a job's runs with its parameters. It remembers rows that the history has dropped.
 
     ``params`` are those that the caller has named, and ``defaults`` are the job's present ones.
@@ -69,9 +69,11 @@ class SeenRuns:
 
     def add(self, entry: JobJson, rows: Iterable[RunRowJson], now: float) -> None:
         """Take in the job's document and rows of its history. Read them in this order, or an ending run is missed."""
-        self._entry, self._running = entry, {}
-        if isinstance(retry := entry.get("retry"), dict) and isinstance(attempt := retry.get("attempt"), int):
-            self._retry_seen_at[attempt] = now
+        self._entry = entry
+        self._running = {}
+        pending_attempt = to_object(entry.get("retry")).get("attempt")
+        if isinstance(pending_attempt, int):
+            self._retry_seen_at[pending_attempt] = now
         runs: list[RunRowJson | ActiveRunJson] = [*to_rows(entry.get("running_on")), *rows]
         for row in runs:
             run_id, attempt, at = row.get("run_id"), row.get("attempt"), read_time(row.get("scheduled_at"))
@@ -86,7 +88,8 @@ class SeenRuns:
                 self._add_run(run, int(at))
 
     def _add_run(self, run: Run, at: EpochSeconds) -> None:
-        if not select_rows([record := _to_record(run, at)], at, self.params, self._defaults):
+        record = _to_record(run, at)
+        if not select_rows([record], at, self.params, self._defaults):
             return
         if run.finished_at == math.inf:
             self._running[at] = run.id
@@ -177,6 +180,8 @@ def _to_record(run: Run, at: EpochSeconds) -> RunRecord:
     )
     trigger = decode_as(Trigger, run.row.get("trigger")) or Trigger.MANUAL
     scheduled_at = None if trigger in (Trigger.MANUAL, Trigger.RETRY) else at
-    key = RunKey(run.id, "", scheduled_at, run.attempt, trigger, at, params)
+    key = RunKey(run.id, "", scheduled_at, run.attempt, trigger, requested_for=at, params=params)
     outcome = decode_as(Outcome, run.row.get("outcome")) or Outcome.UNKNOWN
-    return RunRecord(key, outcome, None, None, run.finished_at, None, param_values=values)
+    return RunRecord(
+        key, outcome, exit_code=None, started_at=None, finished_at=run.finished_at, duration=None, param_values=values
+    )

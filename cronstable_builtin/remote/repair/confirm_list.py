@@ -38,19 +38,19 @@ def confirm_listed(node: NodeClient, query: Query, reason: str, *, dry_run: bool
         if as_json:
             show_json(plan)
         return OK
-    progress = _Progress(node, reason, len(planned), zone, as_json=as_json)
+    sender = _ConfirmationSender(node, reason, len(planned), zone, as_json=as_json)
     if planned:
         if asks and not click.confirm("Has all of this work succeeded?", err=True):
             raise click.ClickException("nothing was confirmed")
-        progress.carry_out(plan)
+        sender.carry_out(plan)
         plan = _fetch_plan(node, query)
     if as_json:
-        show_json({**plan, "confirmed": progress.answers})
+        show_json({**plan, "confirmed": sender.answers})
     else:
-        click.echo("\n".join(_format_end(plan, progress.answers)))
-    if len(progress.answers) < len(planned):
+        click.echo("\n".join(_format_end(plan, sender.answers)))
+    if len(sender.answers) < len(planned):
         return FAILED
-    has_warned = any(each.get("warning") for each in progress.answers)
+    has_warned = any(each.get("warning") for each in sender.answers)
     return choose_exit_code(plan) or (INCOMPLETE if has_warned else OK)
 
 
@@ -92,12 +92,15 @@ def _list_started(answer: DismissedJson) -> list[str]:
     return [*dict.fromkeys(row["job"] for row in to_rows(answer.get("started")))]
 
 
-class _Progress:
+class _ConfirmationSender:
     """Sends the confirmations of a plan, and prints each result."""
 
     def __init__(self, node: NodeClient, reason: str, total: int, zone: tzinfo | None, *, as_json: bool) -> None:
-        self._node, self._reason, self._total = node, reason, total
-        self._zone, self._as_json = zone, as_json
+        self._node = node
+        self._reason = reason
+        self._total = total
+        self._zone = zone
+        self._as_json = as_json
         self.answers: list[DismissedJson] = []
 
     def carry_out(self, plan: ConfirmPlanJson) -> None:

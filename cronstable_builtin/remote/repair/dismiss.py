@@ -27,7 +27,7 @@ from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.confirm_list import confirm_listed
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_node_time, read_time
-from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment
+from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment, parse_range
 
 YEAR: Final = 365 * DAY
 
@@ -108,21 +108,19 @@ def dismiss_command(
     elif not (reason.strip() or dry_run):
         raise click.UsageError("say with --reason why the work is given up")
     job = jobs[0]
-    body: dict[str, Json] = {"reason": reason, **({} if place is None else {"node": place})}
+    body: dict[str, Json] = {"reason": reason}
+    if place is not None:
+        body["node"] = place
     if period is None:
         response = _close_incident(node, job, body | {"incident": True, "dryRun": dry_run}, asks=asks)
         _show(response, _format_incident(response), as_json=as_json)
         return OK
-    entry, now = _fetch_job(node, job), read_node_time(node)
-    zone = get_job_zone(entry)
-    if when is None or entry.get("removed"):
-        begin, end = _parse_range(*period, now, zone)
-        check_period(node, job, zone, period, now)
-    else:
-        begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
+    entry = _fetch_job(node, job)
+    begin, end = _resolve_period(node, job, entry, period, is_single=when is not None)
     body |= {"from": format_rfc3339(begin), "to": format_rfc3339(end), "dryRun": dry_run}
     if succeeded:
         body["succeeded"] = True
+    zone = get_job_zone(entry)
     response = _close_occurrences(node, job, body, zone, asks=asks)
     _show(response, _format(response, zone), as_json=as_json)
     return OK
@@ -140,20 +138,35 @@ def _read_period(when: str | None, first: str | None, last: str | None) -> tuple
     raise click.UsageError("give either --scheduled-at, or --from and --to")
 
 
+def _resolve_period(
+    node: NodeClient, job: str, entry: JobJson | AuditJobJson | _RemovedJob, period: tuple[str, str], *, is_single: bool
+) -> tuple[int, int]:
+    """Return the first and the last Unix time to dismiss. With ``is_single``, ``period`` names one occurrence."""
+    now = read_node_time(node)
+    zone = get_job_zone(entry)
+    if is_single and not entry.get("removed"):  # The node has no schedule for a removed job.
+        at, _ = resolve_moment(node, job, entry, parse_moment(period[0]), now)
+        return at, at
+    begin, end = parse_range(*period, now, zone)
+    check_period(node, job, zone, period, now)
+    return begin, end
+
+
 def _are_several(node: NodeClient, jobs: Sequence[str]) -> bool:
     return len(jobs) > 1 or is_pattern(node, jobs[0])
 
 
 def _build_query(node: NodeClient, selection: Selection, period: tuple[str, str]) -> Query:
     """Return the parameters of a plan. A date must mean the same for all jobs, or it could confirm another night."""
-    now, zones = read_node_time(node), set[tzinfo | None]()
+    now = read_node_time(node)
+    zones: set[tzinfo | None] = set()
     if any(parse_moment(each).instant is None for each in period):
         for entry in selection.filter(node.get_rows(JobJson, "/jobs")):
             zone = get_job_zone(entry)
             zones.add(zone)
             if entry.get("to_repair"):  # The plan has no other job, and each check is a request.
                 check_period(node, entry["name"], zone, period, now)
-    ranges = {_parse_range(*period, now, zone) for zone in zones or [UTC]}
+    ranges = {parse_range(*period, now, zone) for zone in zones or [UTC]}
     if len(ranges) > 1:
         raise click.UsageError("these jobs have different time zones; give an offset, as in 2026-11-30T02:30:00Z")
     begin, end = ranges.pop()
@@ -185,7 +198,8 @@ def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: 
 
 
 def _format_incident(document: DismissedJson) -> str:
-    verb, job = "would close" if document.get("dry_run") else "closed", document.get("job")
+    verb = "would close" if document.get("dry_run") else "closed"
+    job = document.get("job")
     if text := document.get("incident"):
         return sanitize(f"{verb} the failure of {job} ({text})")
     return sanitize(f"{job} has no open failure; {verb} any alert that is left from one")
@@ -213,23 +227,19 @@ def _fetch_job(node: NodeClient, job: str) -> JobJson | AuditJobJson | _RemovedJ
         raise
 
 
-def _parse_range(first: str, last: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
-    """Return the first and the last second that the arguments cover."""
-    begin, end = parse_moment(first).get_spans(now, zone)[0][0], parse_moment(last).get_spans(now, zone)[-1][1] - 1
-    if end < begin:
-        raise click.UsageError("--to is before --from")
-    return begin, end
-
-
 def _format(document: DismissedJson, zone: tzinfo | None) -> str:
     count, is_plan = document.get("count"), document.get("dry_run")
     total = format_count(count or 0, "occurrence")
     is_confirmation = document.get("started") is not None
-    verbs = ("would confirm", "confirmed") if is_confirmation else ("would dismiss", "dismissed")
-    lines = [f"{verbs[not is_plan]} {total} of {document.get('job')}:"]
+    if is_confirmation:
+        verb = "would confirm" if is_plan else "confirmed"
+    else:
+        verb = "would dismiss" if is_plan else "dismissed"
+    lines = [f"{verb} {total} of {document.get('job')}:"]
     for row in to_rows(document.get("dismissed")):
         first, last = (_format_time(row.get(key), zone) for key in ("first", "last"))
-        lines.append(f"  {first if first == last else f'{first} to {last}'} ({row.get('text')})")
+        times = first if first == last else f"{first} to {last}"
+        lines.append(f"  {times} ({row.get('text')})")
     blocks = ", ".join(document.get("blocks") or ())
     if started := ", ".join(dict.fromkeys(str(row.get("job")) for row in to_rows(document.get("started")))):
         lines.append(f"starting {started}")

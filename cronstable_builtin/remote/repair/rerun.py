@@ -111,8 +111,10 @@ def rerun_command(
 
 
 def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
-    path, body = build_job_path(job, "/rerun"), dict[str, Json](force=options.force)
-    entry = to_object(node.get(JobJson, build_job_path(job)) if options.moment is not None or is_terminal() else None)
+    path = build_job_path(job, "/rerun")
+    body: dict[str, Json] = {"force": options.force}
+    needs_zone = options.moment is not None or is_terminal()
+    entry = to_object(node.get(JobJson, build_job_path(job)) if needs_zone else None)
     zone = choose_shown_zone(entry)
     if options.ran_on is not None:
         body["node"] = options.ran_on
@@ -140,7 +142,8 @@ def _rerun_several(node: NodeClient, selection: Selection, options: _Options) ->
     jobs = select_jobs(node.get_rows(JobJson, "/jobs"), selection, has_time=options.moment is not None)
     zones = {choose_shown_zone(entry) for entry in jobs.values()}
     zone = zones.pop() if len(zones) == 1 else UTC
-    requested, code = list_requested(node, jobs, options.moment, options.ran_on), OK
+    requested = list_requested(node, jobs, options.moment, options.ran_on)
+    code = OK
     if options.shows_plan:
         answer = post_batch(node, requested, dry_run=True)
         _show_plan(answer, _format_batch(answer, jobs, "would rerun", zone), options)
@@ -161,7 +164,8 @@ def _read_batch(answer: RerunBatchJson) -> tuple[list[RerunsJson], int]:
     """Return the plans, and the exit code so far. A job that is left out for a passing fault is a failed request."""
     if not (plans := to_rows(answer.get("reruns"))):
         raise click.ClickException("none of these jobs can be rerun")
-    return plans, FAILED if any(each.get("temporary") for each in to_rows(answer.get("left_out"))) else OK
+    has_passing_fault = any(each.get("temporary") for each in to_rows(answer.get("left_out")))
+    return plans, FAILED if has_passing_fault else OK
 
 
 def _format_batch(answer: RerunBatchJson, jobs: Mapping[str, JobJson], heading: str, zone: tzinfo | None) -> str:
@@ -207,6 +211,7 @@ def _show_ends(document: object, plans: Sequence[RerunEnds], zone: tzinfo | None
         show_json(document)
     else:
         click.echo("\n".join(f"{name_row(row, zone)}: {describe_status(row)}" for row in list_distinct(plans)))
-    if left := dict.fromkeys(name_row(row, zone) for plan in plans for row in list_undone(list_distinct([plan]))):
+    undone = (row for plan in plans for row in list_undone(list_distinct([plan])))
+    if left := dict.fromkeys(name_row(row, zone) for row in undone):
         click.echo(f"cronstable: not done: {', '.join(left)}", err=True)
     return FAILED if left else OK

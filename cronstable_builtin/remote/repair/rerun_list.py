@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import tzinfo
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, TypeAlias
 
 import click
@@ -65,12 +65,13 @@ def _fetch_plan(node: NodeClient, selection: Selection) -> RepairPlanJson:
 
 
 def _list_planned(plan: RepairPlanJson) -> list[PlannedRepairJson]:
-    entries = (each for queue in plan["queues"] for step in queue for each in step)
-    return sorted(entries, key=lambda each: each["rerun"]["scheduledAt"])
+    steps = chain.from_iterable(plan["queues"])
+    return sorted(chain.from_iterable(steps), key=lambda each: each["rerun"]["scheduledAt"])
 
 
 def _format_plan(plan: RepairPlanJson, zone: tzinfo | None, *, dry_run: bool) -> Iterator[str]:
-    planned, lines = _list_planned(plan), []
+    planned = _list_planned(plan)
+    lines = []
     listed = {(each["job"], each["first"]) for each in planned}
     for each in planned:
         job, at, _ = _get_key(each["rerun"])
@@ -112,9 +113,14 @@ class _PlanSender:
         self._expected |= _collect_keys(plan)
         waiting = (self._send_queue(queue, plan) for queue in plan["queues"])
         active: list[Iterator[bool]] = []
-        pause, tried_at_first = MIN_POLL, len(self._tried)
-        while active := [*active, *islice(waiting, QUEUES_AT_ONCE - len(active))]:
+        pause = MIN_POLL
+        tried_at_first = len(self._tried)
+        while True:
+            active += islice(waiting, QUEUES_AT_ONCE - len(active))
+            if not active:
+                break
             tried_before = len(self._tried)
+            # Advance each queue to its next wait, and drop the queues that have ended.
             active = [queue for queue in active if next(queue, False)]
             if len(self._tried) > tried_before:
                 pause = MIN_POLL

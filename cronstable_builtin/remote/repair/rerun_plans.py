@@ -39,8 +39,9 @@ class RerunEnds(RerunTargetJson):
 
 def list_undone(rows: Sequence[RerunRowJson]) -> list[RerunRowJson]:
     """Return the occurrences that have not succeeded. A descendant that the audit counts as left out needs nothing."""
-    needed = (row for index, row in enumerate(rows) if not index or row.get("standing") != "left_out")
-    return [row for row in needed if row.get("status") != "success"]
+    requested, descendants = rows[:1], rows[1:]
+    needed = [row for row in descendants if row.get("standing") != "left_out"]
+    return [row for row in (*requested, *needed) if row.get("status") != "success"]
 
 
 def post_batch(node: NodeClient, occurrences: list[Json], *, dry_run: bool = False) -> RerunBatchJson:
@@ -113,8 +114,12 @@ def list_distinct(
     plans: Sequence[RerunsJson | RerunEnds], key: Literal["occurrences", "spared"] = "occurrences"
 ) -> list[RerunRowJson]:
     """Return the rows of several plans, each with its plan's node. A shared descendant keeps its last place."""
-    rows: list[RerunRowJson] = [{**row, "node": plan.get("node", "")} for plan in plans for row in plan.get(key) or ()]
-    return list({name_row(row): row for row in reversed(rows)}.values())[::-1]
+    rows: list[RerunRowJson] = []
+    for plan in plans:
+        for row in plan.get(key) or ():
+            rows.append({**row, "node": plan.get("node", "")})
+    last_first = {name_row(row): row for row in reversed(rows)}
+    return list(reversed(last_first.values()))
 
 
 def format_batch(answer: RerunBatchJson, heading: str, zone: tzinfo | None) -> str:

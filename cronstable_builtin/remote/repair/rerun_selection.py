@@ -29,10 +29,13 @@ def select_jobs(entries: Sequence[JobJson], selection: Selection, *, has_time: b
     for text in selection.patterns or ["*"]:
         if text in jobs:
             selected[text] = jobs[text]
-        elif matches := [name for name in jobs if fnmatchcase(name, text)]:
-            selected |= {name: jobs[name] for name in matches if has_time or not _is_in_order(jobs[name])}
-        else:
+            continue
+        matches = [name for name in jobs if fnmatchcase(name, text)]
+        if not matches:
             raise click.ClickException(f"no job is called {text!r}, so nothing was rerun")
+        for name in matches:
+            if has_time or not _is_in_order(jobs[name]):
+                selected[name] = jobs[name]
     if not selected:
         raise click.ClickException(
             "none of these jobs has failed; for an earlier time, give --scheduled-at or --to-repair"
@@ -43,7 +46,7 @@ def select_jobs(entries: Sequence[JobJson], selection: Selection, *, has_time: b
 
 
 def _is_in_order(entry: JobJson) -> bool:
-    """A node that sees only its own runs cannot tell."""
+    """Return True if the job is known to be healthy. A node that sees only its own runs cannot tell."""
     return entry.get("health") in ("ok", "running") and entry.get("runs_source") != "none"
 
 
@@ -51,7 +54,8 @@ def list_requested(
     node: NodeClient, jobs: Mapping[str, JobJson], moment: TimeArgument | None, ran_on: str | None
 ) -> list[Json]:
     """Return an occurrence for each job. If each node runs the job for itself, there is one for each node."""
-    now, found = 0.0 if moment is None else read_node_time(node), list[Json]()
+    now = 0.0 if moment is None else read_node_time(node)
+    found: list[Json] = []
     for name, entry in jobs.items():
         at = None if moment is None else format_rfc3339(resolve_moment(node, name, entry, moment, now)[0])
         places = [] if ran_on else [each.get("node") for each in to_rows(entry.get("nodes"))]

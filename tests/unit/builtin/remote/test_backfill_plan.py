@@ -7,7 +7,7 @@ from msgspec.structs import asdict
 
 from cronstable.model.policies import read_retry_policy
 from cronstable_builtin.remote.repair.backfill_plan import PastRuns, Planner
-from cronstable_builtin.remote.repair.backfill_rules import SeenRuns
+from cronstable_builtin.remote.repair.backfill_rules import RunTracker
 from cronstable_builtin.web.documents.encoding import format_time
 
 AT = 6000
@@ -42,8 +42,8 @@ def sort_child(child, parent=DONE, when="success", added_at=1, joined_at=1, *, f
     """Return the names of the lists into which the child's time goes."""
     planner = Planner(Node({"parent": parent, "child": child}, joined_at), 2 * AT, force=force)
     ((_, times),) = planner.list_descendants("parent", planner.open_account("parent").fetch(AT, AT, 1), added_at)
-    keys, evidence = {"after": [{"job": "parent", "when": when}]}, SeenRuns((), (), read_retry_policy({}))
-    left = planner.find_left(PastRuns("child", JOBS[1], keys, (), None, evidence), times, is_named=is_named)
+    keys, tracker = {"after": [{"job": "parent", "when": when}]}, RunTracker((), (), read_retry_policy({}))
+    left = planner.find_left(PastRuns("child", JOBS[1], keys, (), None, tracker), times, is_named=is_named)
     return " ".join(name for name, value in asdict(left).items() if value)
 
 
