@@ -33,6 +33,7 @@ from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.model.job import MASK, Job
 from cronstable.model.job_names import JobNames
 from cronstable.model.redaction import is_secret_variable
+from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.runner import read_no_site
 from cronstable.plugin.manager import Plugins
@@ -59,17 +60,21 @@ class Trial:
     """
 
     def __init__(self, config: Config, plugins: Plugins, job: Job, at: int | None, params: Params) -> None:
-        self._config, self._plugins, self._job = config, plugins, _capture_all(job)
+        self._config = config
+        self._plugins = plugins
+        self._job = _capture_all(job)
         host = self._host = IdleHost(config)
         # A manual start has its own identity in an engine, even if it names the time of another run.
         key = RunKey(host.ids.token(8), job.name, None, trigger=Trigger.MANUAL, requested_for=at, params=params)
         self._run = ActiveRun(self._job, key, host.clock.now().wall, None)
-        self.node, self.is_interrupted = host.snapshot().node_name, False
-        variables = self.variables = build_variables(job, key, self.node, None, None)
+        self.node = host.snapshot().node_name
+        self.is_interrupted = False
+        variables = self.variables = build_variables(job, key, self.node, first_run_id=None, fence=None)
         # A receiver would otherwise drop the cluster's run as a duplicate of this one.
         variables["CRONSTABLE_OCCURRENCE_ID"] = make_start_id(key.run_id)
         self._request = RunRequest(key, self._job, self._run.cancellation, variables)
-        self._sink, self._observers = TerminalSink(), Observers(host.log)
+        self._sink = TerminalSink()
+        self._observers = Observers(host.log)
         self._active = ActiveRuns(self._observers, DeferredEnds(host.clock), JobNames())
 
     @asynccontextmanager
@@ -115,10 +120,11 @@ class Trial:
         await mask.refresh()
         # The mask passes over short values, which would hide too much of the output.
         declared = {*options.secret_params, *dict(options.secret_files)}
-        return mask.apply, {
-            name: MASK if name in declared or is_secret_variable(name, value) else mask.apply(value)
-            for name, value in variables.items()
-        }
+        masked = {}
+        for name, value in variables.items():
+            is_secret = name in declared or is_secret_variable(name, value)
+            masked[name] = MASK if is_secret else mask.apply(value)
+        return mask.apply, masked
 
     async def preview_request(self) -> str | None:
         """Return the masked request of an HTTP job, or None for any other job. Raise ``StartRefused``."""
@@ -139,15 +145,15 @@ class Trial:
         host, run = self._host, self._run
         spawner = PosixSpawner(create_scanner(host.threads, host.clock))
         tools = RunTools(
-            spawner,
-            host.clock,
-            host.threads,
-            self._sink,
-            self._secrets,
-            host.log,
-            os.environ,
-            (),
-            self._active.set_stuck,
+            spawner=spawner,
+            clock=host.clock,
+            threads=host.threads,
+            sink=self._sink,
+            secrets=self._secrets,
+            log=host.log,
+            environ=os.environ,
+            streams=(),
+            on_stuck=self._active.set_stuck,
             render_uncaptured=None,
         )
         durable = cast(DurableRuns, _Untracked())
@@ -156,7 +162,8 @@ class Trial:
         context = DaemonContext(host, os.environ, self._tasks, self._active)
         await PluginObservers(tasks=self._tasks, providers=judges, context=context, observers=self._observers).start()
         self._active.add(run)
-        record = RunRecord(run.key, Outcome.UNKNOWN, None, None, run.at, None, "the run may still be going")
+        # This row stays if a third signal ends the wait.
+        record = make_unstarted_row(run.key, Outcome.UNKNOWN, at=run.at, reason="the run may still be going")
         with anyio.CancelScope() as waiting:
             await self._tasks.start(self._stop_on_signals, waiting)
             record = await runners.execute(self._request, partial(self._active.set_started, run), lambda: None)
@@ -167,12 +174,14 @@ class Trial:
 
     async def _stop_on_signals(self, waiting: anyio.CancelScope, *, task_status: TaskStatus[None]) -> None:
         """End the run at the first signal, kill it at the second, and stop waiting for it at the third."""
-        # Under nohup, SIGHUP stays ignored.
-        numbers = [each for each in _STOP_SIGNALS if each != signal.SIGHUP or signal.getsignal(each) != signal.SIG_IGN]
+        numbers = list(_STOP_SIGNALS)
+        if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:  # Under nohup, SIGHUP stays ignored.
+            numbers.remove(signal.SIGHUP)
         with anyio.open_signal_receiver(*numbers) as signals:
             task_status.started()
             for grace, text in (None, "ending the run; Ctrl-C kills it"), (FORCED_KILL_GRACE, "killing the run"):
-                self.is_interrupted |= await anext(signals) == signal.SIGINT
+                if await anext(signals) == signal.SIGINT:
+                    self.is_interrupted = True
                 self._run.cancellation.request("cancelled", grace=grace)
                 self._host.log.info(text)
             async for _ in signals:

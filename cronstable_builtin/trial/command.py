@@ -113,7 +113,8 @@ def try_command(
     hold_standard_descriptors()
     keep_descriptors_from_children()
     clean_signal_state()
-    plugins, now = load_plugins_and_warn(warn), read_clock(context)
+    plugins = load_plugins_and_warn(warn)
+    now = read_clock(context)
     service = read_service_variables(list_service_files(path))
     environ = build_environment(service.values | passed)
     callers = swap_environment(environ)
@@ -123,7 +124,8 @@ def try_command(
     job = override_variables(job, passed)
     if as_me:
         job = replace(job, options=replace(job.options, user=None, group=None))
-    at, account = choose_time(job, when, now), check_user(job, must_switch=not dry_run)
+    at = choose_time(job, when, now)
+    account = check_user(job, must_switch=not dry_run)
     swap_environment(callers)  # --param-from can name one of them.
     values = check_params(job, read_values(job.options, params, sources, lambda given: check_params(job, given)))
     swap_environment(environ)
@@ -133,24 +135,34 @@ def try_command(
         raise click.ClickException("\n".join(map(sanitize, losses)))
     own = {*list_own(job), *trial.variables, *account}
     _check_lacking(job, withheld - own, dry_run=dry_run)
-    _warn_of_replaced(callers, environ, service.values.keys() - own - passed.keys())
-    unset = list_unset(job, {*own, *environ, *withheld}, with_defaults=not service.is_complete)
+    _warn_of_replaced(callers, environ, of_service=service.values.keys() - own - passed.keys())
+    unset = list_unset(job, known={*own, *environ, *withheld}, with_defaults=not service.is_complete)
     _check_unset(unset, callers, knows_service=service.is_complete, dry_run=dry_run)
     has_default_path = "PATH" not in {*own, *service.values}
     if has_default_path:
         _warn_of_programs(job, callers, environ)
-    time = "none" if at is None else datetime.fromtimestamp(at, job.schedule.zone).isoformat()
-    remarks = _list_remarks(job, trial.node)
+    time = None if at is None else datetime.fromtimestamp(at, job.schedule.zone).isoformat()
     if dry_run:
-        for remark in remarks:
+        for remark in _list_remarks(job, trial.node):
             click.echo(sanitize(remark), err=True)
-        return anyio.run(_describe, trial, job, time, account)
-    subject = f"{name} {_say_how(job)}"
-    if at is not None:
+        return anyio.run(_describe, trial, job, time or "none", account)
+    _announce(job, trial.node, time, yes=yes)
+    return _execute(trial, job, has_default_path=has_default_path)
+
+
+def _announce(job: Job, node: str, time: str | None, *, yes: bool) -> None:
+    """Say what is about to run. On a terminal, ask first, and fail the command if the user declines."""
+    subject = f"{job.name} {_say_how(job)}"
+    if time is not None:
         subject += f", for {time}"
-    click.echo(sanitize(" ".join([f"This really runs {subject}.", *remarks, "The run is not recorded."])), err=True)
+    sentences = [f"This really runs {subject}.", *_list_remarks(job, node), "The run is not recorded."]
+    click.echo(sanitize(" ".join(sentences)), err=True)
     if not yes and os.isatty(0) and not _confirm():
         raise click.ClickException("not started")
+
+
+def _execute(trial: Trial, job: Job, *, has_default_path: bool) -> int:
+    """Run the attempt, and print its result. Return the exit code."""
     record = anyio.run(_run, trial)
     with suppress(OSError):  # The terminal may have been closed.
         _show_verdict(job, record, has_default_path=has_default_path)
@@ -267,14 +279,9 @@ def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
         ((_, definition),) = definitions([job])
         section = json.dumps(definition.keys.get(job.runner), indent=2, ensure_ascii=False)
         return {"runner": job.runner, "command": command, "settings": mask(section)}
-    return {
-        "command": command,
-        "shell": (options.shell or "/bin/sh") if isinstance(job.command, str) else "none",
-        "user": _name_user(job),
-        "directory": mask(
-            options.working_directory or f"{os.getcwd()} (a daemon uses its own; set `workingDirectory`)"
-        ),
-    }
+    shell = (options.shell or "/bin/sh") if isinstance(job.command, str) else "none"
+    directory = options.working_directory or f"{os.getcwd()} (a daemon uses its own; set `workingDirectory`)"
+    return {"command": command, "shell": shell, "user": _name_user(job), "directory": mask(directory)}
 
 
 def _show_verdict(job: Job, record: RunRecord, *, has_default_path: bool) -> None:

@@ -76,7 +76,9 @@ def override_variables(job: Job, passed: Mapping[str, str]) -> Job:
     """
     options = job.options
     own = dict(options.environment) | dict.fromkeys(dict(options.secret_files))
-    given = {name: value for name, value in passed.items() if job.runner is None or name in own}
+    given = dict(passed)
+    if job.runner is not None:
+        given = {name: value for name, value in passed.items() if name in own}
     if replaced := [name for name, value in given.items() if own.get(name, value) != value]:
         click.echo(f"cronstable: -e replaces the job's own {', '.join(replaced)}", err=True)
     if kept_here := [name for name in passed if name not in given]:

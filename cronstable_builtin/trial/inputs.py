@@ -7,7 +7,7 @@ import math
 import os
 import re
 import socket
-from collections.abc import Container, Mapping, Set
+from collections.abc import Container, Iterable, Mapping, Set
 from functools import partial
 from typing import Final
 
@@ -20,7 +20,7 @@ from cronstable.config import Config, format_findings, load
 from cronstable.config.model import Gap
 from cronstable.config.shares import load_in_time
 from cronstable.config.validation.params import InvalidParams, accept_values
-from cronstable.model.finding import Severity
+from cronstable.model.finding import Finding, Severity
 from cronstable.model.job import Job
 from cronstable.model.job_keys import JOB_KEYS
 from cronstable.model.runs import Params
@@ -63,19 +63,28 @@ def load_job(
     result = load_in_time(partial(read, withheld=withheld if trust_defaults else _AllBut(environ)), ShareReads())
     config = require_valid(path, result)
     jobs = {job.name: job for job in config.jobs}
-    gaps = [*list_time_gaps(config, [name]), *(gap for gap in config.gaps if gap.job == name and _is_needed(gap, jobs))]
+    gaps = list_time_gaps(config, [name])
+    own_gaps = (gap for gap in config.gaps if gap.job == name)
+    gaps += (gap for gap in own_gaps if _is_needed(gap, jobs))
     refuse_gaps(path, (_explain_variable(gap, withheld) for gap in gaps))
     if name not in jobs:
         near = difflib.get_close_matches(name, jobs, n=1)
-        raise click.ClickException(f"{path} has no job {name!r}{f'; did you mean {near[0]!r}?' if near else ''}")
-    file, first = _locate(jobs[name])
-    end = min((line for other, line in map(_locate, config.jobs) if other == file and line > first), default=math.inf)
-    own = [each for each in result.findings if each.file == file and first <= each.line < end]
-    if advisories := [each for each in own if each.severity is Severity.ADVISORY]:
+        hint = f"; did you mean {near[0]!r}?" if near else ""
+        raise click.ClickException(f"{path} has no job {name!r}{hint}")
+    if advisories := _select_advisories(result.findings, config, jobs[name]):
         click.echo(format_findings(advisories, "text"), err=True)
     if config.cluster is not None and any(gap.path == ("cluster", "nodeName") for gap in config.gaps):
         config = replace(config, cluster=None)  # The host's name takes its place.
     return config, jobs[name]
+
+
+def _select_advisories(findings: Iterable[Finding], config: Config, job: Job) -> list[Finding]:
+    """Return the advisories from the job's first line up to the next job in its file."""
+    file, first = _locate(job)
+    starts = (line for other, line in map(_locate, config.jobs) if other == file)
+    end = min((line for line in starts if line > first), default=math.inf)
+    advisories = (each for each in findings if each.severity is Severity.ADVISORY)
+    return [each for each in advisories if each.file == file and first <= each.line < end]
 
 
 def _locate(job: Job) -> tuple[str, int]:
@@ -85,7 +94,8 @@ def _locate(job: Job) -> tuple[str, int]:
 
 def _is_needed(gap: Gap, jobs: Mapping[str, Job]) -> bool:
     """Return True if the attempt would use the value. The start itself reports a missing user or file."""
-    runner, key = jobs[str(gap.job)].runner, str(next(iter(gap.path), ""))
+    runner = jobs[str(gap.job)].runner
+    key = str(gap.path[0]) if gap.path else ""
     if gap.is_mistake or key == runner:
         return True
     if key in _LOCAL_KEYS and (runner is not None or not gap.is_unset):

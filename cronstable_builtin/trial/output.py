@@ -50,7 +50,8 @@ def _write_all(fd: int, data: bytes) -> None:
 
 def open_log() -> logging.Logger:
     """Return the engine's log, which writes to stderr. Libraries stay silent, because they may log secret URLs."""
-    handler, log = logging.StreamHandler(), logging.getLogger("cronstable")
+    log = logging.getLogger("cronstable")
+    handler = logging.StreamHandler()
     handler.setFormatter(logging.Formatter("cronstable: %(message)s"))
     handler.addFilter(lambda record: not any(text in str(record.msg) for text in _NEEDLESS))
     log.addHandler(handler)

@@ -37,7 +37,8 @@ def list_service_files(config: str) -> Sequence[str]:
 
 def read_service_variables(files: Sequence[str]) -> ServiceVariables:
     """Read the files, of which the last wins. Print the names that each sets, or why it cannot be read."""
-    values, is_complete = dict[str, str](), True
+    values: dict[str, str] = {}
+    is_complete = True
     for file in files:
         try:
             found = _parse(read_leniently(file))
