@@ -33,5 +33,8 @@ def skip_optional_imports() -> None:
     """
     from importlib.util import find_spec
 
-    for name in ["httpx._main"] if find_spec("sniffio") else ["httpx._main", "sniffio"]:
+    skipped = ["httpx._main"]
+    if not find_spec("sniffio"):
+        skipped.append("sniffio")
+    for name in skipped:
         sys.modules.setdefault(name, None)  # type: ignore[arg-type]  # None marks a module as missing

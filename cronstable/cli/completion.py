@@ -75,15 +75,21 @@ def _trim_and_quote(item: CompletionItem[str], quote: str, kept: int) -> Complet
         return CompletionItem(rest)
     inside = _SPECIAL.sub(r"\\\g<0>", rest) if quote == '"' else rest.replace("'", "'\\''")
     # Bash adds the closing quote, unless the completion already ends with a quote character.
-    return CompletionItem(inside + quote * inside.endswith(quote), "quoted")
+    if inside.endswith(quote):
+        inside += quote
+    return CompletionItem(inside, "quoted")
 
 
 def _find_open_quote(line: str, breaks: str) -> tuple[str, int]:
     """Return the quote open at the end of ``line``, and how many characters of the last word bash keeps."""
-    quote, typed, kept, escaped = "", 0, 0, False
+    quote = ""
+    typed = 0  # the length of the last word, without its quotes and escapes
+    kept = 0
+    escaped = False
     for char in line:
         if escaped:
-            escaped, typed = False, typed + 1
+            escaped = False
+            typed += 1
         elif char == "\\" and quote != "'":
             escaped = True
         elif quote and char == quote:
@@ -104,7 +110,7 @@ def _find_open_quote(line: str, breaks: str) -> tuple[str, int]:
 add_completion_class(_Bash)
 
 
-class _Commands(click.Group):
+class _LazyCommandGroup(click.Group):
     """A group of all subcommands that imports each one on demand."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -132,7 +138,7 @@ def _build_root() -> click.Group:
         click.Option(["--job-set-id"], is_flag=True, help="print the job-set ID and exit"),
         click.Option(["--version"], is_flag=True, help="print the version and exit"),
     ]
-    return _Commands("cronstable", params=options)
+    return _LazyCommandGroup("cronstable", params=options)
 
 
 @click.command("completion")

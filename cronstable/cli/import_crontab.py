@@ -75,8 +75,9 @@ def crontab_command(file: BinaryIO, system: bool) -> int:
             message = "a relative path starts in the daemon's working directory"
             report(entry.number, message, f"set `workingDirectory` to the home of {entry.user}", Severity.ADVISORY)
         entries.append(entry)
+    _, switch = reader.switches.get(AT_EACH_START, (0, ""))
+    at_each_start = switch.lower() in SWITCH_ON
     # YAML is UTF-8 in any locale.
-    at_each_start = reader.switches.get(AT_EACH_START, (0, ""))[1].lower() in SWITCH_ON
     click.echo(format_yaml(entries, file=getattr(file, "name", ""), at_each_start=at_each_start).encode(), nl=False)
     return 1 if failed else 0
 
@@ -84,9 +85,11 @@ def crontab_command(file: BinaryIO, system: bool) -> int:
 def _read_entries(reader: CrontabReader, text: str) -> Iterator[CronLine]:
     """Yield the entries, including those with ``@every DURATION``. The reader sees a nickname in their place."""
     lines = split_lines(text)
-    intervals = {number: found for number, line in enumerate(lines, 1) if (found := _EVERY.match(line))}
-    for number, found in intervals.items():
-        lines[number - 1] = "@hourly" + lines[number - 1][found.end() :]
+    intervals = {}
+    for number, line in enumerate(lines, 1):
+        if found := _EVERY.match(line):
+            intervals[number] = found
+            lines[number - 1] = "@hourly" + line[found.end() :]
     for entry in reader.parse("\n".join(lines) if intervals else text):
         every = intervals.get(entry.number)
         yield replace(entry, when=f"@every {every[1]}", delay=None) if every else entry
@@ -121,8 +124,10 @@ def _format_job(entry: CronLine, name: str) -> Iterator[str]:
         yield f"    command: {_quote(entry.command)}\n"
     when, delayed = " ".join(entry.when.split()), " ".join(entry.delayed.split())
     note = "" if delayed == when else f"  # {when}, moved by RANDOM_DELAY"
-    every = _EVERY.match(when)
-    yield f"    schedule: {{every: {_quote(every[1])}}}\n" if every else f"    schedule: {_quote(delayed)}{note}\n"
+    if every := _EVERY.match(when):
+        yield f"    schedule: {{every: {_quote(every[1])}}}\n"
+    else:
+        yield f"    schedule: {_quote(delayed)}{note}\n"
     if entry.zone is not None:
         yield f"    timezone: {_quote(entry.zone)}\n"
     if entry.user is not None:

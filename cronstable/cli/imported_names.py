@@ -42,7 +42,8 @@ def choose_names(entries: Sequence[CronLine], file: str) -> list[str]:
     Only equal commands are numbered, so that another order of the lines gives no name to other work.
     """
     stem = "" if file.startswith(("<", "/dev/")) else re.sub(r"\.cron(tab)?$|^crontab$", "", _to_name(file))
-    namings = {entry.command: _describe(entry.command, stem or "job") for entry in entries if entry.name is None}
+    fallback = stem or "job"
+    namings = {entry.command: _describe(entry.command, fallback) for entry in entries if entry.name is None}
     for _ in range(_MAX_DETAILS):
         for group in _list_clashes(list(namings.values())):
             _add_details(group)
@@ -79,9 +80,12 @@ def _list_arguments(words: Sequence[str]) -> list[str]:
             continue
         key, equals, value = word.partition("=")
         if "://" in key:
-            operands += _list_plain_parts(word.partition("://")[2].rpartition("@")[2].partition("?")[0])
+            after_login = word.partition("://")[2].rpartition("@")[2]
+            host_and_path = after_login.partition("?")[0]
+            operands += _list_plain_parts(host_and_path)
         elif equals:
-            values += () if _takes_secret(key) else _list_plain_parts(value)
+            if not _takes_secret(key):
+                values += _list_plain_parts(value)
         elif word.startswith("-"):
             # A short option may have a password attached.
             options += _list_plain_parts(word[2:] if word.startswith("--") else word[1:2])

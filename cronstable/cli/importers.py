@@ -19,7 +19,7 @@ def _list_importers() -> dict[str, str]:
     return found | {"crontab": "Convert a classic crontab."}
 
 
-class _Importers(click.Group):
+class _ImporterGroup(click.Group):
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted(_list_importers())
 
@@ -52,6 +52,6 @@ def _load(name: str) -> click.Command:
     return command
 
 
-@click.group("import", cls=_Importers)
+@click.group("import", cls=_ImporterGroup)
 def import_command() -> None:
     """Convert the configuration of another scheduler."""

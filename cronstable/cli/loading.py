@@ -46,7 +46,8 @@ def load_section(path: str, name: str) -> LoadResult:
     """Load only the keys of a service's section. That needs no user, variable or secret file, not even its own."""
     from cronstable.config.one_section import SectionReader
 
-    plugins, reader = load_plugins(os.environ), partial(SectionReader, name=name, environ=os.environ)
+    plugins = load_plugins(os.environ)
+    reader = partial(SectionReader, name=name, environ=os.environ)
     unparsed = {
         key: structs.replace(each, descriptor=replace(each.descriptor, parse=None))
         for key, each in plugins.services.items()

@@ -41,16 +41,17 @@ def _format_commands() -> str:
 
     added = {name: command.help for name, command in sorted(list_plugin_commands().items())}
     builtin = sorted(list_commands().items(), key=lambda item: item[1].place)
-    groups = {
-        task.value: {name: command.help for name, command in builtin if command.task is task and name not in added}
-        for task in Task
-    }
+    groups: dict[str, dict[str, str]] = {task.value: {} for task in Task}
+    for name, command in builtin:
+        if name not in added:
+            groups[command.task.value][name] = command.help
     groups["from plugins"] = added
-    return "\n\n".join(
-        "\n".join([f"{heading}:", *(f"  {name:<10}  {text}" for name, text in commands.items())])
-        for heading, commands in groups.items()
-        if commands
-    )
+    paragraphs = []
+    for heading, commands in groups.items():
+        if commands:
+            lines = [f"  {name:<10}  {text}" for name, text in commands.items()]
+            paragraphs.append("\n".join([f"{heading}:", *lines]))
+    return "\n\n".join(paragraphs)
 
 
 def _build_parser() -> _Parser:
@@ -112,7 +113,8 @@ def _find_subcommand(arguments: Sequence[str]) -> list[str]:
     """Return the subcommand's name and arguments, including shared options before the name, or an empty list."""
     at = 0
     while at < len(arguments) and arguments[at].partition("=")[0] in _SHARED_OPTIONS:
-        at += 1 if arguments[at] == "--json" or "=" in arguments[at] else 2
+        takes_next_word = arguments[at] != "--json" and "=" not in arguments[at]
+        at += 2 if takes_next_word else 1
     words = arguments[at:]
     if not words or words[0].startswith("-"):
         return []

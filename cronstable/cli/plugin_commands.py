@@ -12,6 +12,12 @@ from cronstable.plugin.manager import load_plugins
 def list_plugin_commands() -> dict[str, CliCommand]:
     """Return the commands by name, without importers and without those that a built-in command hides."""
     # The built-in plugins list their commands in the registry, so they need not be loaded.
-    provided, builtin = load_plugins(os.environ, builtins=()).cli_commands, list_commands()
-    usable = (name for name in provided if " " not in name and (name not in builtin or builtin[name].replaceable))
-    return {name: provided[name].descriptor for name in usable}
+    provided = load_plugins(os.environ, builtins=()).cli_commands
+    builtin = list_commands()
+    commands = {}
+    for name in provided:
+        is_importer = " " in name
+        is_hidden = name in builtin and not builtin[name].replaceable
+        if not (is_importer or is_hidden):
+            commands[name] = provided[name].descriptor
+    return commands

@@ -38,17 +38,21 @@ def require_valid(path: str, result: LoadResult) -> Config:
 
 def list_time_gaps(config: Config, names: Iterable[str]) -> list[Gap]:
     """Return the gaps because of which the named jobs may be missing, or have wrong times."""
-    jobs = set(queue := list(names))
+    queue = list(names)
+    jobs = set(queue)  # the named jobs and their ancestors
     for name in queue:
-        queue += (parents := set(config.rules.list_parents(name)) - jobs)
+        parents = set(config.rules.list_parents(name)) - jobs
+        queue += parents
         jobs |= parents
-    calendars = {("calendars", name) for job in config.jobs if job.name in jobs for name in job.options.calendars}
-    return [
-        gap
-        for gap in config.gaps
-        if (gap.job is None and (gap.path[:1] == ("include",) or gap.path[:2] in calendars))
-        or (gap.job in jobs and not _TIME_KEYS.isdisjoint(gap.path[:1]))
-    ]
+    selected = (job for job in config.jobs if job.name in jobs)
+    calendars = {("calendars", name) for job in selected for name in job.options.calendars}
+
+    def affects_times(gap: Gap) -> bool:
+        if gap.job is None:
+            return gap.path[:1] == ("include",) or gap.path[:2] in calendars
+        return gap.job in jobs and not _TIME_KEYS.isdisjoint(gap.path[:1])
+
+    return [*filter(affects_times, config.gaps)]
 
 
 def refuse_gaps(path: str, gaps: Iterable[Gap]) -> None:

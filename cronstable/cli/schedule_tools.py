@@ -87,32 +87,33 @@ def explain_command(
         schedule = parse(" ".join(expression), parse_zone(zone), job_name, day_match)
         words = describe(schedule)
     else:
-        schedule, words, scopes = _find_job(config, job_name := " ".join(expression))
+        job_name = " ".join(expression)
+        schedule, words, scopes = _find_job(config, job_name)
     warn_of_unnamed_hash(schedule, job_name)
     now = int(read_clock(context))
     fires = list(islice(iterate_times(schedule, now), _EXPLAINED_OCCURRENCES))
     findings = schedule.findings(now)
     excluded = list(islice(_list_excluded(schedule, now), _EXPLAINED_OCCURRENCES))
     if as_json:
-        skipped: list[Json] = [
-            {"at": format_rfc3339(t), "calendar": name, "label": entry.label, "span": str(entry)}
-            for t, name, entry in excluded
-        ]
-        show_json(
-            {
-                "expression": schedule.text,
-                "resolved": schedule.resolved,
-                "timezone": get_zone_name(schedule),
-                "dayMatch": schedule.day_match,
-                "words": words,
-                "findings": list(findings),
-                "never_fires": schedule.never_fires,
-                "uses_seconds": schedule.uses_seconds,
-                "next": [format_rfc3339(t) for t in fires],
-                **({"excluded": skipped} if schedule.calendars else {}),
-                **({"waits_for": [*describe_waits(scopes)]} if scopes else {}),
-            }
-        )
+        document: dict[str, Json] = {
+            "expression": schedule.text,
+            "resolved": schedule.resolved,
+            "timezone": get_zone_name(schedule),
+            "dayMatch": schedule.day_match,
+            "words": words,
+            "findings": list(findings),
+            "never_fires": schedule.never_fires,
+            "uses_seconds": schedule.uses_seconds,
+            "next": [format_rfc3339(t) for t in fires],
+        }
+        if schedule.calendars:
+            document["excluded"] = [
+                {"at": format_rfc3339(t), "calendar": name, "label": entry.label, "span": str(entry)}
+                for t, name, entry in excluded
+            ]
+        if scopes:
+            document["waits_for"] = [*describe_waits(scopes)]
+        show_json(document)
         return
     click.echo(f"{schedule.text}\n  {words} ({get_zone_name(schedule)})")
     if schedule.resolved != schedule.text:
@@ -134,9 +135,8 @@ def describe_waits(scopes: Iterable[RuleScope]) -> Iterator[str]:
         if scope.parents:
             yield sanitize(", ".join(scope.parents))
         if scope.pool is not None:
-            yield sanitize(f"room in the pool {scope.pool}") + (
-                "" if scope.limit is None else f" (limit {scope.limit})"
-            )
+            limit = "" if scope.limit is None else f" (limit {scope.limit})"
+            yield sanitize(f"room in the pool {scope.pool}") + limit
 
 
 def describe_job_schedule(config: Config, job: Job) -> str:

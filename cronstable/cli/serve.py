@@ -141,6 +141,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         clock=clock,
         log=log,
     )
+    factory = _PluginFactory(plugins)
     deps = Dependencies(
         seams=Seams(
             clock=clock,
@@ -155,10 +156,10 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         ),
         plugins=plugins,
         features=import_features(),
-        make_election=_PluginFactories(plugins).election,
-        make_service=_PluginFactories(plugins).service,
-        make_notifier=_PluginFactories(plugins).notifier,
-        make_store=_PluginFactories(plugins).store,
+        make_election=factory.election,
+        make_service=factory.service,
+        make_notifier=factory.notifier,
+        make_store=factory.store,
         spawner=spawner,
         table=ProcTable(scanner),
         stdout=output,
@@ -270,7 +271,7 @@ class _LoggingConfigurator:
             logging.getLogger("cronstable").error("the logging section cannot be applied: %s", error)
 
 
-class _PluginFactories:
+class _PluginFactory:
     """Imports and calls the factories that plugins name in their descriptors."""
 
     def __init__(self, plugins: Plugins) -> None:

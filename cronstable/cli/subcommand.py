@@ -44,10 +44,11 @@ def _find_and_run(name: str, arguments: Sequence[str]) -> int:
     if name in builtin and name not in plugins.cli_commands:
         return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
     if name not in plugins.cli_commands:
-        missing = plugins.explain_missing("command", name)
-        near = difflib.get_close_matches(name, [*builtin, *plugins.cli_commands], n=1)
-        hint = f"; did you mean {near[0]!r}?" if near else "; 'cronstable --help' lists the commands"
-        print(f"cronstable: there is no command {name!r}{hint if missing is None else f'; {missing}'}", file=sys.stderr)
+        hint = plugins.explain_missing("command", name)
+        if hint is None:
+            near = difflib.get_close_matches(name, [*builtin, *plugins.cli_commands], n=1)
+            hint = f"did you mean {near[0]!r}?" if near else "'cronstable --help' lists the commands"
+        print(f"cronstable: there is no command {name!r}; {hint}", file=sys.stderr)
         return 2
     provided = plugins.cli_commands[name]
     try:

@@ -23,10 +23,12 @@ def fit_table(
     ``flexible`` shrinks instead. After a cell that is too long for it, the row continues on the next line. An
     ``optional`` column is left out instead of moved. If it is the last, it is cut to the remaining room.
     """
-    headings, room = [cell.plain for cell in table[0]], console.width
+    headings = [cell.plain for cell in table[0]]
+    room = console.width
     rows = [dict(zip(headings, row, strict=True)) for row in table]
     widths = _choose_widths(rows, room, stack, flexible)
-    last, spare = headings[-1], room - sum(widths.values()) - GAP * len(widths)
+    last = headings[-1]
+    spare = room - sum(widths.values()) - GAP * len(widths)
     if last in optional and last not in widths and spare >= MIN_CUT_WIDTH:
         widths[last] = spare
         for row in rows:
@@ -56,7 +58,8 @@ def _choose_widths(
             widths.pop(key, None)
     if flexible in widths:
         limit = widths[flexible] + max(0, count_spare())
-        widths[flexible] = max(size for row in rows if (size := row[flexible].cell_len) <= limit)
+        sizes = (row[flexible].cell_len for row in rows)
+        widths[flexible] = max(size for size in sizes if size <= limit)
     return widths
 
 
@@ -76,7 +79,9 @@ def _align(row: Mapping[str, Text], widths: Mapping[str, int], room: int) -> Ite
 def _indent(console: Console, parts: Sequence[Text], room: int) -> Iterator[Text]:
     """Yield ``parts`` on one indented line if they fit, or else wrapped one below the other."""
     joined = Text(" " * GAP).join(parts)
-    for part in [joined] if 0 < joined.cell_len <= room else parts:
+    if 0 < joined.cell_len <= room:
+        parts = [joined]
+    for part in parts:
         for line in part.wrap(console, room, overflow="fold"):
             line.rstrip()
             yield Text(" " * INDENT) + line

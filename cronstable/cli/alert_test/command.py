@@ -15,7 +15,7 @@ import anyio
 import click
 from msgspec import to_builtins
 
-from cronstable.cli.alert_test.destinations import Destination, Samples, list_destinations
+from cronstable.cli.alert_test.destinations import Destination, SampleBuilder, list_destinations
 from cronstable.cli.alert_test.idle_host import IdleHost
 from cronstable.cli.alert_test.sending import send_sample
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
@@ -54,7 +54,8 @@ def alert_test_command(
     destinations = list_destinations(_select_jobs(config, names), notify, plugins.notifiers)
     if unused := sorted(set(reporters) - {each.name for each in destinations}):
         raise click.ClickException(f"there is no reporter `{unused[0]}` to test; --dry-run lists the reporters")
-    destinations = [each for each in destinations if not reporters or each.name in reporters]
+    if reporters:
+        destinations = [each for each in destinations if each.name in reporters]
     if not destinations:
         raise click.ClickException("there is no reporter to test; add `alert` with a `report` block to a job")
     if dry_run:
@@ -70,9 +71,11 @@ def alert_test_command(
 
 def _select_jobs(config: Config, names: Sequence[str]) -> Sequence[Job]:
     jobs = {job.name: job for job in config.jobs}
-    for name in (name for name in names if name not in jobs):
-        near = difflib.get_close_matches(name, jobs, n=1)
-        raise click.ClickException(f"there is no job {name!r}{f'; did you mean {near[0]!r}?' if near else ''}")
+    for name in names:
+        if name not in jobs:
+            near = difflib.get_close_matches(name, jobs, n=1)
+            hint = f"; did you mean {near[0]!r}?" if near else ""
+            raise click.ClickException(f"there is no job {name!r}{hint}")
     return [jobs[name] for name in dict.fromkeys(names)] or config.jobs
 
 
@@ -88,8 +91,10 @@ def _confirm(destination: Destination) -> bool:
 
 async def _send_all(config: Config, destinations: Sequence[Destination], *, as_json: bool) -> int:
     """Send to one destination after the other, because several may share an incident or a rate limit."""
-    host, rows, code = IdleHost(config), list[Json](), OK
-    samples = Samples(
+    host = IdleHost(config)
+    rows: list[Json] = []
+    code = OK
+    samples = SampleBuilder(
         notify=config.sections.get("notify", {}),
         public_url=str(config.sections.get("web", {}).get("publicUrl") or ""),
         node=host.snapshot().node_name,
@@ -111,7 +116,8 @@ async def _send_all(config: Config, destinations: Sequence[Destination], *, as_j
                 click.echo(destination.describe())
             async for result in send_sample(destination, samples, host, secrets):
                 results.append(to_builtins(result))
-                code = code if result.ok else FAILED
+                if not result.ok:
+                    code = FAILED
                 if not as_json:
                     answer = result.answer if result.answer.isprintable() else ascii(result.answer)
                     step = "" if result.step == "sample" else f"{result.step}: "

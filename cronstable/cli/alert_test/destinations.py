@@ -96,8 +96,10 @@ def list_destinations(
         for name, section in reporters.items():
             if name in notifiers and isinstance(section, Mapping):
                 identity = _identify(notifiers[name].descriptor, section)
-                users = found.setdefault(identity, Destination(notifiers[name], section)).users.setdefault(key, [])
-                users += [] if job is None else [job]
+                destination = found.setdefault(identity, Destination(notifiers[name], section))
+                users = destination.users.setdefault(key, [])
+                if job is not None:
+                    users.append(job)
     return [each for each in found.values() if each.has_recipient()]
 
 
@@ -123,7 +125,8 @@ def _list_node_events(notify: Section) -> Sequence[Json]:
 
 def _identify(backend: NotifierBackend, section: Section) -> str:
     ignored = (MASK_KEY, *_WORDING.get(backend.name, ()))
-    keys = {key: value for key, value in fill_defaults(backend.schema or {}, section).items() if key not in ignored}
+    settings = fill_defaults(backend.schema or {}, section)
+    keys = {key: value for key, value in settings.items() if key not in ignored}
     return json.dumps([backend.name, keys], sort_keys=True, default=str)
 
 
@@ -138,7 +141,7 @@ def _make_sample_job(job: Job) -> Job:
     return replace(job, name=SAMPLE_NAME, options=replace(options, raw=raw))
 
 
-class Samples(Struct, frozen=True):
+class SampleBuilder(Struct, frozen=True):
     """Builds sample messages. They have a name of their own, so they touch no incident of a real job or node.
 
     A sample sets every variable that its kind of message can have, so that it tests all parts of a template.
@@ -177,9 +180,20 @@ class Samples(Struct, frozen=True):
         return self._add_url(make_group([first, *others], (), own=names, configured=names))
 
     def _build_report(self, job: Job, event: JobEvent) -> Report:
-        key, output = RunKey(self.run_id, job.name, int(self.now)), f"{NOTE}\n"
-        record = RunRecord(key, Outcome.SUCCESS, 0, self.now, self.now, 0.0, stdout=output, stderr=output)
-        record = replace(record, resources=Resources(0.2, 0.1, 1 << 20), node=self.node, handle=SAMPLE_NAME)
+        output = f"{NOTE}\n"
+        record = RunRecord(
+            RunKey(self.run_id, job.name, int(self.now)),
+            Outcome.SUCCESS,
+            exit_code=0,
+            started_at=self.now,
+            finished_at=self.now,
+            duration=0.0,
+            stdout=output,
+            stderr=output,
+            resources=Resources(0.2, 0.1, 1 << 20),
+            node=self.node,
+            handle=SAMPLE_NAME,
+        )
         if event != "onSuccess":
             record = replace(record, outcome=Outcome.FAILURE, exit_code=1, fail_reason=NOTE)
         facts = Lateness("lateAfter", 60.0, 61.0, self.now - 3600, self.now) if event == "onLate" else None

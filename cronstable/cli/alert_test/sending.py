@@ -10,7 +10,7 @@ import anyio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.cli.alert_test.destinations import Destination, Samples
+from cronstable.cli.alert_test.destinations import Destination, SampleBuilder
 from cronstable.config.report_sections import ADDRESS_KEYS
 from cronstable.engine.reporting.audiences import Audience
 from cronstable.engine.reporting.descriptions import describe_error
@@ -35,7 +35,7 @@ class SampleResult(Struct, frozen=True):
 
 
 async def send_sample(
-    destination: Destination, samples: Samples, host: Host, secrets: SecretReader
+    destination: Destination, samples: SampleBuilder, host: Host, secrets: SecretReader
 ) -> AsyncIterator[SampleResult]:
     """Yield the masked answers of each receiver of a destination."""
     sample, end = samples.build(destination)
@@ -72,7 +72,8 @@ async def _send_to_all(
 
 async def _create_notifier(destination: Destination, host: Host) -> Notifier:
     for key in ADDRESS_KEYS:
-        address = SecretSource.of(value) if isinstance(value := destination.section.get(key), Mapping) else None
+        value = destination.section.get(key)
+        address = SecretSource.of(value) if isinstance(value, Mapping) else None
         if address is not None and await address.reveal_optional(host) is None:
             raise NotDelivered(f"the reporter is off, because its `{key}` is empty or not set here")
 
@@ -113,7 +114,7 @@ async def _try(
     try:
         answer = await _limit(notifier, send)
     except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
-        is_in_doubt = error.retry or error.partial if isinstance(error, NotDelivered) else isinstance(error, OSError)
+        is_in_doubt = (error.retry or error.partial) if isinstance(error, NotDelivered) else isinstance(error, OSError)
         return SampleResult(step, False, _describe_error(error)), is_in_doubt
     return SampleResult(step, True, answer if isinstance(answer, str) else default), True
 

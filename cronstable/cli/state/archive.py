@@ -160,10 +160,13 @@ class Writer:
     async def put(self, item: Item) -> None:
         """Write an item, unless the backup already has it unchanged."""
         assert self._file is not None, "call open() first"
-        file, offset, checksum = self._file, self._file.tell(), Checksum(item.key)
+        file = self._file
+        offset = file.tell()
+        checksum = Checksum(item.key)
         file.write(f'{{"{item.kind}": {json.dumps(item.name)}, "data": ['.encode())
         async for data in item.read():
-            file.write(b", " * bool(checksum.count) + json.dumps(_encode_data(data)).encode())
+            separator = b", " if checksum.count else b""
+            file.write(separator + json.dumps(_encode_data(data)).encode())
             checksum.add(data)
         if self.contents.digests.get(item.key) == (checksum.digest() if checksum.count else None):
             file.truncate(file.seek(offset))
@@ -175,7 +178,8 @@ class Writer:
         """Mark all items outside ``keys`` as deleted. They are left over from an interrupted backup."""
         assert self._file is not None, "call open() first"
         for key in set(self.contents.digests) - set(keys):
-            (kind, name), checksum = key, Checksum(key)
+            kind, name = key
+            checksum = Checksum(key)
             self.contents.put(key, checksum, self._file.tell())
             self._file.write(_encode_line({kind: name, "data": [], "sha256": checksum.digest()}))
 
@@ -216,9 +220,10 @@ def _build_trailer(contents: BackupDigests) -> Mapping[str, Json]:
 
 def _check_line(file: BinaryIO, contents: BackupDigests) -> Mapping[str, object] | None:
     """Verify the next line and add its item to ``contents``. If it is the trailer, return its fields."""
-    offset, line = file.tell(), JsonLine(file)
+    offset = file.tell()
+    line = JsonLine(file)
     records = _decode_records(line)
-    first = list(islice(records, 1))
+    first = list(islice(records, 1))  # This parses the fields before the records, which usually include the name.
     key = _convert_fields(line).key
     checksum = _compute_checksum(key, chain(first, records))
     entry = _convert_fields(line)

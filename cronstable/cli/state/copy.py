@@ -134,7 +134,8 @@ async def copy_item(item: Item, store: StateStore, copied: CopyResult, *, replac
 
 async def _copy_stream(item: Item, store: StateStore, copied: CopyResult) -> bool:
     """Append the records that the target lacks. If it has other records, write nothing and return False."""
-    prefix, checksum = await Prefix.read(locate_item(store, item.key)), _DistinctChecksum(item.key)
+    prefix = await Prefix.read(locate_item(store, item.key))
+    checksum = _DistinctChecksum(item.key)
     existing = written = 0
     async for data in item.read():
         checksum.add(data)
@@ -162,7 +163,10 @@ async def _copy_document(item: Item, store: StateStore, copied: CopyResult, repl
             return False
     checksum = Checksum(item.key)
     checksum.add(found[0])
-    copied.add(item, checksum, written=int(not is_there), existing=int(is_there))
+    if is_there:
+        copied.add(item, checksum, written=0, existing=1)
+    else:
+        copied.add(item, checksum, written=1, existing=0)
     return True
 
 
@@ -171,7 +175,8 @@ async def verify(copied: CopyResult, store: StateStore, step: Callable[[], None]
     mismatches: list[str] = []
     for key, (count, digest) in copied.checksums.items():
         step()
-        item, checksum = locate_item(store, key), _DistinctChecksum(key)
+        item = locate_item(store, key)
+        checksum = _DistinctChecksum(key)
         async for data in item.read():
             if checksum.count < count:
                 checksum.add(data)

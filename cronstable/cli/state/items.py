@@ -87,5 +87,6 @@ async def _read_between(store: StateStore, stream: str, first: str, before: str)
     """Read a page again. The store may divide the stream differently this time."""
     found: list[StoredRecord] = []
     while before > first and (page := await read_page(store, stream, before)):
-        found[:0], before = [record for record in page if record.name >= first], page[0].name
+        found[:0] = [record for record in page if record.name >= first]
+        before = page[0].name
     return found

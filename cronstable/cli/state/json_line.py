@@ -24,7 +24,9 @@ class JsonLine:
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self._decoder = codecs.getincrementaldecoder("utf-8")("surrogatepass")
-        self._text, self._at, self._is_read = "", 0, False
+        self._text = ""
+        self._at = 0
+        self._is_read = False  # True once ``_text`` reaches the end of the line
         self.fields: dict[str, object] = {}
 
     def parse(self, array: str) -> Iterator[object]:
@@ -71,7 +73,8 @@ class JsonLine:
 
     def _take(self, mark: str) -> bool:
         is_next = self._peek() == mark
-        self._at += is_next
+        if is_next:
+            self._at += 1
         return is_next
 
     def _peek(self) -> str:
@@ -88,4 +91,5 @@ class JsonLine:
         self._is_read = chunk.endswith(b"\n")
         if len(chunk) < CHUNK_BYTES and not self._is_read:
             raise EOFError
-        self._text, self._at = self._text[self._at :] + self._decoder.decode(chunk), 0
+        self._text = self._text[self._at :] + self._decoder.decode(chunk)
+        self._at = 0

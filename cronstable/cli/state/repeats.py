@@ -39,7 +39,8 @@ def list_repeated_jobs(newest: Mapping[str, float], jobs: Iterable[Job], now: fl
     """
     if not newest:
         return []
-    end, names = max(newest.values()), []
+    end = max(newest.values())
+    names = []
     for job in jobs:
         due = job.schedule.next_after(int(newest.get(make_stream_name("runs", job.name), end)))
         if job.options.enabled and job.options.on_missed is not OnMissed.SKIP and due is not None and due <= now:
@@ -54,6 +55,7 @@ async def find_newest_times(items: Iterable[Item]) -> dict[str, float]:
         last = b""
         async for data in item.read():
             last = data
-        if (record := decode(last)) is not None and (at := find_latest_time(record)) is not None:
+        record = decode(last)
+        if record is not None and (at := find_latest_time(record)) is not None:
             newest[item.name] = at
     return newest
