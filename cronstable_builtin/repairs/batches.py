@@ -9,19 +9,24 @@ from cronstable.model.account import Standing
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.plugin.contract.commands import Refused, Rerun
 from cronstable_builtin.repairs.planned_reruns import get_key
-from cronstable_builtin.repairs.rerunning import RerunPlan
+from cronstable_builtin.repairs.rerun_planner import RerunPlan
 
 
 def combine(plans: Sequence[RerunPlan]) -> tuple[list[list[int]], dict[int, Refused]]:
     """Return the numbers of the plans to execute, in groups, and why others are left out.
 
-    A plan is in neither if another one repeats its occurrence.
+    A plan is in neither if another plan repeats its occurrence.
     """
+    # Each plan begins with the occurrence that was asked for. Its descendants follow.
     keys = [[*map(get_key, plan.reruns)] for plan in plans]
-    reasons = {number: reason for number, plan in enumerate(plans) if (reason := _explain_omission(plan))}
+    reasons = {}
+    for number, plan in enumerate(plans):
+        if reason := _explain_omission(plan):
+            reasons[number] = reason
     reasons = _find_blocked(plans, keys, [*reasons]) | reasons
     accepted = {number: own for number, own in enumerate(keys) if number not in reasons}
-    covered, roots = {key for own in accepted.values() for key in own[1:]}, {}
+    covered = {key for own in accepted.values() for key in own[1:]}
+    roots = {}
     for number, own in accepted.items():
         if own[0] not in covered:
             covered.add(own[0])
@@ -54,17 +59,20 @@ def _find_blocked(
     plans: Sequence[RerunPlan], keys: Sequence[Sequence[ParentOccurrence]], omitted: Sequence[int]
 ) -> dict[int, str]:
     """Return a reason for each plan that would be skipped again, because an unsuccessful ancestor is left out."""
-    ancestors = {
-        key: plans[number].reruns[0]
-        for number in omitted
-        for key in keys[number][1:]
-        if plans[number].reruns[0].status is not OccurrenceStatus.SUCCESS
-    }
-    return {
-        number: f"it comes after {ancestors[own[0]].job}, which is left out"
-        for number, (plan, own) in enumerate(zip(plans, keys, strict=True))
-        if own and own[0] in ancestors and plan.reruns[0].status is OccurrenceStatus.SKIPPED
-    }
+    blocking_jobs: dict[ParentOccurrence, str] = {}
+    for number in omitted:
+        for descendant in keys[number][1:]:
+            ancestor = plans[number].reruns[0]
+            if ancestor.status is not OccurrenceStatus.SUCCESS:
+                blocking_jobs[descendant] = ancestor.job
+    reasons = {}
+    for number, plan in enumerate(plans):
+        if not plan.reruns:
+            continue
+        root = keys[number][0]
+        if root in blocking_jobs and plan.reruns[0].status is OccurrenceStatus.SKIPPED:
+            reasons[number] = f"it comes after {blocking_jobs[root]}, which is left out"
+    return reasons
 
 
 def _group_overlapping(plans: Mapping[int, Sequence[ParentOccurrence]]) -> list[list[int]]:

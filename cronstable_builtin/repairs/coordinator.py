@@ -83,10 +83,10 @@ class RepairCoordinator(RunObserver, RetryAdviser):
     _retries: RetryManager
     _planned: RetryLookup
     _occurrences: OccurrenceReader
-    _endings: ResultFinder
+    _result_finder: ResultFinder
     _runs: ClusterRuns
     _host: Host
-    _standings: OccurrenceJudge
+    _judge: OccurrenceJudge
     _dates: DateFinder
     _status_exchange: StatusExchange
     _calls: LeaderCalls
@@ -114,7 +114,9 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         return Checked(None, "; ".join(filter(None, (checked.warning, advice))) or None)
 
     async def _check(self, attempt: Attempt, command: StartRun) -> Checked | Refused:
-        job, run_id, at = attempt.job, attempt.run_id or "", attempt.requested_for
+        job = attempt.job
+        run_id = attempt.run_id or ""
+        at = attempt.requested_for
         if not (job.options.has_retries or (at is not None and job.schedule.timed)):
             return Checked(at)
         request = AskHold(job.name, run_id, at, attempt.params, tuple(sorted(command.params)), takes_time=at is None)
@@ -122,7 +124,8 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         found, is_asked = await self._find(job, request)
         if at is not None and job.schedule.timed and not attempt.params:
             found = await self._add_standing(job, at, found, is_named=bool(command.params))
-        if (refusal := explain_retrying(found)) and not (command.force or request.takes_time):
+        may_overlap_retry = command.force or request.takes_time
+        if not may_overlap_retry and (refusal := explain_retrying(found)):
             return Refused(refusal, admission="wait")
         if command.once and (refusal := explain_repeat(found)):
             return Refused(refusal, repeats=True)
@@ -143,7 +146,7 @@ class RepairCoordinator(RunObserver, RetryAdviser):
     async def _add_standing(self, job: Job, at: EpochSeconds, found: WorkFacts, *, is_named: bool) -> WorkFacts:
         """Add what the audit knows of the occurrence. With ``is_named`` parameters, its runs may be other work."""
         try:
-            series = None if found.unchecked == STORE_AWAY else await self._standings.judge(job.name, at)
+            series = None if found.unchecked == STORE_AWAY else await self._judge.judge(job.name, at)
         except TimeoutError:
             return replace(found, unchecked="whether that time was dismissed, because the daemon is too busy")
         if series is None:
@@ -164,7 +167,8 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         if self._calls.is_here(job.name) or not self._may_be_open(job, found):
             return found, False
         # The retry may start before the leader reads the request. Its answer is then about that retry's time.
-        self._hold(job, request := replace(request, at=found.at))
+        request = replace(request, at=found.at)
+        self._hold(job, request)
         try:
             if not self._calls.is_connected:
                 raise OSError("the leader cannot be reached")
@@ -241,12 +245,15 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         work = replace(request, at=at).key
         triggers = {run.key.trigger for _, run in runs.running if stands_for(run.key, work)}
         has_active_retry = self._retries.is_retrying(work) or Trigger.RETRY in triggers
-        is_in_progress = not request.params and self._calls.is_here(job.name) and self._endings.is_in_progress(job, at)
+        is_in_progress = (
+            not request.params and self._calls.is_here(job.name) and self._result_finder.is_in_progress(job, at)
+        )
         others = (each for each in self._list_holds(job.name) if each.run_id != request.run_id)
+        has_active_run = bool(triggers) or (not request.params and self._result_finder.is_on_peer(job, at))
         return UnfinishedWork(
             has_waiting_retry=bool(waiting),
             has_active_retry=has_active_retry,
-            has_active_run=bool(triggers) or (not request.params and self._endings.is_on_peer(job, at)),
+            has_active_run=has_active_run,
             has_manual_run=any(each.covers(work) for each in others),
             is_in_progress=is_in_progress,
         )
@@ -257,11 +264,13 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         defaults = tuple(job.options.fill_params(()).items())
         known = (*(rows or ()), *runs.history)
         result = find_result(known, at, request.given, defaults)
-        is_ruled_out = result is not None and result.skip_reason in (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
+        skip = None
+        if result is not None and result.skip_reason in (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE):
+            skip = explain_skip(result)
         interrupted = None if job.options.rerun_unfinished else find_interrupted(known, at, request.given, defaults)
         return PastWork(
             result,
-            skip=explain_skip(result) if result is not None and is_ruled_out else None,
+            skip=skip,
             is_store_away=rows is None,
             lacks_other_nodes=self._scopes.is_elected(job) and self._runs.get_coverage().source == "none",
             interrupted=None if interrupted is None else interrupted.key.run_id,
@@ -295,8 +304,13 @@ class RepairCoordinator(RunObserver, RetryAdviser):
 
     def _follow_rows(self) -> None:
         """Look for successes that no call has reported, among the shared rows of the jobs with a pending retry."""
-        pending, seen, self._seen_version = self._retries.pending, self._seen_version, self._runs.version
-        for name in sorted({name for name, _ in self._runs.list_changed(seen) if name in pending}) if pending else ():
+        pending = self._retries.pending
+        previous_version = self._seen_version
+        self._seen_version = self._runs.version
+        if not pending:
+            return
+        changed_jobs = {name for name, _ in self._runs.list_changed(previous_version) if name in pending}
+        for name in sorted(changed_jobs):
             self._end_if_done(name)
 
     def _end_if_done(self, name: str) -> None:

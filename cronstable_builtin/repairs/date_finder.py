@@ -42,7 +42,7 @@ class DateFinder(DateAdviser):
     _recent: RecentRuns
     _replica: Replica
     _versions: JobVersions
-    _standings: OccurrenceJudge
+    _judge: OccurrenceJudge
     _log: logging.Logger
 
     async def choose(self, job: Job, key: RunKey, at: EpochSeconds) -> RunDate:
@@ -108,7 +108,7 @@ class DateFinder(DateAdviser):
                     return found
                 if self._has_one_zone(step, at):
                     continue
-                history = (await self._standings.read([step.name], at, until=at)).get(step.name)
+                history = (await self._judge.read([step.name], at, until=at)).get(step.name)
                 if history is not None and (found := find_recorded_date(history.rows, at)):
                     return found
         return None

@@ -16,7 +16,7 @@ from cronstable_builtin.audit.dismissing import Dismissing
 from cronstable_builtin.cluster_view.output.remote_copies import WAKE_TIMEOUT
 from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
 from cronstable_builtin.cluster_view.requests.messenger import Messenger
-from cronstable_builtin.repairs.confirming import Confirming
+from cronstable_builtin.repairs.confirmer import SuccessConfirmer
 
 
 class AskDismissal(Struct, frozen=True, tag="dismiss"):
@@ -43,7 +43,7 @@ class DismissCommands:
 
     _loaded: LoadedConfig
     _dismissing: Dismissing
-    _confirming: Confirming
+    _confirmer: SuccessConfirmer
     _runs: ClusterRuns
     _messenger: Messenger
     _handlers: RequestHandlers
@@ -74,7 +74,7 @@ class DismissCommands:
         )
 
     async def _do_here(self, command: DismissOccurrences, by: str) -> CommandOutcome:
-        return await (self._confirming if command.succeeded else self._dismissing).do(command, by)
+        return await (self._confirmer if command.succeeded else self._dismissing).do(command, by)
 
     async def _answer(self, request: AskDismissal) -> DismissalAnswer:
         done = await self._do_here(request.command, request.by)

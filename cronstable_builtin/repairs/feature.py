@@ -9,7 +9,7 @@ from cronstable.engine.advisers import Adviser
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
-from cronstable_builtin.repairs.confirming import Confirming
+from cronstable_builtin.repairs.confirmer import SuccessConfirmer
 from cronstable_builtin.repairs.coordinator import RepairCoordinator
 from cronstable_builtin.repairs.date_finder import DateFinder
 from cronstable_builtin.repairs.dismiss_commands import DismissCommands
@@ -17,7 +17,7 @@ from cronstable_builtin.repairs.late_successes import LateSuccesses
 from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_builtin.repairs.renamed_waits import RenamedWaits
 from cronstable_builtin.repairs.rerun_commands import RerunCommands
-from cronstable_builtin.repairs.rerunning import Rerunning
+from cronstable_builtin.repairs.rerun_planner import RerunPlanner
 from cronstable_builtin.repairs.result_finder import ResultFinder
 
 
@@ -25,7 +25,14 @@ class RepairsFeature:
     """The components that check manual runs against retries, and repeat or confirm past occurrences."""
 
     def __init__(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
-        standings = OccurrenceJudge(
+        self._build_lookups(core, view, audit)
+        self._build_coordinator(core, view)
+        self._build_reruns(core, view, audit)
+        self._build_automatic_repeats(core)
+        self._build_dismissals(core, view, audit)
+
+    def _build_lookups(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
+        self._judge = OccurrenceJudge(
             loaded=core.loaded_config, histories=audit.cluster_histories, undone=audit.undone_list, clock=core.clock
         )
         self._dates = DateFinder(
@@ -34,10 +41,10 @@ class RepairsFeature:
             recent=core.recent_runs,
             replica=view.replica,
             versions=core.job_versions,
-            standings=standings,
+            judge=self._judge,
             log=core.log,
         )
-        endings = ResultFinder(
+        self._result_finder = ResultFinder(
             loaded=core.loaded_config,
             admissions=core.admission_controller,
             lookups=core.status_lookups,
@@ -48,6 +55,8 @@ class RepairsFeature:
             occurrences=core.occurrence_lookup,
             retries=core.retry_lookup,
         )
+
+    def _build_coordinator(self, core: Components, view: ClusterViewFeature) -> None:
         self.repairs = RepairCoordinator(
             tasks=core.tasks,
             loaded=core.loaded_config,
@@ -57,24 +66,26 @@ class RepairsFeature:
             retries=core.retry_manager,
             planned=core.retry_lookup,
             occurrences=core.occurrence_lookup,
-            endings=endings,
+            result_finder=self._result_finder,
             runs=view.shared_runs,
             host=core.daemon_host,
-            standings=standings,
+            judge=self._judge,
             dates=self._dates,
             status_exchange=view.status_exchange,
             calls=view.leader_calls,
             clock=core.clock,
         )
-        self.rerunning = Rerunning(
+
+    def _build_reruns(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
+        self.rerun_planner = RerunPlanner(
             loaded=core.loaded_config,
             gate=core.gate,
             claims=core.claim_log_client,
             admissions=core.admission_controller,
-            endings=endings,
+            result_finder=self._result_finder,
             retries=core.retry_manager,
             repairs=self.repairs,
-            standings=standings,
+            judge=self._judge,
             dates=self._dates,
             history=core.run_history,
             undone=audit.undone_list,
@@ -88,12 +99,14 @@ class RepairsFeature:
             loaded=core.loaded_config,
             gate=core.gate,
             scopes=core.job_scopes,
-            rerunning=self.rerunning,
-            standings=standings,
+            rerun_planner=self.rerun_planner,
+            judge=self._judge,
             runs=view.shared_runs,
             messenger=view.messenger,
             handlers=view.request_handlers,
         )
+
+    def _build_automatic_repeats(self, core: Components) -> None:
         self._late_successes = LateSuccesses(
             tasks=core.tasks,
             loaded=core.loaded_config,
@@ -103,8 +116,8 @@ class RepairsFeature:
             state=core.state_client,
             deduplicator=core.action_deduplicator,
             occurrences=core.occurrence_lookup,
-            standings=standings,
-            rerunning=self.rerunning,
+            judge=self._judge,
+            rerun_planner=self.rerun_planner,
             retries=core.retry_manager,
             recorder=core.run_recorder,
             ids=core.ids,
@@ -117,21 +130,23 @@ class RepairsFeature:
             scopes=core.job_scopes,
             versions=core.job_versions,
             admissions=core.admission_controller,
-            endings=endings,
-            rerunning=self.rerunning,
+            result_finder=self._result_finder,
+            rerun_planner=self.rerun_planner,
             dispatcher=core.dispatcher,
             recorder=core.run_recorder,
             clock=core.clock,
             log=core.log,
         )
-        confirming = Confirming(
+
+    def _build_dismissals(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
+        confirmer = SuccessConfirmer(
             loaded=core.loaded_config,
             dismissing=audit.dismissing,
             recorder=core.run_recorder,
             history=core.run_history,
             undone=audit.undone_list,
             repairs=self.repairs,
-            rerunning=self.rerunning,
+            rerun_planner=self.rerun_planner,
             alerts=core.alert_sender,
             ids=core.ids,
             clock=core.clock,
@@ -139,7 +154,7 @@ class RepairsFeature:
         self.dismiss_commands = DismissCommands(
             loaded=core.loaded_config,
             dismissing=audit.dismissing,
-            confirming=confirming,
+            confirmer=confirmer,
             runs=view.shared_runs,
             messenger=view.messenger,
             handlers=view.request_handlers,

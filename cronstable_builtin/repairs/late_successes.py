@@ -26,12 +26,13 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.results import find_result, is_done
+from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import LATE_SUCCESS, Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.commands import Rerun
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.audit.rules.dismissals import make_confirmation
 from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
-from cronstable_builtin.repairs.rerunning import Rerunning
+from cronstable_builtin.repairs.rerun_planner import RerunPlanner
 from cronstable_builtin.repairs.rules.reruns import list_descendants, list_occurrences
 
 PAUSE: Final[Seconds] = 2.0
@@ -56,8 +57,8 @@ class LateSuccesses(RunObserver):
     _state: StateClient
     _deduplicator: ActionDeduplicator
     _occurrences: OccurrenceReader
-    _standings: OccurrenceJudge
-    _rerunning: Rerunning
+    _judge: OccurrenceJudge
+    _rerun_planner: RerunPlanner
     _retries: RetryManager
     _recorder: RunRecorder
     _ids: Ids
@@ -111,11 +112,14 @@ class LateSuccesses(RunObserver):
             self._log.exception("job %s: starting its children after its late success failed", parent)
 
     async def _repeat_or_miss(self, parent: str, at: EpochSeconds) -> None:
+        """Repeat the skipped descendants of a success. One that is too late, or cannot be repeated, is missed."""
         handled: set[ParentOccurrence] = set()
         tries = 0
         while skipped := await self._read_skips(parent, at, handled):
             tries += 1
-            missed = {each for each in skipped if tries > MAX_TRIES or self._is_past_deadline(*each)}
+            missed = set(skipped)
+            if tries <= MAX_TRIES:
+                missed = {(name, time) for name, time in skipped if self._is_past_deadline(name, time)}
             for name, time in sorted(missed):
                 self._record_miss(RunKey("", name, time, skipped[name, time].key.attempt), parent)
             handled |= missed
@@ -127,7 +131,7 @@ class LateSuccesses(RunObserver):
         def is_wanted(rerun: Rerun) -> bool:
             return (rerun.job, rerun.scheduled_at) in wanted
 
-        return await self._rerunning.repeat_skipped(parent, at, LATE_SUCCESS, is_wanted) is not None
+        return await self._rerun_planner.repeat_skipped(parent, at, LATE_SUCCESS, is_wanted) is not None
 
     async def _read_skips(
         self, parent: str, at: EpochSeconds, handled: Container[ParentOccurrence]
@@ -147,12 +151,16 @@ class LateSuccesses(RunObserver):
         jobs, rules = self._gate.jobs, self._loaded.config.rules
         if parent not in jobs:
             return {}
-        names = {parent, *(name for name in rules.list_blocked(parent) if name in jobs and self._may_run(jobs[name]))}
-        children, results = list_descendants(jobs, rules, parent), {}
+        names = {parent}
+        for name in rules.list_blocked(parent):
+            if name in jobs and self._may_run(jobs[name]):
+                names.add(name)
+        children = list_descendants(jobs, rules, parent)
         histories = {
             parent: JobHistory(jobs[parent], ()),
-            **await self._standings.read_chain(jobs, children, (parent, at)),
+            **await self._judge.read_chain(jobs, children, (parent, at)),
         }
+        results = {}
         for name, time in list_occurrences(histories, children, (parent, at), int(self._claims.wall)):
             if name in names:
                 rows = await self._occurrences.read_rows(jobs[name], time, is_thorough=True, until=time)
@@ -172,8 +180,6 @@ class LateSuccesses(RunObserver):
         return deadline is not None and self._claims.wall > at + deadline
 
     def _record_miss(self, key: RunKey, parent: str) -> None:
-        now, detail = self._clock.now().wall, f"the success of {parent} became known too late"
-        reason = Reason.MISSED_BY_RULE.value
-        self._recorder.add_row(
-            RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=reason, skip_detail=detail)
-        )
+        now = self._clock.now().wall
+        detail = f"the success of {parent} became known too late"
+        self._recorder.add_row(make_skipped_row(key, at=now, reason=Reason.MISSED_BY_RULE.value, detail=detail))

@@ -24,7 +24,10 @@ PEER_TIMEOUT: Final[Seconds] = 2.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class OccurrenceJudge:
-    """All methods raise ``TimeoutError`` if the daemon is too busy."""
+    """Tells what has become of an occurrence, from the histories of all nodes.
+
+    All methods raise ``TimeoutError`` if the daemon is too busy.
+    """
 
     _loaded: LoadedConfig
     _histories: ClusterHistories
@@ -63,12 +66,14 @@ class OccurrenceJudge:
         """Return the nodes on which an occurrence is not done or awaits a retry, if each runs the job for itself."""
         if not self._histories.is_per_node(name):
             return []
-        return [
-            history.node
-            for history in await self._histories.read([name], at, peer_timeout=PEER_TIMEOUT)
-            if history.node is not None and (series := self._judge(history, at)) is not None
-            if series.standing is Standing.NOT_DONE or series.cause == "retrying"
-        ]
+        nodes = []
+        for history in await self._histories.read([name], at, peer_timeout=PEER_TIMEOUT):
+            if history.node is None:
+                continue
+            series = self._judge(history, at)
+            if series is not None and (series.standing is Standing.NOT_DONE or series.cause == "retrying"):
+                nodes.append(history.node)
+        return nodes
 
     def _judge(self, history: JobHistory, at: EpochSeconds) -> Series | None:
         name = history.job.name
@@ -78,8 +83,11 @@ class OccurrenceJudge:
         return found
 
     def _choose(self, histories: Sequence[JobHistory], since: EpochSeconds) -> JobHistory:
+        """Return the history with the earliest occurrence from ``since`` on. This node's history wins a tie."""
+
         def rank(history: JobHistory) -> tuple[float, bool]:
             found = history.judge_each(since, int(self._clock.now().wall), 1)
-            return found[0].first if found else math.inf, history.node != self._loaded.node
+            earliest = found[0].first if found else math.inf
+            return earliest, history.node != self._loaded.node
 
         return histories[0] if len(histories) == 1 else min(histories, key=rank)

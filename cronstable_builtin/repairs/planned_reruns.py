@@ -116,32 +116,38 @@ def split_spared(
     *,
     force: bool,
 ) -> tuple[list[PlannedRerun], list[PlannedRerun]]:
-    """Return the occurrences that a rerun of the first repeats, and the descendants that it spares.
+    """Return the occurrences that a rerun repeats, and the descendants that it spares. ``planned[0]`` is the root.
 
-    A dismissal of a descendant always stands. ``force`` repeats one that has or may have succeeded, except if the first
-    needs that force itself for being in doubt. A child that follows any end of its parent, such as a clean-up, follows
-    the repeated one too. A descendant that would only be skipped again is spared. One that has joined the chain later
-    counts like one that may have succeeded, because another job may have done its work.
+    - A descendant's own dismissal always stands.
+    - A descendant that would only be skipped again is spared.
+    - ``force`` repeats a descendant that has or may have succeeded, unless the root needs ``force`` for being in doubt.
+    - A descendant that has joined the chain later may have succeeded, because another job may have done its work.
+    - A child that follows any end of its parent, such as a clean-up, follows the repeated parent too.
 
-    If the first has succeeded, only ``force`` can repeat it, so its successful descendants are never spared. A client
+    Only ``force`` can repeat a successful root, so the successful descendants of such a root are never spared. A client
     that follows a rerun with dry runs therefore finds them in the same list to the end.
     """
-    root, repeated, spared = planned[0], {planned[0].key: planned[0]}, list[PlannedRerun]()
+    root = planned[0]
+    repeated = {root.key: root}
+    spared: list[PlannedRerun] = []
     repeats_all = force and not root.is_in_doubt
     repeats_successes = repeats_all or root.rerun.status is OccurrenceStatus.SUCCESS
     without_result: set[ParentOccurrence] = set()
     for each in planned[1:]:
-        status, own = each.rerun.status, parents[each.key]
+        status = each.rerun.status
+        own_parents = parents[each.key]
         required = {name for scope in rules.scopes.get(each.job.name, ()) for name in scope.required}
         has_own_dismissal = each.series is not None and each.series.cause == DISMISSED
         is_given_up = has_own_dismissal or (each.is_dismissed and not root.is_dismissed)
-        is_blocked = status is OccurrenceStatus.SKIPPED and not without_result.isdisjoint(own)
+        is_blocked = status is OccurrenceStatus.SKIPPED and not without_result.isdisjoint(own_parents)
         may_have_run = each.has_joined_later or (status is OccurrenceStatus.INTERRUPTED and each.is_in_doubt)
         may_have_run |= each.may_have_started and not force
         if is_given_up or is_blocked or (may_have_run and not repeats_all):
             without_result.add(each.key)
-        follows = repeats_successes or any(parent in repeated and parent[0] not in required for parent in own)
-        is_spared = each.key in without_result or (status is OccurrenceStatus.SUCCESS and not follows)
+        repeated_parents = {name for name, at in own_parents if (name, at) in repeated}
+        follows_any_end = bool(repeated_parents - required)
+        keeps_success = status is OccurrenceStatus.SUCCESS and not (repeats_successes or follows_any_end)
+        is_spared = each.key in without_result or keeps_success
         if is_spared and status is not OccurrenceStatus.PENDING:
             spared.append(each)
         else:

@@ -22,9 +22,10 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.policies import read_retry_policy
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.rows import make_skipped_row
+from cronstable.model.runs import RunKey, RunRecord
 from cronstable.plugin.contract.commands import Rerun
-from cronstable_builtin.repairs.rerunning import AskRerun, Rerunning
+from cronstable_builtin.repairs.rerun_planner import AskRerun, RerunPlanner
 from cronstable_builtin.repairs.result_finder import ResultFinder
 
 STARTED_BY: Final = "rename"
@@ -55,8 +56,8 @@ class RenamedWaits(RunObserver):
     _scopes: JobScopes
     _versions: JobVersions
     _admissions: AdmissionController
-    _endings: ResultFinder
-    _rerunning: Rerunning
+    _result_finder: ResultFinder
+    _rerun_planner: RerunPlanner
     _dispatcher: Dispatcher
     _recorder: RunRecorder
     _clock: Clock
@@ -72,7 +73,8 @@ class RenamedWaits(RunObserver):
             return
         if not self._skips:
             self._tasks.start_soon(self._work)
-        self._skips.append(skip := _Skip(key.job, key.scheduled_at, key.attempt, {key.job}))
+        skip = _Skip(key.job, key.scheduled_at, key.attempt, {key.job})
+        self._skips.append(skip)
         self._hold_children(skip)
 
     async def finish(self) -> None:
@@ -116,7 +118,7 @@ class RenamedWaits(RunObserver):
                 await self._try(skip, job)
 
     async def _try(self, skip: _Skip, job: Job) -> None:
-        endings = await self._endings.read(job, [skip.at])
+        endings = await self._result_finder.read(job, [skip.at])
         if endings is None or skip not in self._skips:  # The stop may have ended it meanwhile.
             return
         (ending,) = endings
@@ -145,7 +147,7 @@ class RenamedWaits(RunObserver):
             return True
         request = AskRerun((Rerun(job.name, skip.at, number, OccurrenceStatus.SKIPPED),), STARTED_BY)
         try:
-            return (await self._rerunning.ask(job, request)).refusal is None
+            return (await self._rerun_planner.ask(job, request)).refusal is None
         except OSError:
             return False
 
@@ -164,9 +166,7 @@ class RenamedWaits(RunObserver):
             self._admissions.touch(name, skip.at)
 
     def _record_miss(self, skip: _Skip, job: Job, obstacle: str) -> None:
-        key, now = RunKey("", job.name, skip.at, skip.attempt), self._clock.now().wall
-        reason = Reason.MISSED_BY_RULE.value
+        key = RunKey("", job.name, skip.at, skip.attempt)
+        now = self._clock.now().wall
         detail = f"the job was renamed from {skip.name} while it waited, and {obstacle}"
-        self._recorder.add_row(
-            RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=reason, skip_detail=detail)
-        )
+        self._recorder.add_row(make_skipped_row(key, at=now, reason=Reason.MISSED_BY_RULE.value, detail=detail))

@@ -1,4 +1,4 @@
-"""Executes the commands to rerun, on the node that receives them. ``rerunning.py`` plans and adds the attempts."""
+"""Executes the commands to rerun, on the node that receives them. ``rerun_planner.py`` plans and adds the attempts."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from cronstable_builtin.cluster_view.requests.messenger import Messenger
 from cronstable_builtin.repairs.batches import combine, merge
 from cronstable_builtin.repairs.occurrence_judge import OccurrenceJudge
 from cronstable_builtin.repairs.planned_reruns import describe_occurrence, get_key
-from cronstable_builtin.repairs.rerunning import AskPlan, AskRerun, Rerunning, RerunPlan
+from cronstable_builtin.repairs.rerun_planner import AskPlan, AskRerun, RerunPlan, RerunPlanner
 from cronstable_builtin.repairs.rules.reruns import MAX_RERUNS
 
 T = TypeVar("T")
@@ -47,8 +47,8 @@ class RerunCommands:
     _loaded: LoadedConfig
     _gate: Gate
     _scopes: JobScopes
-    _rerunning: Rerunning
-    _standings: OccurrenceJudge
+    _rerun_planner: RerunPlanner
+    _judge: OccurrenceJudge
     _runs: ClusterRuns
     _messenger: Messenger
     _handlers: RequestHandlers
@@ -87,7 +87,7 @@ class RerunCommands:
         root, me = plan.reruns[0], self._loaded.node
         if root.standing is Standing.NOT_DONE or root.status is OccurrenceStatus.PENDING:
             return plan
-        nodes = await self._standings.list_failed_nodes(*get_key(root))
+        nodes = await self._judge.list_failed_nodes(*get_key(root))
         if not nodes or me in nodes:
             return plan
         fact = f"{describe_occurrence(root)} is not done on {', '.join(nodes)}, but this is {me}"
@@ -118,24 +118,26 @@ class RerunCommands:
         job = self._loaded.jobs.get(request.job)
         if job is None or job.name in self._gate.elsewhere:
             return RerunPlan(refusal=f"nothing is rerun, because the job does not run on {self._loaded.node}")
-        return await self._rerunning.ask(job, request)
+        return await self._rerun_planner.ask(job, request)
 
     # -- several reruns -----------------------------------------------------------------------------------------------
 
     async def _do_batch(self, batch: RerunJobs, by: str) -> CommandOutcome:
-        commands, jobs = batch.occurrences, self._loaded.jobs
+        commands = batch.occurrences
         if not 0 < len(commands) <= MAX_RERUNS:
             return Refused(f"a command reruns 1 to {MAX_RERUNS} jobs, not {len(commands)}", invalid=True)
         if any(each.force or each.dry_run for each in commands):
             return Refused("one of several reruns cannot be forced, or be a dry run", invalid=True)
-        if unknown := [each.job for each in commands if each.job not in jobs]:
-            return NoSuchJob(unknown[0])
+        for each in commands:
+            if each.job not in self._loaded.jobs:
+                return NoSuchJob(each.job)
         by_node: dict[str, list[RerunOccurrence]] = {}
         for each in dict.fromkeys(commands):
             by_node.setdefault(each.node or self._loaded.node, []).append(each)
         # A node that does not answer must not delay the reruns on the others.
         parts = await _map(partial(self._do_on_node, by=by, dry_run=batch.dry_run), list(by_node.values()))
         outcomes = {command: outcome for part in parts for command, outcome in part.items()}
+        # A command that the batch repeats has been executed once, so only its first copy gets the outcome.
         return Done(outcomes=tuple(outcomes.pop(each, Done()) for each in commands))
 
     async def _do_on_node(

@@ -80,10 +80,15 @@ class ResultFinder:
         self, job: Job, times: Sequence[EpochSeconds], peer_rows: Sequence[RunRecord] = ()
     ) -> list[OccurrenceEnd] | None:
         """Return how each occurrence has ended, or None if the state store does not answer."""
-        was_open = {at for at in times if self.is_in_progress(job, at) or await self._occurrences.is_listed(job, at)}
-        if (rows := await self._occurrences.read_rows(job, min(times), is_thorough=True, until=max(times))) is None:
+        was_open = set()
+        for at in times:
+            if self.is_in_progress(job, at) or await self._occurrences.is_listed(job, at):
+                was_open.add(at)
+        own_rows = await self._occurrences.read_rows(job, min(times), is_thorough=True, until=max(times))
+        if own_rows is None:
             return None
-        endings, rows = [], [*rows, *peer_rows]
+        rows = [*own_rows, *peer_rows]
+        endings = []
         for at in times:
             ending = self._find_ending(job, at, rows)
             has_failed = ending.status is OccurrenceStatus.FAILURE

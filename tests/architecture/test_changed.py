@@ -15,7 +15,7 @@ def in_the_checkout(repo, monkeypatch):
     [
         ("cronstable/engine/missed/rules/missed.py", "scenarios/missed unit/engine/missed"),
         ("cronstable/engine/journal/recorder.py", "scenarios/stories unit/engine/journal"),
-        ("cronstable_builtin/repairs/confirming.py", "scenarios/audit scenarios/repairs unit/builtin/repairs"),
+        ("cronstable_builtin/repairs/confirmer.py", "scenarios/audit scenarios/repairs unit/builtin/repairs"),
         ("cronstable/engine/missed/README.md", "architecture/test_docs.py architecture/test_links.py"),
         ("cronstable/api.pyi", "architecture/test_public_surface.py architecture/test_released_surfaces.py"),
         ("packaging/ansible/deploy.yml", "packaging/test_role.py"),

@@ -101,11 +101,12 @@ def sum_up_work(request: AskHold, at: EpochSeconds, unfinished: UnfinishedWork, 
     has_retry = unfinished.has_waiting_retry and not unfinished.has_active_retry and success is None
     # A waiting retry also keeps its occurrence in progress, but counts as no other run.
     has_other_run = unfinished.has_active_run or (unfinished.is_in_progress and not unfinished.has_waiting_retry)
+    is_open = unfinished.has_manual_run or (has_other_run and not request.takes_time)
     return WorkFacts(
         at,
         has_retry=has_retry,
         is_retrying=unfinished.has_active_retry,
-        is_open=unfinished.has_manual_run or (has_other_run and not request.takes_time),
+        is_open=is_open,
         success=success,
         skip=past.skip,
         unchecked=_explain_unchecked(unfinished, past),

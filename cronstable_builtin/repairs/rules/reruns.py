@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
@@ -23,13 +24,17 @@ MAX_RERUNS: Final = 200
 def list_descendants(jobs: Mapping[str, Job], rules: JobRules, name: str) -> dict[str, list[str]]:
     """Return the enabled children of a job, and those of each of its descendants."""
     children: dict[str, list[str]] = {}
-    for child in (each for each in rules.scopes if each in jobs and jobs[each].options.enabled):
-        for parent in dict.fromkeys(rules.list_parents(child)):
-            children.setdefault(parent, []).append(child)
-    found = {name: children.get(name, [])}
-    for parent in (queue := [name]):
-        queue += (new := [child for child in found[parent] if child not in found])
-        found |= {child: children.get(child, []) for child in new}
+    for child in rules.scopes:
+        if child in jobs and jobs[child].options.enabled:
+            for parent in dict.fromkeys(rules.list_parents(child)):
+                children.setdefault(parent, []).append(child)
+    found: dict[str, list[str]] = {}
+    queue = deque([name])
+    while queue:
+        parent = queue.popleft()
+        if parent not in found:
+            found[parent] = children.get(parent, [])
+            queue.extend(found[parent])
     return found
 
 
@@ -72,7 +77,8 @@ def list_occurrences(
     that the jobs had then. The search stops soon after ``MAX_RERUNS``.
     """
     found: dict[ParentOccurrence, list[ParentOccurrence]] = {root: []}
-    for parent, since in (queue := [root]):
+    queue = [root]
+    for parent, since in queue:  # The queue grows during the loop.
         following = _list_times(histories[parent], since + 1, now, 1, like=since)
         until = following[0] - 1 if following else now
         for child in filter(histories.__contains__, children[parent]):
@@ -120,11 +126,13 @@ def select_trusted(history: JobHistory, undone: Sequence[Series]) -> list[RunRec
     A peer that cannot be asked may have repaired a failure. That is ruled out for the ``undone`` occurrences, because
     their list follows each new row of any node.
     """
+    if not history.problems:
+        return list(history.rows)
 
     def is_undone(row: RunRecord) -> bool:
         return any(each.first <= (row.key.nominal_time or 0) <= each.last for each in undone)
 
-    return [row for row in history.rows if not history.problems or is_done(row) or is_undone(row)]
+    return [row for row in history.rows if is_done(row) or is_undone(row)]
 
 
 def explain_pending(name: str, at: EpochSeconds) -> str:

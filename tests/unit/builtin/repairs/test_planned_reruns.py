@@ -15,7 +15,7 @@ from cronstable_builtin.repairs.planned_reruns import (
     list_roots,
     split_spared,
 )
-from cronstable_builtin.repairs.rerunning import RerunPlan
+from cronstable_builtin.repairs.rerun_planner import RerunPlan
 from tests.daemons import DUE, make_job
 
 STATES = {

@@ -18,11 +18,11 @@ from cronstable_builtin.audit.dismissing import NAMED_JOBS, STORE_TIMEOUT, Dismi
 from cronstable_builtin.audit.rules.dismissals import explain_unconfirmable, make_confirmation
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.repairs.coordinator import RepairCoordinator
-from cronstable_builtin.repairs.rerunning import Rerunning
+from cronstable_builtin.repairs.rerun_planner import RerunPlanner
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Confirming:
+class SuccessConfirmer:
     """Executes ``DismissOccurrences`` with ``succeeded``, on the node that receives it."""
 
     _loaded: LoadedConfig
@@ -31,7 +31,7 @@ class Confirming:
     _history: RunHistory
     _undone: UndoneList
     _repairs: RepairCoordinator
-    _rerunning: Rerunning
+    _rerun_planner: RerunPlanner
     _alerts: AlertSender
     _ids: Ids
     _clock: Clock
@@ -40,24 +40,28 @@ class Confirming:
         self._lock = anyio.Lock()
 
     async def do(self, command: DismissOccurrences, by: str) -> CommandOutcome:
-        """Return once the row is stored, and the children wait or run."""
+        """Record the occurrence as a success. Return once that row is stored, and the children wait or run."""
         async with self._lock:
-            if not isinstance(found := await self._dismissing.find_undone(command), UndoneWork):
+            found = await self._dismissing.find_undone(command)
+            if not isinstance(found, UndoneWork):
                 return found
-            series, warnings = found.series[0], [*found.warnings]
+            series = found.series[0]
+            warnings = [*found.warnings]
             if refusal := explain_unconfirmable(series, only_unknown=command.only_unknown):
                 return Refused(f"nothing is confirmed, because {refusal}")
-            children, reruns = self._loaded.config.rules.list_blocked(command.job), tuple[Rerun, ...]()
+            children = self._loaded.config.rules.list_blocked(command.job)
             if command.dry_run:
                 return Done(dismissed=(series,), blocked=children, message="; ".join(warnings) or None)
             row = make_confirmation(series, found.node, by, command.reason, self._clock.now().wall, self._ids.token(8))
             self._recorder.add_row(row)
         if not await self._history.wait_stored(STORE_TIMEOUT):
             warnings.append("the state store has not taken the confirmation yet, so a restart may lose it")
+        reruns: tuple[Rerun, ...] = ()
         if (job := self._loaded.jobs.get(command.job)) is not None:
             started = await self._start_children(command, row, by, has_children=bool(children))
             reruns = started or ()
-            left = [name for name in children if all(each.job != name for each in reruns)]
+            started_jobs = {each.job for each in reruns}
+            left = [name for name in children if name not in started_jobs]
             is_expected = command.only_unknown and started is not None  # The children are usually confirmed next.
             if left and not is_expected:
                 cause = "the leader has not answered" if started is None else "they may have run or were left out"
@@ -77,7 +81,7 @@ class Confirming:
         if not await self._repairs.tell_leader(row):
             return None
         is_wanted = self._is_surely_owed if command.only_unknown else _is_owed
-        return await self._rerunning.repeat_skipped(row.key.job, command.first, by[:MAX_LABEL], is_wanted)
+        return await self._rerun_planner.repeat_skipped(row.key.job, command.first, by[:MAX_LABEL], is_wanted)
 
     def _is_surely_owed(self, rerun: Rerun) -> bool:
         """A restore marks all old skips as "may have run" only for counted jobs. Others can hide a forgotten rerun."""

@@ -101,17 +101,17 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Rerunning:
+class RerunPlanner:
     """Plans reruns and adds their attempts, on the node that starts the job's occurrences."""
 
     _loaded: LoadedConfig
     _gate: Gate
     _claims: ClaimLogClient
     _admissions: AdmissionController
-    _endings: ResultFinder
+    _result_finder: ResultFinder
     _retries: RetryManager
     _repairs: RepairCoordinator
-    _standings: OccurrenceJudge
+    _judge: OccurrenceJudge
     _dates: DateFinder
     _history: RunHistory
     _undone: UndoneList
@@ -138,8 +138,12 @@ class Rerunning:
             reruns = (await self.ask(job, AskPlan(parent, at, force=False))).reruns
             if not reruns or reruns[0].status is not OccurrenceStatus.SUCCESS:
                 return None
-            chosen = tuple(each for each in reruns if each.status is OccurrenceStatus.SKIPPED and is_wanted(each))
-            return chosen if not chosen or (await self.ask(job, AskRerun(chosen, by))).refusal is None else None
+            skipped = (each for each in reruns if each.status is OccurrenceStatus.SKIPPED)
+            chosen = tuple(filter(is_wanted, skipped))
+            if not chosen:
+                return ()
+            answer = await self.ask(job, AskRerun(chosen, by))
+            return chosen if answer.refusal is None else None
         except OSError:
             return None
 
@@ -165,10 +169,12 @@ class Rerunning:
         if not request.force and not await self._rollbacks.wait_corrected():
             return RerunPlan(refusal=_TOO_EARLY, is_temporary=True)
         await self._repairs.refresh(job.name)
-        if isinstance(at := await self._choose_time(job, request.scheduled_at, now), RerunPlan):
+        at = await self._choose_time(job, request.scheduled_at, now)
+        if isinstance(at, RerunPlan):
             return at
-        histories = fill_histories(jobs, children, await self._standings.read_chain(jobs, children, (job.name, at)))
-        if len(found := list_occurrences(histories, children, (job.name, at), now)) > MAX_RERUNS:
+        histories = fill_histories(jobs, children, await self._judge.read_chain(jobs, children, (job.name, at)))
+        found = list_occurrences(histories, children, (job.name, at), now)
+        if len(found) > MAX_RERUNS:
             return RerunPlan(refusal=_TOO_MANY)
         wanted = [(name, time) for name, time in found if self._claims.needs_claim(jobs[name]) == is_claimed]
         if (planned := await self._describe_all(jobs, histories, wanted)) is None:
@@ -192,18 +198,21 @@ class Rerunning:
         return plan
 
     async def _read(self, job: Job, since: EpochSeconds, until: EpochSeconds | None = None) -> JobHistory:
-        found = await self._standings.read([job.name], since, until)
+        found = await self._judge.read([job.name], since, until)
         return found.get(job.name) or JobHistory(job, ())
 
     async def _choose_time(self, job: Job, wanted: EpochSeconds | None, now: int) -> EpochSeconds | RerunPlan:
         """Return the occurrence to repeat, by default the newest, or a refusal if ``wanted`` is no past occurrence."""
-        at = _find_newest(job, until := now if wanted is None else min(now, wanted))
+        until = now if wanted is None else min(now, wanted)
+        at = _find_newest(job, until)
         if at is not None and wanted == at:
             return at
         history = await self._read(job, until)
         if wanted is not None and wanted <= now and await self._was_due(job, history, wanted):
             return wanted
-        if (former := history.former) is not None and (at or 0) <= former.in_force_until:
+        former = history.former
+        if former is not None and (at or 0) <= former.in_force_until:
+            # The present schedule has no occurrence since the job's edit, so an earlier schedule decides.
             edited = min(until, int(former.in_force_until))
             at = _find_newest(history.get_version(edited).job, edited) or at
         if at is None:
@@ -217,7 +226,7 @@ class Rerunning:
         """Return True if the history or the claim log knows a time, which may be one of an earlier schedule."""
         if find_series(history, at) is not None:
             return True
-        endings = await self._endings.read(job, [at])
+        endings = await self._result_finder.read(job, [at])
         return endings is not None and endings[0].status in _RESULTS
 
     async def _describe_all(
@@ -230,7 +239,7 @@ class Rerunning:
         planned: dict[ParentOccurrence, PlannedRerun] = {}
         for name, times in by_job.items():
             rows = select_trusted(histories[name], self._undone.list_own(name))
-            if (endings := await self._endings.read(jobs[name], times, rows)) is None:
+            if (endings := await self._result_finder.read(jobs[name], times, rows)) is None:
                 return None
             for time, ending in zip(times, endings, strict=True):
                 series = find_series(histories[name], time)
@@ -275,21 +284,24 @@ class Rerunning:
         job = self._gate.jobs.get(named.job)
         if job is None or named.status in (OccurrenceStatus.SUCCESS, OccurrenceStatus.PENDING):
             return False
-        endings = await self._endings.read(job, [named.scheduled_at]) or ()
+        endings = await self._result_finder.read(job, [named.scheduled_at]) or ()
         return any(each.status is OccurrenceStatus.SUCCESS and each.attempt < named.attempt for each in endings)
 
     async def _pass_on_results(self, reruns: Sequence[Rerun]) -> None:
         """Give the admission rules the results of the parents that are not repeated, as the audit knows them.
 
-        The rules may remember a failure that a manual run on another node has repaired. They also find no row that is
-        in a peer's store, so that is stored once more.
+        The rules may remember a failure that a manual run on another node has repaired. The rules also cannot find a
+        row in a peer's store, so such a row is copied to this node's store.
         """
-        jobs, rules, repeated = self._gate.jobs, self._loaded.config.rules, {each.job for each in reruns}
-        needs = {(name, each.scheduled_at): None for each in reruns for name in rules.list_parents(each.job)}
-        for name, child_time in (each for each in needs if each[0] in jobs and each[0] not in repeated):
+        jobs, rules = self._gate.jobs, self._loaded.config.rules
+        repeated = {each.job for each in reruns}
+        needs = dict.fromkeys((name, each.scheduled_at) for each in reruns for name in rules.list_parents(each.job))
+        for name, child_time in needs:
+            if name not in jobs or name in repeated:
+                continue
             if (row := await self._find_result(jobs[name], child_time)) is None:
                 continue
-            for ending in await self._endings.read(jobs[name], [row.key.nominal_time or 0]) or ():
+            for ending in await self._result_finder.read(jobs[name], [row.key.nominal_time or 0]) or ():
                 is_done_here = ending.status is OccurrenceStatus.SUCCESS
                 if ending.status is OccurrenceStatus.UNKNOWN or (is_done(row) and not is_done_here):
                     self._history.store(row)
@@ -311,7 +323,8 @@ class Rerunning:
         return replace(series.row, key=replace(series.row.key, job=parent.name))
 
     async def _add(self, request: AskRerun) -> RerunPlan:
-        for root in (roots := list_roots(request.reruns, self._loaded.config.rules)):
+        roots = list_roots(request.reruns, self._loaded.config.rules)
+        for root in roots:
             if await self._has_succeeded_since(root):
                 return RerunPlan(refusal="nothing is rerun, because a manual run has just succeeded")
         await self._pass_on_results(request.reruns)
@@ -321,10 +334,12 @@ class Rerunning:
         is_claimed = self._claims.needs_claim(jobs[request.reruns[0].job])
         # A pending occurrence is the one whose retry starts now, or it waits for that one.
         ended = (each for each in request.reruns if each.status is not OccurrenceStatus.PENDING)
-        new = [each for each in ended if self._endings.find_last_attempt(each.job, each.scheduled_at) < each.attempt]
+        new = [
+            each for each in ended if self._result_finder.find_last_attempt(each.job, each.scheduled_at) < each.attempt
+        ]
         for each in new:
             is_repaired = self._repairs.is_running(name_occurrence(each.job, each.scheduled_at))
-            if is_repaired or self._endings.is_in_progress(jobs[each.job], each.scheduled_at):
+            if is_repaired or self._result_finder.is_in_progress(jobs[each.job], each.scheduled_at):
                 return RerunPlan(refusal=explain_pending(each.job, each.scheduled_at))
         starts = [Start(each.job, each.scheduled_at, each.attempt, late=True) for each in new]
         if is_claimed and not self._admissions.logged.add_reruns(starts, request.by):
