@@ -57,10 +57,13 @@ class CancellableWork:
         waiting = self._admissions.cancel(name, until, by)
         if ids is not None:
             # A waiting attempt may have started since it was named.
-            keys = (run.key for run in self._active.list_runs(name))
-            ids = {*ids, *(key.run_id for key in keys if key.scheduled_at is not None and key.scheduled_at <= until)}
+            ids = set(ids)
+            for run in self._active.list_runs(name):
+                if run.key.scheduled_at is not None and run.key.scheduled_at <= until:
+                    ids.add(run.key.run_id)
         first = self._retries.get_first_run(name)
-        had_retry = first is not None and (ids is None or first.run_id in ids) and self._retries.cancel(name)
+        is_retry_named = first is not None and (ids is None or first.run_id in ids)
+        had_retry = is_retry_named and self._retries.cancel(name)
         return Cancelled(self._loaded.node, self._cancel_runs(name, ids, by), had_retry, waiting)
 
     def _cancel_runs(self, name: str, ids: Collection[str] | None, by: str) -> int:

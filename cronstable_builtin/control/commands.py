@@ -44,10 +44,10 @@ from cronstable.plugin.contract.commands import (
 )
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.control.actions.log import ActionLog
-from cronstable_builtin.control.cancelling import Cancelling
-from cronstable_builtin.control.draining import Draining
+from cronstable_builtin.control.cancel_commands import CancelCommands
+from cronstable_builtin.control.drain_commands import DrainCommands
 from cronstable_builtin.control.idempotent_starts import IdempotentStarts
-from cronstable_builtin.control.pausing import Pausing
+from cronstable_builtin.control.pause_commands import PauseCommands
 from cronstable_builtin.control.pool_permits import PoolPermits
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
 from cronstable_builtin.repairs.coordinator import RepairCoordinator
@@ -71,9 +71,9 @@ class CommandExecutor(RunObserver, CommandAdviser):
     _repairs: RepairCoordinator
     _reruns: RerunCommands
     _dismissals: DismissCommands
-    _pausing: Pausing
-    _draining: Draining
-    _cancelling: Cancelling
+    _pause_commands: PauseCommands
+    _drain_commands: DrainCommands
+    _cancel_commands: CancelCommands
     _pinned: PinnedJobs
     _active: ActiveRuns
     _idempotent: IdempotentStarts
@@ -108,11 +108,11 @@ class CommandExecutor(RunObserver, CommandAdviser):
         elif isinstance(command, DismissOccurrences):
             outcome = await self._dismissals.do(command, by.label)
         elif isinstance(command, CancelRun):
-            outcome = await self._cancelling.cancel(command, by.label)
+            outcome = await self._cancel_commands.cancel(command, by.label)
         elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
-            outcome = await self._pausing.do(command, by)
+            outcome = await self._pause_commands.do(command, by)
         elif isinstance(command, Drain | Undrain):
-            outcome = await self._draining.do(command)
+            outcome = await self._drain_commands.do(command)
         else:
             self._shutdown()
             outcome = Done()
@@ -129,13 +129,18 @@ class CommandExecutor(RunObserver, CommandAdviser):
                 await self._ready.wait()
         if (job := self._gate.jobs.get(command.job)) is None:
             return NoSuchJob(command.job)
-        if isinstance(params := _accept_params(job, command), Refused):
+        params = _accept_params(job, command)
+        if isinstance(params, Refused):
             return params
         options = job.options
         secrets = tuple((name, value) for name, value in params if name in options.secret_params)
-        if masked := [name for name, value in secrets if value == MASK]:
-            return Refused(f"parameter {masked[0]} is secret and was not kept; give its value again", invalid=True)
-        given = (pair for pair in command.params if pair in secrets or pair[0] not in options.secret_params)
+        for name, value in secrets:
+            if value == MASK:
+                return Refused(f"parameter {name} is secret and was not kept; give its value again", invalid=True)
+        given = []
+        for name, value in command.params:
+            if name not in options.secret_params or (name, value) in secrets:
+                given.append((name, value))
         command = replace(command, params=options.mask_params(given))
         if command.idempotency_key is None and command.scheduled_at is None:
             return await self._dispatch(command, by, secrets, self._ids.token(8), None)
@@ -175,7 +180,8 @@ class CommandExecutor(RunObserver, CommandAdviser):
         job = self._gate.jobs.get(command.job)
         if job is None:
             return NoSuchJob(command.job)
-        if isinstance(params := _accept_params(job, command), Refused):
+        params = _accept_params(job, command)
+        if isinstance(params, Refused):
             return params
         if not job.options.enabled:
             return Refused("the job is disabled")

@@ -10,13 +10,13 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 from cronstable_builtin.control.actions.log import ActionLog
 from cronstable_builtin.control.actions.reader import ActionReader, AskActions
+from cronstable_builtin.control.cancel_commands import CancelCommands
 from cronstable_builtin.control.cancellable_work import CancellableWork
-from cronstable_builtin.control.cancelling import Cancelling
 from cronstable_builtin.control.commands import CommandExecutor
-from cronstable_builtin.control.draining import Draining
+from cronstable_builtin.control.drain_commands import DrainCommands
 from cronstable_builtin.control.idempotency_stores import KeyStores
 from cronstable_builtin.control.idempotent_starts import IdempotentStarts
-from cronstable_builtin.control.pausing import Pausing
+from cronstable_builtin.control.pause_commands import PauseCommands
 from cronstable_builtin.control.pool_permits import PoolPermits
 from cronstable_builtin.monitors.feature import MonitorsFeature
 from cronstable_builtin.repairs.feature import RepairsFeature
@@ -62,9 +62,9 @@ class ControlFeature:
             repairs=repairs.repairs,
             reruns=repairs.rerun_commands,
             dismissals=repairs.dismiss_commands,
-            pausing=_build_pausing(core, view),
-            draining=_build_draining(core, view),
-            cancelling=_build_cancelling(core, view),
+            pause_commands=_build_pause_commands(core, view),
+            drain_commands=_build_drain_commands(core, view),
+            cancel_commands=_build_cancel_commands(core, view),
             pinned=monitors.pinned_jobs,
             active=core.active_runs,
             idempotent=idempotent,
@@ -90,8 +90,8 @@ class ControlFeature:
         fields.actions = self._reader
 
 
-def _build_pausing(core: Components, view: ClusterViewFeature) -> Pausing:
-    return Pausing(
+def _build_pause_commands(core: Components, view: ClusterViewFeature) -> PauseCommands:
+    return PauseCommands(
         loaded=core.loaded_config,
         cluster=core.cluster_manager,
         claims=core.claim_log_client,
@@ -103,8 +103,8 @@ def _build_pausing(core: Components, view: ClusterViewFeature) -> Pausing:
     )
 
 
-def _build_draining(core: Components, view: ClusterViewFeature) -> Draining:
-    return Draining(
+def _build_drain_commands(core: Components, view: ClusterViewFeature) -> DrainCommands:
+    return DrainCommands(
         loaded=core.loaded_config,
         cluster=core.cluster_manager,
         driver=core.claims_driver,
@@ -114,7 +114,7 @@ def _build_draining(core: Components, view: ClusterViewFeature) -> Draining:
     )
 
 
-def _build_cancelling(core: Components, view: ClusterViewFeature) -> Cancelling:
+def _build_cancel_commands(core: Components, view: ClusterViewFeature) -> CancelCommands:
     work = CancellableWork(
         loaded=core.loaded_config,
         own=view.own_work,
@@ -123,7 +123,7 @@ def _build_cancelling(core: Components, view: ClusterViewFeature) -> Cancelling:
         admissions=core.admission_controller,
         claims=core.claim_log_client,
     )
-    return Cancelling(
+    return CancelCommands(
         own=view.own_work,
         work=work,
         cluster_runs=view.shared_runs,

@@ -78,7 +78,9 @@ class KeyStores:
 
         Raises ``StoreUnavailable`` if that store is not open. A fallback would hide the key from the other nodes.
         """
-        claims, wanted, state = self._cluster.claims, self._loaded.cluster, self._state
+        claims = self._cluster.claims
+        wanted = self._loaded.cluster
+        state = self._state
         if wanted and Capability.OCCURRENCE_CLAIMS in wanted.backend.capabilities and self._cluster.view() is None:
             raise StoreUnavailable("the cluster backend is not running")
         beside_log = claims.start_keys if isinstance(claims, FencedClaimLog) else None

@@ -113,8 +113,10 @@ class PoolPermits:
         """
         found = list(self._calls.list_published(AskPermit))
         self._granted &= {each.run_id for each, _ in found}
-        held = (each for each, is_new in found if not is_new or each.run_id in self._granted)
-        runs = {each.run_id: ActiveAttempt(each.job, each.requested_for) for each in held}
+        runs = {}
+        for request, is_new in found:
+            if not is_new or request.run_id in self._granted:
+                runs[request.run_id] = ActiveAttempt(request.job, request.requested_for)
         logged = self._admissions.logged
         logged.keep_counting({run: each for run, each in logged.held.items() if run not in runs})
         self._admissions.hold(runs)

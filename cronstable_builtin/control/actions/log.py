@@ -64,9 +64,9 @@ class ActionLog(RunObserver):
         for detail, names in changes.items():
             if names:
                 self._store(replace(self._make_blank(by), kind="reload", jobs=tuple(names), detail=detail))
-        if labels := sorted(
-            label for label in {*tokens, *self._tokens} if tokens.get(label) != self._tokens.get(label)
-        ):
+        all_labels = {*tokens, *self._tokens}
+        labels = sorted(label for label in all_labels if tokens.get(label) != self._tokens.get(label))
+        if labels:
             self._store(replace(self._make_blank(by), kind="reload", tokens=tuple(labels), detail="changed"))
         self._jobs, self._tokens = jobs, tokens
 
@@ -90,12 +90,16 @@ class ActionLog(RunObserver):
         self, is_wanted: Callable[[Action], bool], limit: int, depth: int
     ) -> tuple[list[Action], str | None]:
         """Return the newest wanted actions among the last ``depth`` of each stream, and why some may be missing."""
-        found = [action for pairs in self._unstored.values() for action, _ in pairs if is_wanted(action)]
+        unstored = (action for pairs in self._unstored.values() for action, _ in pairs)
+        found = list(filter(is_wanted, unstored))
         streams = await self._state.streams(f"{records.PREFIX}/")
         is_whole = streams is not None
-        for stream in (each for each in streams or () if each != records.ROLLBACKS):
+        for stream in streams or ():
+            if stream == records.ROLLBACKS:
+                continue
             rows = await self._state.read(stream, limit=min(depth, records.KEPT))
-            is_whole &= rows is not None
+            if rows is None:
+                is_whole = False
             actions = filter(None, (decode_as(Action, row) for row in rows or ()))
             found = records.take_newest([*found, *filter(is_wanted, actions)], limit)
         problem = None

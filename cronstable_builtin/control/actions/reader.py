@@ -60,7 +60,9 @@ class ActionReader:
     ) -> tuple[Sequence[Action], Sequence[str]]:
         ask = AskActions(since, (min(before, NO_END), ""), limit, tuple(map(tuple, selections)))
         found, own_problem = await self._read_own(ask)
-        problems, coverage, view = [own_problem], self._runs.get_coverage(), self._work.get_view()
+        problems = [own_problem]
+        coverage = self._runs.get_coverage()
+        view = self._work.get_view()
         others = [each for each in self._runs.list_members() if each.name != self._loaded.node]
         old = [each for each in others if _is_too_old(each) and each.status != "stopped"]
         problems += (f"{each.name} has version {each.version}, which records no actions" for each in old)
@@ -68,8 +70,9 @@ class ActionReader:
             problems.append("only this node's actions are shown, because it has no contact with another")
         elif coverage.source == "peers":
             async with anyio.create_task_group() as tasks:
-                for peer in (each for each in others if each not in old):
-                    tasks.start_soon(self._ask, peer.name, ask, found, problems)
+                for peer in others:
+                    if peer not in old:
+                        tasks.start_soon(self._ask, peer.name, ask, found, problems)
             if view is not None and view.lease is None and view.cluster_size > len(others) + 1:
                 problems.append("a node cannot be asked for its actions: it has never been in contact")
         found = records.take_newest(found, limit)

@@ -78,10 +78,17 @@ def make_filter(
 
 
 def _make_name_test(selection: Sequence[str]) -> Callable[[str], bool]:
-    """The selection of a tag can have thousands of names, so only those with a wildcard are tried one by one."""
+    """Return a function that tells whether a job's name is in the selection.
+
+    The selection of a tag can have thousands of names, so only the names with a wildcard are tried one by one.
+    """
     names = set(selection)
     patterns = [each for each in names if not set(each).isdisjoint("*?[")]
-    return lambda name: name in names or any(fnmatchcase(name, each) for each in patterns)
+
+    def is_selected(name: str) -> bool:
+        return name in names or any(fnmatchcase(name, each) for each in patterns)
+
+    return is_selected
 
 
 def take_newest(actions: Iterable[Action], limit: int) -> list[Action]:

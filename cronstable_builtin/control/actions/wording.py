@@ -105,15 +105,18 @@ def add_outcome(action: Action, command: Command, outcome: CommandOutcome | None
 
 
 def _describe_done(command: Command, done: Done) -> str | None:
+    """Return what a successful command has done, such as "2 runs and 1 waiting attempt"."""
     detail = None
     if isinstance(command, DismissOccurrences) and command.incident:
         detail = "closed the failure"
     elif done.detail is not None:
         unit = "run" if isinstance(command, CancelRun) else "job"
-        count = f"{done.detail} {unit}{'' if done.detail == 1 else 's'}"
+        count = format_count(done.detail, unit)
         detail = f"run {done.detail}" if isinstance(command, StartRun) else count
-    if done.cancelled is not None and (waiting := sum(each.waiting for each in done.cancelled.nodes)):
-        detail = f"{detail} and {format_count(waiting, 'waiting attempt')}"
+    if done.cancelled is not None:
+        waiting = sum(each.waiting for each in done.cancelled.nodes)
+        if waiting:
+            detail = f"{detail} and {format_count(waiting, 'waiting attempt')}"
     if reruns := _list_reruns(done):
         detail = f"{format_count(len(reruns), 'occurrence')} from {_format_time(reruns[0].scheduled_at)}"
     if left_out := sum(isinstance(each, Refused) for each in done.outcomes):
@@ -130,7 +133,12 @@ def list_affected(outcome: CommandOutcome | None) -> list[str]:
 
 
 def _list_reruns(done: Done) -> list[Rerun]:
-    return [each for part in (done, *done.outcomes) if isinstance(part, Done) for each in part.reruns]
+    """Return the reruns of a single command, or those of all accepted commands of a batch."""
+    reruns = list(done.reruns)
+    for outcome in done.outcomes:
+        if isinstance(outcome, Done):
+            reruns += outcome.reruns
+    return reruns
 
 
 def list_log_fields(action: Action, command: Command, outcome: CommandOutcome | None) -> dict[str, object]:
@@ -143,14 +151,25 @@ def list_log_fields(action: Action, command: Command, outcome: CommandOutcome | 
 
 def format_log_line(action: Action, *, is_group: bool) -> str:
     """Return an action as one line. ``is_group``: its command can name several jobs."""
-    by, names = action.by, ", ".join((*action.jobs, *action.patterns))
-    words = (
-        "forced" * action.forced,
-        _NOUNS.get(action.kind, action.kind),
-        names and f"of job{'s' * is_group} {names}",
-        action.detail,
-        by.reason and f'with the {"note" if action.kind == "pause" else "reason"} "{by.reason[:MAX_TEXT]}"',
-        f"by {by.label} ({by.channel}{by.alias and f', as {by.alias}'}):",
-        action.outcome + (action.result and f"{',' if action.outcome == 'done' else ':'} {action.result}"),
-    )
-    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in " ".join(filter(None, words)))
+    by = action.by
+    words = ["forced"] if action.forced else []
+    words.append(_NOUNS.get(action.kind, action.kind))
+    if names := ", ".join((*action.jobs, *action.patterns)):
+        words.append(f"of jobs {names}" if is_group else f"of job {names}")
+    words.append(action.detail)
+    if by.reason:
+        noun = "note" if action.kind == "pause" else "reason"
+        words.append(f'with the {noun} "{by.reason[:MAX_TEXT]}"')
+    origin = f"{by.channel}, as {by.alias}" if by.alias else by.channel
+    words.append(f"by {by.label} ({origin}):")
+    if action.result:
+        separator = "," if action.outcome == "done" else ":"
+        words.append(f"{action.outcome}{separator} {action.result}")
+    else:
+        words.append(action.outcome)
+    return _escape_unprintable(" ".join(filter(None, words)))
+
+
+def _escape_unprintable(text: str) -> str:
+    """Write each unprintable character as in a Python literal, so that a sender's words cannot begin a new line."""
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)

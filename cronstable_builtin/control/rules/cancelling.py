@@ -72,11 +72,9 @@ class CancelAnswers(Struct):
             _describe_silent(self.silent),
             self.gap,
         ]
-        return CancelReport(
-            tuple(sorted(self.confirmed, key=lambda cancelled: cancelled.node)),
-            tuple(doubt.node for doubt in doubts if doubt.has_run),
-            "; ".join(filter(None, notes)) or None,
-        )
+        confirmed = tuple(sorted(self.confirmed, key=lambda cancelled: cancelled.node))
+        unconfirmed = tuple(doubt.node for doubt in doubts if doubt.has_run)
+        return CancelReport(confirmed, unconfirmed, "; ".join(filter(None, notes)) or None)
 
     def explain_refusal(self, own_node: str, *, is_unsure: bool) -> str:
         """Return why nothing was cancelled. If a node has not answered, the text does not claim "not running"."""

@@ -25,7 +25,7 @@ _FORCE: Final = "force the drain to leave the cluster without a leader"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Draining:
+class DrainCommands:
     """Executes ``Drain`` and ``Undrain``, one at a time."""
 
     _loaded: LoadedConfig
@@ -58,22 +58,26 @@ class Draining:
         return None
 
     async def _drain(self, force: bool) -> CommandOutcome:
+        """Withdraw from the election. Without ``force``, undo that unless another node leads afterwards."""
         if self._cluster.is_drained:
             return Done(message=self._describe())
-        if not force and (refusal := await self._find_candidate() or self._refuse()):
-            return refusal
-        has_led, is_kept = self._holds_lease(), force
+        if not force:
+            refusal = await self._find_candidate() or self._refuse()
+            if refusal:
+                return refusal
+        has_led = self._holds_lease()
+        stays_drained = force
         try:
             with anyio.CancelScope(shield=True):  # Each step has its own timeout.
                 await self._withdraw()
             if has_led or not force:
                 timeout = ASK_TIMEOUT if force else SUCCESSOR_TIMEOUT
                 await self._status_exchange.wait_until(self._has_other_leader, timeout, CHECK_INTERVAL)
-            is_kept = force or self._has_other_leader()
+            stays_drained = force or self._has_other_leader()
         finally:
-            if not is_kept:
+            if not stays_drained:
                 self._cluster.set_drained(False)
-        if not is_kept:
+        if not stays_drained:
             return Refused(f"no other node took over as the leader, so this node stays a candidate; {_FORCE}")
         return Done(message=self._describe())
 
@@ -113,7 +117,8 @@ class Draining:
 
     def _holds_lease(self) -> bool:
         view, claims = self._cluster.view(), self._cluster.claims
-        return (view is not None and view.is_leader) or (claims is not None and claims.term is not None)
+        is_leader = view is not None and view.is_leader
+        return is_leader or (claims is not None and claims.term is not None)
 
     def _describe(self) -> str:
         view = self._cluster.view()

@@ -44,7 +44,7 @@ THROUGH_STORE: Final = f"the other nodes follow through the state store within {
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Pausing:
+class PauseCommands:
     """Executes the commands that pause and resume jobs. A change is in force on this node at once."""
 
     _loaded: LoadedConfig
@@ -87,15 +87,17 @@ class Pausing:
         await self._status_exchange.refresh()
 
     def _check_selection(self, change: PauseChange, *, is_group: bool) -> NoSuchJob | Refused | None:
-        if (unknown := next((name for name in change.names if name not in self._loaded.jobs), None)) is not None:
-            return NoSuchJob(unknown)
+        for name in change.names:
+            if name not in self._loaded.jobs:
+                return NoSuchJob(name)
         if is_group and (measure(change) > CHANGE_BYTES - 100 or len(change.patterns) > MAX_PATTERNS):
             limits = f"about {CHANGE_BYTES // 1024} KiB of names and {MAX_PATTERNS} patterns"
             return Refused(f"one request takes {limits}; use a pattern that covers more jobs, or several requests")
         if not (change.names or change.patterns):
             return Refused("no job is named")
-        if (unknown := next((each for each in change.patterns if not self._pauses.match(each)), None)) is not None:
-            return NoSuchJob(unknown)
+        for pattern in change.patterns:
+            if not self._pauses.match(pattern):
+                return NoSuchJob(pattern)
         return None
 
     def _explain_protection(self, change: PauseChange) -> str | None:
@@ -112,13 +114,13 @@ class Pausing:
 
     def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
         """Return the outcome of a change that is not yet applied."""
-        jobs, paused = self._pauses.select(change), self._pauses.in_force
-        descendants = () if change.pause is None else self._loaded.config.rules.list_blocked(*jobs)
-        return Done(
-            len(jobs) if is_group else None,
-            replaced=tuple(paused[job] for job in jobs if job in paused),
-            blocked=tuple(name for name in descendants if self._loaded.jobs[name].options.enabled),
-        )
+        jobs = self._pauses.select(change)
+        paused = self._pauses.in_force
+        replaced = tuple(paused[job] for job in jobs if job in paused)
+        is_resume = change.pause is None
+        descendants = () if is_resume else self._loaded.config.rules.list_blocked(*jobs)
+        blocked = tuple(name for name in descendants if self._loaded.jobs[name].options.enabled)
+        return Done(len(jobs) if is_group else None, replaced=replaced, blocked=blocked)
 
     def _stamp(self, change: PauseChange, *, protects: bool) -> PauseChange:
         key = self._ids.token(6)

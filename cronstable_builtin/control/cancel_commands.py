@@ -40,7 +40,7 @@ ONLY_LEADER: Final = "only this node and the leader were asked; the others need 
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Cancelling:
+class CancelCommands:
     """The handler of ``CancelRun``, on the node that was asked and on the others.
 
     Its outcome names only what a node has confirmed.
@@ -80,7 +80,9 @@ class Cancelling:
 
     async def cancel(self, command: CancelRun, by: str) -> CommandOutcome:
         """Cancel here at once, and then on the other nodes. ``by`` is the caller's label."""
-        job, found, is_unsure = command.job, CancelAnswers(), False
+        job = command.job
+        found = CancelAnswers()
+        is_unsure = False
         is_per_node = self._own.is_per_node(job)
         found.add(await self._cancel_here(job, None, by))
         is_known = self._own.find_job(job) is not None
@@ -111,10 +113,17 @@ class Cancelling:
 
     def _list_silent(self, name: str) -> list[str]:
         """Return the nodes that could have started the job without this node's knowledge."""
-        job, view, members = self._own.find_job(name), self._own.get_view(), self._cluster_runs.list_members()
-        nodes = [m.name for m in members if m.status == "silent" or self._replica.is_overdue(m.name)]
-        never_seen = [] if view is None else [peer.host for peer in view.peers if peer.node_name is None]
-        return [node for node in nodes if job is None or job.options.runs_on(node)] + never_seen
+        job = self._own.find_job(name)
+        view = self._own.get_view()
+        nodes = []
+        for member in self._cluster_runs.list_members():
+            is_silent = member.status == "silent" or self._replica.is_overdue(member.name)
+            if is_silent and (job is None or job.options.runs_on(member.name)):
+                nodes.append(member.name)
+        if view is not None:
+            # A peer that has never answered is known only by its address.
+            nodes += [peer.host for peer in view.peers if peer.node_name is None]
+        return nodes
 
     def _may_miss_leaders_run(self, job: str, found: CancelAnswers) -> bool:
         """Return True if the leader may have a run that it could not publish."""
@@ -131,11 +140,15 @@ class Cancelling:
 
         Stopping nodes are asked last. The end of their runs would start the attempts that wait for them.
         """
-        job, members, asked, stopping = command.job, self._replica.members, set[str](), list[str]()
+        job = command.job
+        members = self._replica.members
+        asked: set[str] = set()
+        stopping: list[str] = []
         async with anyio.create_task_group() as tasks:
             for delay in (0.0, UPDATE_DELAY):
                 if delay:
-                    if found.confirmed or all(name in asked or each.status != "up" for name, each in members.items()):
+                    up = {name for name, member in members.items() if member.status == "up"}
+                    if found.confirmed or asked.issuperset(up):
                         break
                     await self._clock.sleep(delay)
                 await self._cluster_runs.refresh()
