@@ -12,15 +12,15 @@ from cronstable.model.runs import RunRecord
 from cronstable_builtin.cluster_view.rules.messages import Sender, Update
 from cronstable_builtin.cluster_view.runs.replica import ReplicaObserver
 from cronstable_builtin.cluster_view.runs.self_description import SelfDescription
-from cronstable_builtin.leaseless.rules.departures import Departures
+from cronstable_builtin.leaseless.rules.departures import DepartureTracker
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class DepartureWatch(ReplicaObserver):
-    """Passes what the other nodes share to ``Departures``."""
+    """Passes what the other nodes share to ``DepartureTracker``."""
 
     _cluster: ClusterManager
-    _departures: Departures
+    _departures: DepartureTracker
     _description: SelfDescription
     _clock: Clock
 

@@ -17,7 +17,7 @@ from cronstable_builtin.leaseless.peer_edits import PeerEdits
 from cronstable_builtin.leaseless.peer_runs import PeerRuns
 from cronstable_builtin.leaseless.rollout import Rollout
 from cronstable_builtin.leaseless.rollout_starts import RolloutStarts
-from cronstable_builtin.leaseless.rules.departures import Departures
+from cronstable_builtin.leaseless.rules.departures import DepartureTracker
 from cronstable_builtin.leaseless.rules.messages import AskAboutWork
 from cronstable_builtin.leaseless.rules.rollout import Question
 
@@ -52,7 +52,7 @@ class LeaselessFeature:
         self._peer_edits = PeerEdits(cluster=core.cluster_manager, reloader=core.reloader, clock=core.clock)
 
     def _build_open_work(self, core: Components, view: ClusterViewFeature) -> None:
-        departures = self._departures = Departures()
+        departures = self._departures = DepartureTracker()
         watch = DepartureWatch(
             cluster=core.cluster_manager, departures=departures, description=view.self_description, clock=core.clock
         )

@@ -17,7 +17,7 @@ from cronstable_builtin.cluster_view.rules.messages import Update
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica, ReplicaObserver
 from cronstable_builtin.leaseless.peer_runs import PeerRuns
-from cronstable_builtin.leaseless.rules.departures import Departures
+from cronstable_builtin.leaseless.rules.departures import DepartureTracker
 from cronstable_builtin.leaseless.rules.messages import OrphanedRun
 
 
@@ -31,7 +31,7 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
     _own: OwnWork
     _replica: Replica
     _feed: PeerFeed
-    _departures: Departures
+    _departures: DepartureTracker
     _peer_runs: PeerRuns
 
     def __attrs_post_init__(self) -> None:
@@ -45,8 +45,9 @@ class FormerOwners(OverlapAdviser, ReplicaObserver):
 
     def on_update(self, update: Update) -> None:
         """Let an attempt start as soon as a stopping peer's run ends. That node may soon take its jobs back."""
-        for name in self._admissions.queue.waiting_jobs if update.sender.is_stopping else ():
-            self._admissions.touch(name, None)
+        if update.sender.is_stopping:
+            for name in self._admissions.queue.waiting_jobs:
+                self._admissions.touch(name, None)
 
     def may_run(self, job: Job) -> bool:
         if not self._applies(job):

@@ -41,7 +41,7 @@ from cronstable_builtin.leaseless.former_owners import FormerOwners
 from cronstable_builtin.leaseless.open_work import OpenWorkList
 from cronstable_builtin.leaseless.other_owners import OtherOwners
 from cronstable_builtin.leaseless.peer_runs import PeerRuns
-from cronstable_builtin.leaseless.rules.fates import Losses, find_losses, intersect, name_members
+from cronstable_builtin.leaseless.rules.losses import Losses, find_losses, intersect, name_members
 from cronstable_builtin.leaseless.rules.messages import AskAboutWork, OpenWork, OrphanedRun, WorkAnswer
 
 CHECK_INTERVAL: Final[Seconds] = 5.0
@@ -129,20 +129,27 @@ class LostWork:
                     await self._ask(exchange, AskAboutWork(question.work, self._open.find_ended_absences()))
 
     async def _check(self) -> None:
+        """Ask the other nodes about the open work, and settle it. Other owners' jobs are asked about less often."""
         if not self._cluster.has_peers:
             return
         await self._former_owners.prepare()
         await self._other_owners.follow()
         if (view := self._open.find_quorum()) is None:
             return
-        boot, work = self._clock.now().boot, await self._list_work(CHECK_INTERVAL, DEAD_AFTER)
-        is_follower_turn = boot >= self._asked_at + FOLLOWER_INTERVAL
-        if not (work and (is_follower_turn or any(self._find_owned(each.job) for each in work))):
+        boot = self._clock.now().boot
+        work = await self._list_work(CHECK_INTERVAL, DEAD_AFTER)
+        if not work:
             return
-        self._asked_at = boot if is_follower_turn else self._asked_at
+        is_follower_turn = boot >= self._asked_at + FOLLOWER_INTERVAL
+        if is_follower_turn:
+            self._asked_at = boot
+        elif not any(self._find_owned(each.job) for each in work):
+            return
         await self._runs.refresh()
         work = await self._list_work(CHECK_INTERVAL, DEAD_AFTER)
-        for question in _split([each for each in work if is_follower_turn or self._find_owned(each.job)]):
+        if not is_follower_turn:
+            work = [each for each in work if self._find_owned(each.job)]
+        for question in _split(work):
             exchange = self._exchange()
             if exchange is None or (answers := await self._ask(exchange, question)) is None:
                 break
@@ -174,8 +181,9 @@ class LostWork:
     async def _ask(self, exchange: PeerExchange, question: AskAboutWork) -> list[WorkAnswer] | None:
         """Ask all peers, and close the work that one of them knows. Return the answers, or None if one is missing."""
         names, answers = exchange.list_peers(), await _collect(exchange, question)
-        for name, fates in (pair for answer in answers for pair in answer.jobs.items()):
-            self._open.close(name, fates.known, fates.over)
+        for answer in answers:
+            for name, job_answer in answer.jobs.items():
+                self._open.close(name, job_answer.known, job_answer.over)
         return answers if len(answers) == len(names) else None
 
     # -- the owner ----------------------------------------------------------------------------------------------------
@@ -229,7 +237,15 @@ class LostWork:
         self._open.close(job.name, (), [orphan])
         if orphan.has_failed:
             rows = (row for row in self._replica.table.list_rows(job.name) if row.key.run_id == key.run_id)
-            bare = RunRecord(key, Outcome.FAILURE, None, orphan.started_at, orphan.seen_at, None, node=orphan.node)
+            bare = RunRecord(
+                key,
+                Outcome.FAILURE,
+                exit_code=None,
+                started_at=orphan.started_at,
+                finished_at=orphan.seen_at,
+                duration=None,
+                node=orphan.node,
+            )
             self._retry_ends.abandon(job.name, key.scheduled_at, key.attempt + 1, NODE_LOST)
             self._retry_ends.give_up(job, next(rows, bare))
         else:

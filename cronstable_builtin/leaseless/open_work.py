@@ -32,8 +32,8 @@ from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.self_description import SETTLING_TIME, SelfDescription
 from cronstable_builtin.leaseless.rollout import Rollout
 from cronstable_builtin.leaseless.rules.circumstances import get_owner, is_made_up_soon, merge_circumstances
-from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
-from cronstable_builtin.leaseless.rules.fates import add_times, intersect, is_over, keep_single_times
+from cronstable_builtin.leaseless.rules.departures import FOR_EVER, DepartureTracker
+from cronstable_builtin.leaseless.rules.losses import add_times, intersect, is_over, keep_single_times
 from cronstable_builtin.leaseless.rules.messages import (
     LEFT,
     AskAboutWork,
@@ -56,7 +56,8 @@ class OpenWorkList(RunObserver):
     """The work of other nodes of which this node has seen no result.
 
     An occurrence is *open* from the moment this node leaves it to another. It is *known* once some node has a run or a
-    row for it. An *orphan* is a run or a retry of a daemon that has fallen silent. ``Departures`` holds the orphans.
+    row for it. An *orphan* is a run or a retry of a daemon that has fallen silent.
+    ``DepartureTracker`` holds the orphans.
     """
 
     _loaded: LoadedConfig
@@ -70,7 +71,7 @@ class OpenWorkList(RunObserver):
     _replica: Replica
     _feed: PeerFeed
     _description: SelfDescription
-    _departures: Departures
+    _departures: DepartureTracker
     _rollout: Rollout
     _clock: Clock
 
@@ -87,7 +88,9 @@ class OpenWorkList(RunObserver):
 
     def load(self) -> None:
         """Follow a reload. An edited job keeps the open times that both of its schedules have."""
-        before, self._jobs, self._is_agreed = self._jobs, self._gate.jobs, False
+        before = self._jobs
+        self._jobs = self._gate.jobs
+        self._is_agreed = False
         removed = []
         for name, times in tuple(self._open.items()):
             job, old = self._find_job(name), before.get(name)
@@ -96,7 +99,9 @@ class OpenWorkList(RunObserver):
             is_same = job is not None and old is not None and job.schedule.is_written_like(old.schedule)
             self._set_open(name, times if is_same else keep_single_times(times))
         oldest = self._clock.now().wall - REMOVED_JOBS_KEPT
-        self._known = {n: times for n, times in self._known.items() if n in self._jobs or times[-1].until > oldest}
+        for name, known in tuple(self._known.items()):
+            if name not in self._jobs and known[-1].until <= oldest:
+                del self._known[name]
         for work in removed:
             self._add(work)  # It stays open if its job was only renamed.
 
@@ -126,7 +131,9 @@ class OpenWorkList(RunObserver):
     # -- this node's decisions ----------------------------------------------------------------------------------------
 
     def on_decided(self, record: DecisionRecord) -> None:
-        name, at, decision = record.job, record.scheduled_at, record.decision
+        name = record.job
+        at = record.scheduled_at
+        decision = record.decision
         if at is None:
             return
         if name in self._deferred:
@@ -226,9 +233,13 @@ class OpenWorkList(RunObserver):
         self._set_open(name, add_times(before, times))
 
     def _set_open(self, name: str, times: Sequence[TimeRange]) -> None:
+        """Replace the job's open times. Known times, and ranges without an occurrence, are left out."""
         job = self._find_job(name) if times else None
-        left = subtract(times, self._known.get(name, ()))
-        if job is not None and (left := [each for each in left if has_occurrence(job.schedule, each)]):
+        left = []
+        if job is not None:
+            unknown = subtract(times, self._known.get(name, ()))
+            left = [each for each in unknown if has_occurrence(job.schedule, each)]
+        if left:
             self._open[name] = left
         else:
             self._open.pop(name, None)
@@ -236,8 +247,9 @@ class OpenWorkList(RunObserver):
 
     def update(self, name: str) -> None:
         """Close the job's work for which the replica has a run or a row, and the times that do not count as missed."""
-        table, departures = self._replica.table, self._departures
-        rows, orphans = table.list_rows(name), departures.orphans.get(name, ())
+        table = self._replica.table
+        rows = table.list_rows(name)
+        orphans = self._departures.orphans.get(name, ())
         running = [run.key for node, run in table.list_running(name) if node != self._replica.node]
         times = self._open.get(name, ())
         oldest = times[0].after if times else FOR_EVER
@@ -265,9 +277,9 @@ class OpenWorkList(RunObserver):
 
     def describe(self, name: str, until: EpochSeconds, found_by: float) -> OpenWork | None:
         """Return the job's open times up to ``until``, and its orphans from before the boot time ``found_by``."""
-        if (job := self._gate.find_job(name)) is None or not (
-            job.name in self._open or name in self._departures.orphans
-        ):
+        if (job := self._gate.find_job(name)) is None:
+            return None
+        if job.name not in self._open and name not in self._departures.orphans:
             return None
         times = subtract(intersect(self._open.get(job.name, ()), [TimeRange(0, until)]), self.list_held(job.name))
         found = self._departures.orphans.get(name, {}).items()
@@ -283,10 +295,15 @@ class OpenWorkList(RunObserver):
     def list_held(self, name: str) -> list[TimeRange]:
         """Return the occurrences that this node runs, or may still start. A stopping node starts no deferred one."""
         boot = self._clock.now().boot
-        if deferred := {at: until for at, until in self._deferred.pop(name, {}).items() if until > boot}:
+        deadlines = self._deferred.pop(name, {})
+        deferred = {at: until for at, until in deadlines.items() if until > boot}
+        if deferred:
             self._deferred[name] = deferred
-        times = [*self._own.list_times(name), *(() if self._loaded.stopping else deferred)]
-        times += self._catch_up.list_backlog(self._jobs[name]) if name in self._jobs else ()
+        times = list(self._own.list_times(name))
+        if not self._loaded.stopping:
+            times += deferred.keys()
+        if name in self._jobs:
+            times += self._catch_up.list_backlog(self._jobs[name])
         return [TimeRange.of(at) for at in times]
 
     # -- answering ----------------------------------------------------------------------------------------------------
@@ -313,25 +330,31 @@ class OpenWorkList(RunObserver):
 
         Another node is told that the work of this node's jobs is held, so that only the owner reports a loss.
         """
-        jobs: dict[str, JobAnswer] = {}
-        for work in question.work:
-            job = self._gate.find_job(work.job)
-            # This node may have the same orphan from a later update of its daemon.
-            left = {(each.key, each.has_failed) for each in self._departures.orphans.get(work.job, ())}
-            held = self.list_held(work.job)
-            is_held = bool(intersect(work.times, held)) or any(map(self._is_in_contact, work.orphans))
-            is_owner = job is not None and not is_own and self._find_job(job.name) and self._gate.may_start(job)
-            over = tuple(each for each in work.orphans if job is not None and (each.key, each.has_failed) not in left)
-            found = add_times((), intersect(work.times, self._list_known(work.job)))
-            jobs[work.job] = JobAnswer(tuple(found), over, is_held or bool(is_owner), self._list_agreed(work))
+        jobs = {work.job: self._answer_for_job(work, is_own=is_own) for work in question.work}
         watched = TimeRange(self._due.since, self._due.through or 0)
         return WorkAnswer(
             self._replica.node, watched, self._find_absences(), jobs, adopts=True, peer_names=self._name_peers()
         )
 
+    def _answer_for_job(self, work: OpenWork, *, is_own: bool) -> JobAnswer:
+        job = self._gate.find_job(work.job)
+        # This node may have the same orphan from a later update of its daemon.
+        still_open = {(each.key, each.has_failed) for each in self._departures.orphans.get(work.job, ())}
+        held = self.list_held(work.job)
+        is_held = bool(intersect(work.times, held)) or any(map(self._is_in_contact, work.orphans))
+        over: tuple[OrphanedRun, ...] = ()
+        if job is not None:
+            if not is_own and self._find_job(job.name) and self._gate.may_start(job):
+                is_held = True  # This node owns the job.
+            over = tuple(each for each in work.orphans if (each.key, each.has_failed) not in still_open)
+        known = add_times((), intersect(work.times, self._list_known(work.job)))
+        return JobAnswer(tuple(known), over, is_held, self._list_agreed(work))
+
     def _name_peers(self) -> dict[str, str]:
-        view = self._own.get_view()
-        return {} if view is None else {peer.host: peer.node_name for peer in view.peers if peer.node_name}
+        """Return the name of each peer that this node has met, by address."""
+        if (view := self._own.get_view()) is None:
+            return {}
+        return {peer.host: peer.node_name for peer in view.peers if peer.node_name}
 
     def _find_absences(self) -> dict[str, TimeRange]:
         absent = self._departures.absences.items()

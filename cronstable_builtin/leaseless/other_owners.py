@@ -16,7 +16,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
 from cronstable.system.concurrency import for_each
 from cronstable_builtin.cluster_view.runs.replica import Replica
-from cronstable_builtin.leaseless.rules.fates import is_given_up
+from cronstable_builtin.leaseless.rules.losses import is_given_up
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -48,7 +48,9 @@ class OtherOwners(ResultAdviser):
         if self._state.shared:
             return
         before, self._watched = self._watched, {*self._retries.pending, *self._alerts.list_failing()}
-        table, version, self._version = self._replica.table, self._version, self._replica.table.version
+        table = self._replica.table
+        version = self._version
+        self._version = self._replica.table.version
         changed = {name for name, _ in table.list_changed(version)} if self._watched else set()
         await for_each(sorted(self._watched - (before - changed)), self._visit)
 

@@ -79,7 +79,9 @@ class PeerRuns(RunObserver, ReplicaObserver):
 
     def list_to_leave(self) -> list[OrphanedRun]:
         """Return the runs that this daemon can leave at its stop, as the orphans that they will be."""
-        node, instance, now = self._replica.node, self._replica.sender().instance + LEFT, self._clock.now().wall
+        node = self._replica.node
+        instance = self._replica.sender().instance + LEFT
+        now = self._clock.now().wall
         runs = (run.live for run in self._list_own() if run.live is not None)
         return [
             OrphanedRun(run.key, node, instance, now, run.started_at, handle=run.handle, cancelled_by=run.cancelled_by)

@@ -126,8 +126,11 @@ class Rollout(RunObserver, OccurrenceAdviser):
         return key in self._own or key in self._elsewhere
 
     def review(self, job: Job, at: EpochSeconds, decision: Decision) -> Decision:
+        if not self.can_ask_peers:
+            return decision
         is_run = decision.verdict is Verdict.RUN
-        if not (self.can_ask_peers and (is_run or _leaves_open(decision.reason))) or is_every_node(job):
+        may_start_here = is_run or _leaves_open(decision.reason)
+        if not may_start_here or is_every_node(job):
             return decision
         self._note_polls()
         key = identify_occurrence(job.name, at)
@@ -141,7 +144,9 @@ class Rollout(RunObserver, OccurrenceAdviser):
         if self._loaded.stopping:
             return decision
         if key in self._granted:
-            return decision if is_run else Decision(Verdict.RUN, Reason.OWNER if self._is_spread else Reason.LEADER)
+            if is_run:
+                return decision
+            return Decision(Verdict.RUN, Reason.OWNER if self._is_spread else Reason.LEADER)
         return self._keep_open(key, job, decision)
 
     def _keep_open(self, key: OccurrenceId, job: Job, decision: Decision) -> Decision:
@@ -188,10 +193,14 @@ class Rollout(RunObserver, OccurrenceAdviser):
     def release(self, job: str, until: EpochSeconds) -> bool:
         if not (self.open or self._granted):
             return True
-        ids, now = self.list_ids(job, until), int(self._clock.now().wall)
-        keys = {(at, digest) for _, digest in ids for at in range(now - int(KEPT_FOR), min(now, until) + 1)}
+        ids = self.list_ids(job, until)
+        now = int(self._clock.now().wall)
+        kept_times = range(now - int(KEPT_FOR), min(now, until) + 1)
+        keys = {(at, digest) for _, digest in ids for at in kept_times}
+        if not keys.isdisjoint(self._granted):
+            return False
         found = keys & self.open.keys()
-        if not keys.isdisjoint(self._granted) or any(self.is_active or self.open[key].is_deferred for key in found):
+        if any(self.is_active or self.open[key].is_deferred for key in found):
             return False
         for key in found:
             del self.open[key]
@@ -232,12 +241,14 @@ class Rollout(RunObserver, OccurrenceAdviser):
         now = self._clock.now()
         if abs(now.wall - self._pruned_at) < ROLLOUT_WAIT:
             return
+        self._pruned_at = now.wall
+        oldest = now.wall - KEPT_FOR
         # The clock may have been set back.
-        self._pruned_at, self._horizon = now.wall, max(min(self._horizon, now.wall), now.wall - KEPT_FOR)
+        self._horizon = max(min(self._horizon, now.wall), oldest)
         self._asked_through = min(self._asked_through, int(now.wall + KEPT_FOR))
         for keys in (self._own, self._elsewhere, self._granted):
-            keys -= {key for key in keys if key[0] <= now.wall - KEPT_FOR}
-        self._askers = {key: each for key, each in self._askers.items() if key[0] > now.wall - KEPT_FOR}
+            keys -= {(at, digest) for at, digest in keys if at <= oldest}
+        self._askers = {key: each for key, each in self._askers.items() if key[0] > oldest}
         self.open = {key: each for key, each in self.open.items() if each.is_deferred or now.boot < each.deadline}
 
     # -- messages -----------------------------------------------------------------------------------------------------
@@ -290,9 +301,15 @@ class Rollout(RunObserver, OccurrenceAdviser):
     def describe(self, asked: Collection[OccurrenceId]) -> Answer:
         """Return what this node knows of these occurrences."""
         removed = self._list_removed()
-        abandoned = {key for key in asked if key in self.open and self.open[key].owner in removed}
-        decided = [key for key in asked if self._is_decided(key) or key in abandoned]
-        waiting = [key for key in asked if key in self.open and not self.open[key].is_inherited]
+        decided = []
+        waiting = []
+        for key in asked:
+            entry = self.open.get(key)
+            is_abandoned = entry is not None and entry.owner in removed
+            if self._is_decided(key) or is_abandoned:
+                decided.append(key)
+            if entry is not None and not entry.is_inherited:
+                waiting.append(key)
         return Answer(self._uptime, self._horizon, list(self._list_uptimes()), decided, waiting=waiting)
 
     def _list_removed(self) -> set[str]:
@@ -321,9 +338,11 @@ class Rollout(RunObserver, OccurrenceAdviser):
 
     def _note_polls(self) -> None:
         """Notice a new process on a node that has stopped. With an old plugin, it starts runs but sends no messages."""
-        view = self._cluster.view() if self._closed_at else None
-        for peer in () if view is None else view.peers:
-            if (name := peer.node_name) and (seen := peer.last_seen) and seen > self._closed_at.get(name, math.inf):
+        if not self._closed_at or (view := self._cluster.view()) is None:
+            return
+        for peer in view.peers:
+            name, seen = peer.node_name, peer.last_seen
+            if name and seen and seen > self._closed_at.get(name, math.inf):
                 del self._closed_at[name]
                 self.unannounced[name] = seen
 
@@ -331,10 +350,13 @@ class Rollout(RunObserver, OccurrenceAdviser):
         """Yield the known processes of the present members."""
         self._note_polls()
         view = self._cluster.view()
-        for peer in () if view is None else view.peers:
+        if view is None:
+            return
+        for peer in view.peers:
             if peer.node_name is None or peer.status is PeerStatus.SELF:
                 continue
-            yield from (known := self._uptimes.get(peer.node_name, {})).values()
+            known = self._uptimes.get(peer.node_name, {})
+            yield from known.values()
             if peer.node_name in self.unannounced or not known:
                 yield Uptime(peer.node_name, self.unannounced.get(peer.node_name, 0.0))
 

@@ -89,7 +89,9 @@ class RolloutStarts:
     def load(self) -> None:
         """Open the occurrences of the last seconds before this node had their job. The peers may be waiting for it."""
         oldest = int(self._clock.now().wall - RESTART_WAIT)
-        for job in self._gate.jobs.values() if self._cluster.has_peers else ():
+        if not self._cluster.has_peers:
+            return
+        for job in self._gate.jobs.values():
             if job.name not in self._due or is_every_node(job):
                 continue
             loaded_at = self._due.get_loaded_at(job.name)
@@ -107,7 +109,9 @@ class RolloutStarts:
             await self._send([self._rollout.make_question(())])
 
     async def _try_open(self) -> None:
-        rollout, boot, wanted = self._rollout, self._clock.now().boot, list[tuple[OccurrenceId, set[OccurrenceId]]]()
+        rollout = self._rollout
+        boot = self._clock.now().boot
+        wanted: list[tuple[OccurrenceId, set[OccurrenceId]]] = []
         is_active = rollout.is_active
         for i, key in enumerate(sorted(rollout.open, key=itemgetter(0)), start=1):
             if i % CHECK_BATCH_SIZE == 0:

@@ -10,7 +10,7 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
-from cronstable_builtin.leaseless.rules.fates import add_times
+from cronstable_builtin.leaseless.rules.losses import add_times
 from cronstable_builtin.leaseless.rules.messages import Circumstances
 
 SOON: Final = 3600

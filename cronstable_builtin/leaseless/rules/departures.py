@@ -14,7 +14,7 @@ from cronstable_builtin.leaseless.rules.messages import OrphanedRun
 FOR_EVER: Final[EpochSeconds] = 2**53
 
 
-class Departures:
+class DepartureTracker:
     """What the updates of the other daemons show about their stops and losses."""
 
     def __init__(self) -> None:
@@ -60,7 +60,8 @@ class Departures:
                 )
                 self.add(orphan, boot)
         for rows in retried:
-            if failed := next((row for row in reversed(rows) if row.outcome is Outcome.FAILURE), None):
+            failed = next((row for row in reversed(rows) if row.outcome is Outcome.FAILURE), None)
+            if failed is not None:
                 self.add(OrphanedRun(failed.key, node, instance, last.at, failed.started_at, has_failed=True), boot)
 
     def add(self, orphan: OrphanedRun, boot: float) -> None:

@@ -55,6 +55,7 @@ class AskAboutWork(Struct, frozen=True, tag="fates"):
     """A request for ``WorkAnswer``. The receiver also keeps the work open, in case it comes to own the job.
 
     A stopping node also passes on the ``absences`` that have ended, so that they outlast a rolling restart.
+    The tag must stay ``fates``, because nodes of 2.7 read it.
     """
 
     work: tuple[OpenWork, ...]

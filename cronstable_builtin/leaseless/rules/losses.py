@@ -27,13 +27,19 @@ def add_times(
     """
     joined: list[TimeRange] = []
     for each in sorted((*ranges, *new)):
-        between = TimeRange(joined[-1].until, each.after) if joined else None
-        if between and (between.after > between.until or (schedule and not has_occurrence(schedule, between))):
+        if joined and _can_join(joined[-1], each, schedule):
             joined[-1] = TimeRange(joined[-1].after, max(joined[-1].until, each.until))
         else:
             joined.append(each)
     excess = len(joined) - RANGES_KEPT
     return joined if excess <= 0 else [span(joined[: excess + 1]), *joined[excess + 1 :]]
+
+
+def _can_join(earlier: TimeRange, later: TimeRange, schedule: Schedule | None) -> bool:
+    """Return True if the ranges overlap, or if ``schedule`` has no occurrence between them."""
+    if earlier.until > later.after:
+        return True
+    return schedule is not None and not has_occurrence(schedule, TimeRange(earlier.until, later.after))
 
 
 def intersect(ranges: Sequence[TimeRange], others: Iterable[TimeRange]) -> list[TimeRange]:
@@ -51,8 +57,12 @@ def is_over(orphan: OrphanedRun, rows: Iterable[RunRecord], running: Iterable[Ru
     key = orphan.key
     if not orphan.has_failed:
         return any(each.run_id == key.run_id for each in (*running, *(row.key for row in rows)))
-    later = (row.key for row in rows if row.outcome is not Outcome.SKIPPED and row.order >= (orphan.started_at or 0))
-    return any(each.scheduled_at == key.scheduled_at and each.attempt > key.attempt for each in (*running, *later))
+    since = orphan.started_at or 0
+    runs = list(running)
+    for row in rows:
+        if row.outcome is not Outcome.SKIPPED and row.order >= since:
+            runs.append(row.key)
+    return any(run.scheduled_at == key.scheduled_at and run.attempt > key.attempt for run in runs)
 
 
 def is_given_up(rows: Sequence[RunRecord], own_node: str) -> bool:
@@ -61,10 +71,15 @@ def is_given_up(rows: Sequence[RunRecord], own_node: str) -> bool:
     if (failed := max(failures, key=lambda row: row.order, default=None)) is None:
         return False
     retry = (failed.key.scheduled_at, failed.key.attempt + 1, Trigger.RETRY)
-    later = (row.key for row in rows if row.node != own_node and row.order >= failed.order)
-    # A manual run has no time, so another node's run may be the retry of another one.
-    keys = (key for key in later if key.scheduled_at is not None or not key.run_id)
-    return any((key.scheduled_at, key.attempt, key.trigger) == retry for key in keys)
+    for row in rows:
+        if row.node == own_node or row.order < failed.order:
+            continue
+        key = row.key
+        if key.scheduled_at is None and key.run_id:
+            continue  # A manual run has no time, so this run may be the retry of a different manual run.
+        if (key.scheduled_at, key.attempt, key.trigger) == retry:
+            return True
+    return False
 
 
 class Losses(Struct, frozen=True):

@@ -5,8 +5,8 @@ import pytest
 from cronstable.engine.occurrences.ranges import TimeRange, subtract
 from cronstable.model.cluster_view import PeerStatus, PeerView
 from cronstable_builtin.cluster_view.rules.messages import Lifetime, Sender
-from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
-from cronstable_builtin.leaseless.rules.fates import RANGES_KEPT, add_times, find_losses, name_members
+from cronstable_builtin.leaseless.rules.departures import FOR_EVER, DepartureTracker
+from cronstable_builtin.leaseless.rules.losses import RANGES_KEPT, add_times, find_losses, name_members
 from cronstable_builtin.leaseless.rules.messages import JobAnswer, OpenWork, WorkAnswer
 from tests.daemons import make_job
 
@@ -16,8 +16,8 @@ UNSTARTED = ([TIME], [])
 NOTHING = ([], [])
 
 
-def say(node, since=0, through=200, absences=(), **fates):
-    return WorkAnswer(node, TimeRange(since, through), dict(absences), {"job": JobAnswer(**fates)})
+def say(node, since=0, through=200, absences=(), **fields):
+    return WorkAnswer(node, TimeRange(since, through), dict(absences), {"job": JobAnswer(**fields)})
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_a_long_list_of_times_is_bounded_and_loses_none():
     ],
 )
 def test_an_absence_lasts_from_an_orderly_stop_to_the_next_start(later, absence):
-    departures = Departures()
+    departures = DepartureTracker()
     for lifetime in (Lifetime(10, 20), *later):
         departures.note_sender(Sender("a", "", "", lifetime=lifetime))
     assert departures.absences.get("a") == absence
