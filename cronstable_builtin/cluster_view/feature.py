@@ -19,8 +19,8 @@ from cronstable_builtin.cluster_view.requests.messenger import Messenger
 from cronstable_builtin.cluster_view.requests.store_requests import StoreRequests
 from cronstable_builtin.cluster_view.rules.messages import AskRuns, Changed, Stopping
 from cronstable_builtin.cluster_view.rules.waits import WaitLog
-from cronstable_builtin.cluster_view.runs.channels import Channels
-from cronstable_builtin.cluster_view.runs.listening import Listening
+from cronstable_builtin.cluster_view.runs.channels import ChannelSelector
+from cronstable_builtin.cluster_view.runs.listening import ListeningWindow
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.self_description import SelfDescription
@@ -28,7 +28,7 @@ from cronstable_builtin.cluster_view.runs.sharing import RunSharing
 from cronstable_builtin.cluster_view.runs.stop_notices import StopNotices
 from cronstable_builtin.cluster_view.runs.store_feed import StoreFeed
 from cronstable_builtin.cluster_view.shared_runs import SharedRuns
-from cronstable_builtin.cluster_view.statuses.differences import Differences
+from cronstable_builtin.cluster_view.statuses.differences import DifferenceFinder
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_builtin.cluster_view.statuses.transports import StatusMessage
@@ -59,7 +59,7 @@ class ClusterViewFeature:
         self.request_handlers.serve(AskLogs, self._run_output.list_own)
 
     def _build_statuses(self, core: Components) -> None:
-        self.differences = Differences(
+        self.differences = DifferenceFinder(
             loaded=core.loaded_config,
             cluster=core.cluster_manager,
             threads=core.daemon_host.threads,
@@ -108,7 +108,7 @@ class ClusterViewFeature:
     def _build_feeds(self, core: Components) -> None:
         exchange = core.daemon_host.find_exchange
         share_call = partial(SharedCall, tasks=core.tasks, clock=core.clock, log=core.log)
-        self._listening = Listening(core.clock, self.own_work.is_busy)
+        self._listening = ListeningWindow(core.clock, self.own_work.is_busy)
         self.store_feed = StoreFeed(
             rows=core.row_reader,
             state=core.state_client,
@@ -123,7 +123,7 @@ class ClusterViewFeature:
             exchange=exchange, replica=self.replica, state=core.state_client, clock=core.clock, share_call=share_call
         )
         self.stop_notices = StopNotices(tasks=core.tasks, feed=self.peer_feed, own=self.own_work)
-        self._channels = Channels(
+        self._channels = ChannelSelector(
             loaded=core.loaded_config,
             state=core.state_client,
             exchange=exchange,

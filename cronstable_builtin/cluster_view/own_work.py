@@ -86,6 +86,8 @@ class OwnWork:
 
     def end_replaced(self, ids: Collection[str]) -> None:
         """End the runs with these ids, because their job's new owner replaces them."""
-        for run in self._active.list_all() if ids else ():
+        if not ids:
+            return
+        for run in self._active.list_all():
             if run.key.run_id in ids:
                 run.cancellation.request("replaced")

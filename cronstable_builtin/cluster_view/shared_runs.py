@@ -22,7 +22,7 @@ from cronstable.system.shared_call import MAX_WAIT
 from cronstable_builtin.cluster_view.output.messages import AskOutput
 from cronstable_builtin.cluster_view.output.run_output import RunOutput
 from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
-from cronstable_builtin.cluster_view.runs.channels import Channels
+from cronstable_builtin.cluster_view.runs.channels import ChannelSelector
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.store_feed import StoreFeed
@@ -45,7 +45,7 @@ class SharedRuns:
     _scopes: JobScopes
     _statuses: StatusExchange
     _replica: Replica
-    _channels: Channels
+    _channels: ChannelSelector
     _store: StoreFeed
     _peer_feed: PeerFeed
     _output: RunOutput
@@ -113,9 +113,13 @@ class SharedRuns:
         view = self._host.snapshot().cluster
         if view is None or view.lease is None or view.lease.fence is None or not view.quorate:
             return []
-        updates = filter(None, map(self._replica.get_update, self._replica.members))
-        senders = (update.sender for update in updates if update.sender.name != view.leader)
-        return [sender.name for sender in senders if sender.term is not None and sender.term < view.lease.fence]
+        former = []
+        for update in filter(None, map(self._replica.get_update, self._replica.members)):
+            sender = update.sender
+            has_old_term = sender.term is not None and sender.term < view.lease.fence
+            if has_old_term and sender.name != view.leader:
+                former.append(sender.name)
+        return former
 
     def list_members(self) -> Sequence[Member]:
         me = self._replica.sender()

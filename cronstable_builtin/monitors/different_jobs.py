@@ -7,7 +7,7 @@ from typing import Final
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable_builtin.cluster_view.rules.node_status import DIFFERENT_JOBS, NodeStatus
-from cronstable_builtin.cluster_view.statuses.differences import Differences
+from cronstable_builtin.cluster_view.statuses.differences import DifferenceFinder
 from cronstable_builtin.monitors.rules.different_jobs import describe
 from cronstable_builtin.monitors.rules.problems import DeploymentFault, Problem, Verdict
 
@@ -18,7 +18,7 @@ class DifferentJobs:
     topic: Final = DIFFERENT_JOBS
     events: Final = ("job_set_difference", "job_set_recovery")
 
-    def __init__(self, loaded: LoadedConfig, differences: Differences) -> None:
+    def __init__(self, loaded: LoadedConfig, differences: DifferenceFinder) -> None:
         self._loaded = loaded
         self._differences = differences
         self._fault = DeploymentFault()

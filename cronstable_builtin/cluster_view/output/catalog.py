@@ -115,8 +115,9 @@ class LogCatalog:
     async def is_silent(self, run_id: str) -> bool:
         """Return True if the row of a run says that it has printed nothing, and so has no log."""
         table = self._replica.table
-        if (row := next((row for row in table.list_rows(self.job) if row.key.run_id == run_id), None)) is not None:
-            return _is_silent(row)
+        for row in table.list_rows(self.job):
+            if row.key.run_id == run_id:
+                return _is_silent(row)
         if any(run.key.run_id == run_id for _, run in table.list_running(self.job)):
             return False
         if self._silent is None:
@@ -170,7 +171,11 @@ class LogCatalog:
         return [update.sender for update in filter(None, map(self._replica.get_last_update, nodes))]
 
     async def _add_next(self, listings: dict[str, _StoreListing]) -> None:
-        heads = {node: log for node, listing in listings.items() if (log := await listing.peek()) is not None}
+        """Add the newest log that the nodes' listings have left. After the last one, add the archived runs."""
+        heads = {}
+        for node, listing in listings.items():
+            if (log := await listing.peek()) is not None:
+                heads[node] = log
         if heads:
             node = max(heads, key=lambda node: heads[node].started_at)
             listings[node].taken += 1

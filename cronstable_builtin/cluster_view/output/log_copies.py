@@ -37,7 +37,9 @@ async def _read_lines(lines: Sequence[Line], after: int, containing: str) -> Asy
 def wrap_lines(lines: Sequence[Line], *, saved: bool, active: bool = False) -> RunLog:
     """Return consecutive lines as a log."""
     total = lines[-1].number if lines else 0
-    is_complete = len(lines) == total and not (saved and any(is_shortened(line.text) for line in lines))
+    is_complete = len(lines) == total
+    if is_complete and saved:
+        is_complete = not any(is_shortened(line.text) for line in lines)
     return RunLog(partial(_read_lines, lines), total, len(lines), saved=saved, active=active, is_complete=is_complete)
 
 
@@ -139,12 +141,14 @@ class NearCopies:
         return log if log.is_complete or log.active or saved is False else pick(log, self._open_record(job, run_id))
 
     def _find_live(self, job: str, run_id: str) -> LiveLog | None:
-        """Return a run's live log, unless it belongs to another job. A token may reach only one of the two."""
+        """Return a run's live log, unless the run belongs to another job. The caller's token may not reach that job."""
         if (live := self._recent.find(run_id)) is None or live.job == job:
             return live
         snapshot = self._host.snapshot()
-        keys = (run.key for runs in snapshot.live.values() for run in runs)
-        owner = live.job or next((key.job for key in keys if key.run_id == run_id), job)
+        owner = live.job
+        if not owner:
+            keys = (run.key for runs in snapshot.live.values() for run in runs)
+            owner = next((key.job for key in keys if key.run_id == run_id), job)
         is_listed = any(row.key.run_id == run_id for row in snapshot.history.get(job, ()))
         return live if is_listed or self._loaded.names.get_present(owner) == job else None
 

@@ -91,10 +91,13 @@ class RemoteCopies:
     async def _read(
         self, node: str, probe: AskOutput, first: OutputPage, after: int, containing: str
     ) -> AsyncGenerator[Sequence[Line], None]:
-        page, ask = first, structs.replace(probe, after=after, saved=first.saved, wanted=containing)
-        if after >= probe.after and (lines := [line for line in first.lines if line.number > after]):
-            yield lines
-            ask = continue_after(ask, first)
+        """Yield the lines after number ``after``, page by page. ``first`` is the node's answer to ``probe``."""
+        ask = structs.replace(probe, after=after, saved=first.saved, wanted=containing)
+        if after >= probe.after:
+            lines = [line for line in first.lines if line.number > after]
+            if lines:
+                yield lines
+                ask = continue_after(ask, first)
         while ask.after < (first.total or 0):
             page = await self.fetch_page(node, ask)
             if page.problem is not None or page.saved != first.saved:

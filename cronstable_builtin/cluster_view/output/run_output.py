@@ -197,7 +197,9 @@ class RunOutput:
 
     def _list_unreached(self, job: str) -> Iterator[str]:
         """Name the places that may have more of a job's output, and that this node cannot ask."""
-        members, found, view = self._replica.members, self._own.find_job(job), self._own.get_view()
+        members = self._replica.members
+        found = self._own.find_job(job)
+        view = self._own.get_view()
         if self._stores.section is not None:
             updates = filter(None, map(self._replica.get_last_update, members))
             is_shared = self._stores.place in {update.sender.log_place for update in updates}
@@ -229,7 +231,9 @@ class RunOutput:
 
     async def _open(self, ask: AskOutput, node: str | None, catalog: LogCatalog, *, saved: bool | None) -> RunLog:
         """Try the copies from the cheapest to the dearest, until one is complete."""
-        name, find, archived = node or self._replica.node, partial(catalog.find_stored, ask.run), NO_LOG
+        name = node or self._replica.node
+        find = partial(catalog.find_stored, ask.run)
+        archived = NO_LOG
         if name == self._replica.node:
             near = log = await self._near.open_own(ask, find, STORE_WAIT, saved=saved)
         else:
@@ -245,7 +249,8 @@ class RunOutput:
             log = await self._ask_around(log, ask, catalog, saved)
         # The archive has no more than the record, and its numbers cannot continue the live log.
         if not (log.is_complete or log.active or saved is False or (log.saved and log.total)):
-            log = pick(log, archived := await _open_archived(catalog, ask.run))
+            archived = await _open_archived(catalog, ask.run)
+            log = pick(log, archived)
         if self._is_worth_waking(name, log):
             log = pick(await self._remote.add_copy(near, name, ask, saved, wake=True), archived)
         if self._stores.section is not None and log.is_complete and log.total and not (log.active or near.total):

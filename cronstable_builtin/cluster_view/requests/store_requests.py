@@ -23,8 +23,8 @@ from cronstable.plugin.contract.host import Host
 from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
 from cronstable_builtin.cluster_view.rules.messages import ReplyEnvelope, RequestEnvelope
-from cronstable_builtin.cluster_view.runs.channels import Channels
-from cronstable_builtin.cluster_view.runs.listening import AFTER_REQUEST, Listening
+from cronstable_builtin.cluster_view.runs.channels import ChannelSelector
+from cronstable_builtin.cluster_view.runs.listening import AFTER_REQUEST, ListeningWindow
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.store_feed import KEPT, StoreFeed
 
@@ -51,8 +51,8 @@ class StoreRequests:
     _state: StateClient
     _replica: Replica
     _feed: StoreFeed
-    _listening: Listening
-    _channels: Channels
+    _listening: ListeningWindow
+    _channels: ChannelSelector
     _handlers: RequestHandlers
 
     def __attrs_post_init__(self) -> None:
@@ -105,7 +105,8 @@ class StoreRequests:
         name, began = _name_answer(envelope), self._clock.now().boot
         while True:
             await self._clock.sleep(QUICK_INTERVAL * (1 if self._clock.now().boot - began < QUICK_TIME else 3))
-            if isinstance(found := await self._state.get(name), Stored):
+            found = await self._state.get(name)
+            if isinstance(found, Stored):
                 await self._state.delete(name, found.version)
                 if (reply := decode_as(ReplyEnvelope, found.data)) is not None and reply.id == envelope.id:
                     return reply.body.encode("ascii", "replace")
@@ -125,7 +126,9 @@ class StoreRequests:
 
     async def _read(self) -> None:
         if self._store_id != (store_id := (self._state.generation, self._feed.replacements)):
-            self._store_id, self._after, self._read_at = store_id, "", -math.inf
+            self._store_id = store_id
+            self._after = ""
+            self._read_at = -math.inf
         began, own = self._clock.now(), self._replica.sender().instance
         if (found := await self._state.read_after(STREAM, self._after, KEPT)) is None:
             return
@@ -166,7 +169,8 @@ class StoreRequests:
         """
         data = to_builtins(ReplyEnvelope(envelope.id, self._clock.now().wall, body.decode("ascii")))
         for _ in range(CONFLICT_TRIES):
-            if not isinstance(result := await self._state.put(name, data, None), Conflict):
+            result = await self._state.put(name, data, None)
+            if not isinstance(result, Conflict):
                 return result.version if isinstance(result, Stored) else None
             await self._clock.sleep(2 * QUICK_INTERVAL)
         return None
@@ -189,7 +193,8 @@ class StoreRequests:
     async def _sweep(self) -> None:
         """Delete the answers that remain because both their nodes died, or lost the store."""
         for name in await self._state.names("documents", f"{ANSWERS}/") or ():
-            if isinstance(found := await self._state.get(name), Stored):
+            found = await self._state.get(name)
+            if isinstance(found, Stored):
                 reply = decode_as(ReplyEnvelope, found.data)
                 if reply is None or self._clock.now().wall - reply.at > SWEEP_AGE:
                     await self._state.delete(name, found.version)

@@ -56,12 +56,18 @@ def find_missing(hashes: Mapping[int, str], other: Sketch) -> Names:
 
 def describe(node: str, mine: Names, theirs: Names, jobs: Container[str]) -> JobDifference:
     """Combine what this node and ``node`` have found out about each other. ``jobs`` are this node's."""
-    rest = [name for name in mine.jobs if name not in theirs.jobs]
+    different = [name for name in theirs.jobs if name in jobs]
+    only_there = [name for name in theirs.jobs if name not in jobs]
+    only_here = [name for name in mine.jobs if name not in theirs.jobs]
+    if not theirs.is_complete:
+        # The other node may have these jobs too, in another form.
+        different += only_here
+        only_here = []
     return JobDifference(
         node,
-        only_here=tuple(rest) if theirs.is_complete else (),
-        only_there=tuple(name for name in theirs.jobs if name not in jobs),
-        different=(*(name for name in theirs.jobs if name in jobs), *(() if theirs.is_complete else rest)),
+        only_here=tuple(only_here),
+        only_there=tuple(only_there),
+        different=tuple(different),
         is_complete=mine.is_complete and theirs.is_complete,
     )
 

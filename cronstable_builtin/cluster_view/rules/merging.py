@@ -93,8 +93,13 @@ def _name_content(row: RunRecord) -> object:
 
 def _find_recovery(rows: Sequence[RunRecord], last: LastRun | None) -> RunRecord | None:
     """Return the last success that has ended a streak of failures."""
-    until = last.judged.order if last is not None and last.judged is not None and last.failing else math.inf
-    return next((row for row in reversed(rows) if row.outcome is Outcome.SUCCESS and row.order <= until), None)
+    until = math.inf
+    if last is not None and last.judged is not None and last.failing:
+        until = last.judged.order
+    for row in reversed(rows):
+        if row.outcome is Outcome.SUCCESS and row.order <= until:
+            return row
+    return None
 
 
 def _select_streak(
@@ -116,10 +121,7 @@ def combine(
     success = next((row for row in reversed(rows) if row.outcome is Outcome.SUCCESS), None)
     last = update_last_run(None, rows)
     failures = _select_streak((at for part in parts.values() for at in part.failures), rows, _find_recovery(rows, last))
-    ended = {row.key.run_id for row in rows}
-    # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
-    by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
-    active = [(node, run) for node, run in by_id.values() if run.was_lost or run.key.run_id not in ended]
+    active = _list_active(running, rows)
     shown = drop_outranked(rows, active, per_node=per_node)
     deciding = select_deciding(shown)
     return JobRuns(
@@ -133,6 +135,14 @@ def combine(
         last_success=None if success is None else success.finished_at,
         usual_duration=_compute_usual_duration(rows),
     )
+
+
+def _list_active(running: Mapping[str, Sequence[LiveRun]], rows: Iterable[RunRecord]) -> list[tuple[str, LiveRun]]:
+    """Return each listed run once, with its node. A run that has a row is left out, unless it was taken for lost."""
+    ended = {row.key.run_id for row in rows}
+    # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
+    by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
+    return [(node, run) for node, run in by_id.values() if run.was_lost or run.key.run_id not in ended]
 
 
 def _compute_usual_duration(rows: Sequence[RunRecord]) -> float | None:

@@ -90,7 +90,9 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
         """True if a message may soon be due, so that the nodes must agree on its sender."""
         if self.silences is not None and self.silences.last_contacts:
             return True
-        return bool(self.symptoms) or any(each and each.is_open for each in (self.notice, *self.notices.values()))
+        if self.symptoms:
+            return True
+        return any(each is not None and each.is_open for each in (self.notice, *self.notices.values()))
 
 
 class ReceivedStatus(Struct, frozen=True):

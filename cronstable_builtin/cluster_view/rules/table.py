@@ -99,7 +99,8 @@ class RunTable:
 
     def add_lost(self, node: str, run: LiveRun) -> None:
         """Remember a run whose daemon was lost. It is forgotten once it, or a later run of its job, has a row."""
-        if not _has_followed(self.list_rows(job := run.key.job), run):
+        job = run.key.job
+        if not _has_followed(self.list_rows(job), run):
             self._lost[job] = node, run
             self._cache.pop(job, None)
 
@@ -160,8 +161,10 @@ class RunTable:
 
     def has_only_failures(self, job: str) -> bool:
         """Return True if the job has failures but no known success on some node."""
-        parts = self._parts.get(job, {}).values()
-        return any(part.failures and all(row.outcome is not Outcome.SUCCESS for row in part.rows) for part in parts)
+        for part in self._parts.get(job, {}).values():
+            if part.failures and not any(row.outcome is Outcome.SUCCESS for row in part.rows):
+                return True
+        return False
 
     def list_recent_nodes(self, job: str, now: float) -> set[str]:
         """Return the nodes that ran or skipped ``job`` within ``RETIRED_AFTER``."""
@@ -223,5 +226,6 @@ def decode_change(change: RunsChange) -> list[RunRecord]:
     rows = []
     for data in change.rows:
         if (row := decode_run(change.job, {**data, "node": change.node})) is not None:
-            rows.append(replace(row, sorts_at=at) if isinstance(at := data.get("sortsAt"), float) else row)
+            at = data.get("sortsAt")
+            rows.append(replace(row, sorts_at=at) if isinstance(at, float) else row)
     return rows

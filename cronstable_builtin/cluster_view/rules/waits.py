@@ -28,17 +28,28 @@ def _identify(entry: Entry) -> Gone:
 
 def _list_entries(view: View) -> Iterator[Entry]:
     """Yield the pools in use, the attempts and the retries. A pool has the reason of its oldest waiting attempt."""
-    attempts = sorted((each for found in view[0].values() for each in found), key=lambda each: each.since)
-    reasons = {each.pool: each.reason for each in reversed(attempts) if each.pool in view[1]}
-    for name, use in view[1].items():
+    waiting, pools, retries = view
+    attempts = [attempt for of_job in waiting.values() for attempt in of_job]
+    attempts.sort(key=lambda attempt: attempt.since)
+    reasons = {each.pool: each.reason for each in reversed(attempts) if each.pool in pools}
+    for name, use in pools.items():
         if use.active or use.waiting or name in reasons:
             yield Pool(name, use.limit, use.active, use.waiting, reasons.get(name, ""))
     for each in attempts:
         reason = None if each.reason == reasons.get(each.pool) else each.reason
         yield SharedWait(each.job, each.scheduled_at, each.attempt, each.since, reason, each.pool, each.deadline)
-    for job, retry in view[2].items():
+    for job, retry in retries.items():
         # The negative number keeps the entry apart from that of the same retry in a pool's queue.
-        yield SharedWait(job, None, -retry.attempt, retry.at - retry.delay, "waits for its retry", None, None, retry)
+        yield SharedWait(
+            job,
+            scheduled_at=None,
+            attempt=-retry.attempt,
+            since=retry.at - retry.delay,
+            reason="waits for its retry",
+            pool=None,
+            deadline=None,
+            retry=retry,
+        )
 
 
 class WaitLog:
@@ -81,11 +92,16 @@ class WaitLog:
         self._update()
         if not self._entries:
             return WaitsUpdate(0, self.version) if self.version else None
-        since = since if self._oldest <= since <= self.version else 0
-        newer = [*takewhile(lambda key: self._versions[key] > since, reversed(self._versions))][::-1]
-        keys = [key for key in newer if since or key in self._entries]
+        if not self._oldest <= since <= self.version:
+            since = 0  # The reader must start afresh.
+        keys = list(takewhile(lambda key: self._versions[key] > since, reversed(self._versions)))
+        keys.reverse()
+        if since == 0:
+            keys = [key for key in keys if key in self._entries]  # A fresh reader needs no removals.
+        # The key of an ended entry is the change that removes the entry.
         changes, more = take_page((self._entries.get(key, key) for key in keys), WAITS_BYTES)
-        return WaitsUpdate(since, self._versions[keys[len(changes) - 1]] if more else self.version, changes, more)
+        upto = self._versions[keys[len(changes) - 1]] if more else self.version
+        return WaitsUpdate(since, upto, changes, more)
 
 
 class WaitCopy:
@@ -110,13 +126,15 @@ class WaitCopy:
         changed: list[Gone] = []
         if self.has_gap or not waits.since:
             changed, self._entries = [*self._entries], {}
-        for change in () if self.has_gap else waits.changes:
-            if isinstance(change, Gone):
-                changed.append(change)
-                self._entries.pop(change, None)
-            else:
-                changed.append(key := _identify(change))
-                self._entries[key] = change
+        if not self.has_gap:
+            for change in waits.changes:
+                if isinstance(change, Gone):
+                    changed.append(change)
+                    self._entries.pop(change, None)
+                else:
+                    key = _identify(change)
+                    changed.append(key)
+                    self._entries[key] = change
         return {key.name for key in changed if key.attempt is not None}
 
     def get_view(self) -> View:
@@ -135,9 +153,8 @@ class WaitCopy:
                         each.job, each.scheduled_at, each.attempt, each.since, reason, each.pool, each.deadline
                     )
                 )
-            self._view = (
-                {job: tuple(found) for job, found in waiting.items()},
-                {name: PoolUse(each.limit, each.active, each.waiting) for name, each in pools.items()},
-                {each.job: each.retry for each in shared_waits if each.retry is not None},
-            )
+            attempts = {job: tuple(found) for job, found in waiting.items()}
+            uses = {name: PoolUse(each.limit, each.active, each.waiting) for name, each in pools.items()}
+            retries = {each.job: each.retry for each in shared_waits if each.retry is not None}
+            self._view = (attempts, uses, retries)
         return self._view

@@ -15,7 +15,7 @@ from cronstable_builtin.cluster_view.runs.replica import Replica
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Channels:
+class ChannelSelector:
     """The ways to the other nodes that are in use now. Both are, while a shared store is down."""
 
     _loaded: LoadedConfig

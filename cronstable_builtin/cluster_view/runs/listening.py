@@ -16,7 +16,7 @@ AFTER_REQUEST: Final[Seconds] = 30.0
 """How long a node listens after a request. A user who reads one run's output often reads another."""
 
 
-class Listening:
+class ListeningWindow:
     """The times at which this node polls the store for requests.
 
     It does so while ``is_busy`` says that it has active runs or waiting attempts, and a little longer.

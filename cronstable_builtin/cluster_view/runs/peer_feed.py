@@ -168,7 +168,12 @@ class PeerFeed:
             await self._clock.sleep(len(self._peers) / NOTICES_PER_SECOND)
 
     async def _read(self, name: str) -> None:
-        while (exchange := self._exchange()) is not None and (peer := self._peers.get(name)) is not None:
+        """Fetch a peer's updates page by page, until it has no more or a page brings no progress."""
+        while True:
+            exchange = self._exchange()
+            peer = self._peers.get(name)
+            if exchange is None or peer is None:
+                return
             wants_rows = self.carries_rows or peer.has_announced
             request = self._make_request(name, peer.cursor if wants_rows else None)
             try:
@@ -180,8 +185,11 @@ class PeerFeed:
                 self._lose(name)
                 return
             self._replica.apply(update, 0.0, share=True)
-            before, peer.problem = peer.cursor, None
-            peer.cursor = before.advance(update) if wants_rows else before
+            peer.problem = None
+            before = peer.cursor
+            if wants_rows:
+                peer.cursor = before.advance(update)
+            has_more_rows = update.more and peer.cursor != before
             has_more_waits = update.waits is not None and update.waits.more and update.waits.upto != request.waits
-            if (not update.more or peer.cursor == before) and not has_more_waits:
+            if not (has_more_rows or has_more_waits):
                 return

@@ -112,7 +112,9 @@ class Replica:
             self.table.mark_changed(name, self.node)  # It may have other active runs now.
             for node, part in parts.items():
                 self._add_to_owners(name, node, part.rows, share=True, failures=part.failures)
-        self._days |= {new: found for name, found in days.items() if (new := moves[name]) is not None}
+        for name, counts in days.items():
+            if (new_name := moves[name]) is not None:
+                self._days[new_name] = counts
 
     def _add_to_owners(
         self, name: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
@@ -159,11 +161,11 @@ class Replica:
         self.table.prune(jobs, {self.node, *self.members}, now)
         self.recorded_for_others = {pair for pair in self.recorded_for_others if self.table.get_rows(*pair)}
         self._future_rows = {job: rows for job, rows in self._future_rows.items() if job in jobs}
-        self._days = {
-            job: {node: day for node, day in days.items() if any(day.quarters(now))}
-            for job, days in self._days.items()
-            if job in jobs
-        }
+        recent_days = {}
+        for job, days in self._days.items():
+            if job in jobs:
+                recent_days[job] = {node: day for node, day in days.items() if any(day.quarters(now))}
+        self._days = recent_days
 
     def copy_own_running(self) -> None:
         """Copy this node's active runs into the table."""
@@ -214,9 +216,11 @@ class Replica:
 
     def _note_loss(self, last: Update) -> None:
         node = last.sender.name
-        for run in () if last.stopped else last.running:
-            self.table.add_lost(node, run)
-        retried = [self.table.get_rows(job, node) for job in self._waits[node].get_view()[2]]
+        if not last.stopped:
+            for run in last.running:
+                self.table.add_lost(node, run)
+        _, _, retries = self._waits[node].get_view()
+        retried = [self.table.get_rows(job, node) for job in retries]
         for observer in self.observers:
             observer.on_loss(last, retried)
 
@@ -272,12 +276,15 @@ class Replica:
         names = self._loaded.names.list_all(job)
         ended = {row.key.run_id for row in self.table.list_rows(job)}
         places = {run.key.run_id: node for node, run in self.table.get(job).running}
-        return {
-            node
-            for node, update in self._updates.items()
-            for run in (() if update.stopped else update.running)
-            if run.key.job in names and run.key.run_id not in ended and places.get(run.key.run_id, node) == node
-        }
+        nodes = set()
+        for node, update in self._updates.items():
+            if update.stopped:
+                continue
+            for run in update.running:
+                has_moved = places.get(run.key.run_id, node) != node
+                if run.key.job in names and run.key.run_id not in ended and not has_moved:
+                    nodes.add(node)
+        return nodes
 
     def _place_future_rows(self, job: str, new: Sequence[RunRecord], now: float) -> None:
         """Sort the rows that were dated in the future before the job's ``new`` ones.

@@ -62,7 +62,9 @@ class SelfDescription:
         loaded = self._loaded
         address = find_web_address(loaded.config.sections.get("web", {}).get("listen"), loaded.hostname)
         lifetime = Lifetime(self._started_at, self.stopped_at, self.formed_at, self._idle_after)
-        drained, problem, place = self._own.is_drained, self._log_stores.problem, self._log_stores.place
+        drained = self._own.is_drained
+        problem = self._log_stores.problem
+        place = self._log_stores.place
         return Sender(loaded.node, self._instance, __version__, address, self.term, drained, lifetime, problem, place)
 
     def read_waits(self) -> View:
@@ -75,11 +77,14 @@ class SelfDescription:
 
 def find_web_address(listen: Json, hostname: str) -> str | None:
     """Return the URL in ``web.listen`` that other machines most likely reach. A wildcard becomes ``hostname``."""
-    urls = [urlsplit(text) for text in (listen if isinstance(listen, list) else [listen]) if isinstance(text, str)]
+    addresses = listen if isinstance(listen, list) else [listen]
+    urls = [urlsplit(text) for text in addresses if isinstance(text, str)]
     usable = [url for url in urls if url.scheme in ("http", "https") and url.port != 0]
+    # A loopback address is the last choice.
     url = min(usable, key=lambda url: url.hostname in ("localhost", "127.0.0.1", "::1"), default=None)
     if url is None:
         return None
     if url.hostname in (None, "*", "0.0.0.0", "::"):
-        return f"{url.scheme}://{hostname}{f':{url.port}' if url.port else ''}"
+        port = f":{url.port}" if url.port else ""
+        return f"{url.scheme}://{hostname}{port}"
     return f"{url.scheme}://{url.netloc}"

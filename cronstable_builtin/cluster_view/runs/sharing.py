@@ -23,8 +23,8 @@ from cronstable.system.shared_call import SharedCall
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import AskRuns, Update
-from cronstable_builtin.cluster_view.runs.channels import Channels
-from cronstable_builtin.cluster_view.runs.listening import AFTER_RUN, Listening
+from cronstable_builtin.cluster_view.runs.channels import ChannelSelector
+from cronstable_builtin.cluster_view.runs.listening import AFTER_RUN, ListeningWindow
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.self_description import SelfDescription
@@ -49,11 +49,11 @@ class RunSharing(RunObserver):
     _statuses: StatusExchange
     _description: SelfDescription
     _replica: Replica
-    _channels: Channels
+    _channels: ChannelSelector
     _store: StoreFeed
     _peer_feed: PeerFeed
     _notices: StopNotices
-    _listening: Listening
+    _listening: ListeningWindow
 
     def __attrs_post_init__(self) -> None:
         self._waits_checker = SharedCall(
@@ -171,7 +171,8 @@ class RunSharing(RunObserver):
         Call this before its election ends.
         """
         self._description.stopped_at = int(self._host.clock.now().wall)
-        if (self._cluster.has_peers or self._channels.uses_exchange) and (exchange := self._exchange()) is not None:
+        talks_to_peers = self._cluster.has_peers or self._channels.uses_exchange
+        if talks_to_peers and (exchange := self._exchange()) is not None:
             await self._notices.begin(exchange)
 
     async def finish(self) -> None:

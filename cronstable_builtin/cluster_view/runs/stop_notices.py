@@ -80,7 +80,8 @@ class StopNotices:
                     tasks.start_soon(self._keep_sending_to, exchange, name)
 
     async def _keep_sending_to(self, exchange: PeerExchange, name: str) -> None:
-        self._changed.append(changed := EventWakeup())
+        changed = EventWakeup()
+        self._changed.append(changed)
         while True:
             await changed.wait(REFRESH_INTERVAL)
             changed.clear()

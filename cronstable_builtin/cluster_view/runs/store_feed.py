@@ -21,7 +21,7 @@ from cronstable.model.decoding import decode_as
 from cronstable.system.shared_call import SharedCall, Work
 from cronstable_builtin.cluster_view.rules.merging import MAX_STREAK, ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import Cursor, Update
-from cronstable_builtin.cluster_view.runs.listening import AFTER_REQUEST, Listening
+from cronstable_builtin.cluster_view.runs.listening import AFTER_REQUEST, ListeningWindow
 from cronstable_builtin.cluster_view.runs.replica import Replica
 
 STREAM: Final = "fleet/updates"
@@ -51,7 +51,7 @@ class StoreFeed:
     _replica: Replica
     _clock: Clock
     _loaded: LoadedConfig
-    _listening: Listening
+    _listening: ListeningWindow
     _deferred_ends: DeferredEnds
     _share_call: Callable[[Work], SharedCall]
 
@@ -152,9 +152,13 @@ class StoreFeed:
         while self._unconfirmed and self._state.is_open:
             if self._resends_waits:
                 self._waits_written, self._resends_waits = 0, False
-            waits, lacks, self._lacks = self._replica.own_waits.build(self._waits_written), self._lacks, ()
+            waits = self._replica.own_waits.build(self._waits_written)
+            lacks = self._lacks
+            self._lacks = ()
             update = structs.replace(self._build_update(), calls=tuple(sorted(self._calls)), waits=waits, lacks=lacks)
-            self._unseen, self._announced_busy, self._calls = update.at, update.busy, set()
+            self._unseen = update.at
+            self._announced_busy = update.busy
+            self._calls = set()
             if not await self._state.append(WriteKind.FLEET, STREAM, to_builtins(update), keep=KEPT):
                 return
             self._written, self._unconfirmed = self._written.advance(update), update.more
@@ -190,7 +194,9 @@ class StoreFeed:
         self._read_at = began.boot
         if unseen is not None and unseen == self._unseen:
             # This node's own update is missing. The store was replaced, and its record names start again.
-            self._after, self._unseen, self._read_at = "", None, -math.inf
+            self._after = ""
+            self._unseen = None
+            self._read_at = -math.inf
             self.replacements += 1
             self.reader.request()
         self._find_unreported()
@@ -210,7 +216,8 @@ class StoreFeed:
 
     def _find_unreported(self) -> None:
         """Schedule a history read for the jobs that a silent node was running, and for overdue occurrences."""
-        table, now = self._replica.table, self._clock.now().boot
+        table = self._replica.table
+        now = self._clock.now().boot
         version = table.version
         self._replica.expire_members()
         self._outdated |= {job: None for job, _ in table.list_changed(version)}
@@ -219,9 +226,10 @@ class StoreFeed:
             for job, expected in self._expected.items()
             if expected.delay < MAX_LOOKUP_DELAY and not self._is_reported(job, expected)
         }
-        overdue = (pair for pair in self._expected.items() if pair[1].due <= now)
+        overdue = ((job, expected) for job, expected in self._expected.items() if expected.due <= now)
         for job, expected in islice(overdue, LOOKUPS_PER_READ):
-            expected.due, expected.delay = now + expected.delay, 1.5 * expected.delay
+            expected.due = now + expected.delay
+            expected.delay *= 1.5
             self._outdated[job] = None
         if self._outdated:
             self._loader.request()

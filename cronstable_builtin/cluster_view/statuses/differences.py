@@ -29,7 +29,7 @@ SHORT_ID: Final = 16
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Differences:
+class DifferenceFinder:
     """The comparison of this node's jobs with those of the other nodes.
 
     It hashes single jobs only while some node has another job-set ID.
@@ -78,12 +78,7 @@ class Differences:
             self._summary = None
         elif self._summary is None:
             await self._summarise()
-        sketches = {each.status.job_set[:SHORT_ID]: each.status.sketch for each in others if each.status.sketch}
-        self._missing = {
-            key: self._missing.get(key) or job_sets.find_missing(self._summary[0], sketches[key])
-            for key in sorted(sketches)[:MAX_JOB_SETS]
-            if self._summary is not None
-        }
+        self._missing = self._find_missing(others)
         boot = self._clock.now().boot
         found = {node: (boot, JobDifference(node)) for node in self._list_drifted_peers()}
         for each in others:
@@ -92,8 +87,21 @@ class Differences:
                 theirs = each.status.missing.get(self._job_set[:SHORT_ID], Names())
                 difference = job_sets.describe(node, self._missing.get(key, Names()), theirs, self._loaded.jobs)
                 found[node] = (max(self.loaded_at, each.loaded_at), difference)
-        self._found = {node: (min(new[0], self._found.get(node, new)[0]), new[1]) for node, new in found.items()}
+        for node in found.keys() & self._found.keys():
+            since, difference = found[node]
+            known_since, _ = self._found[node]
+            found[node] = (min(since, known_since), difference)
+        self._found = found
         self._log_change()
+
+    def _find_missing(self, others: Sequence[ReceivedStatus]) -> dict[str, Names]:
+        """Return the jobs of this node that each other job set lacks, by its short ID. Earlier results are reused."""
+        if self._summary is None:
+            return {}
+        hashes, _ = self._summary
+        sketches = {each.status.job_set[:SHORT_ID]: each.status.sketch for each in others if each.status.sketch}
+        compared = sorted(sketches)[:MAX_JOB_SETS]
+        return {key: self._missing.get(key) or job_sets.find_missing(hashes, sketches[key]) for key in compared}
 
     async def _summarise(self) -> None:
         job_set, work = self._job_set, partial(_summarise, tuple(self._loaded.jobs.values()))
@@ -107,11 +115,14 @@ class Differences:
             view = self._cluster.view()
         except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate logs its failure
             return []
-        return [
-            peer.node_name or peer.host
-            for peer in (() if view is None else view.peers)
-            if peer.status in (PeerStatus.SYNCING, PeerStatus.DRIFTED) and peer.job_set_id not in (None, self._job_set)
-        ]
+        if view is None:
+            return []
+        drifted = []
+        for peer in view.peers:
+            has_other_jobs = peer.job_set_id not in (None, self._job_set)
+            if has_other_jobs and peer.status in (PeerStatus.SYNCING, PeerStatus.DRIFTED):
+                drifted.append(peer.node_name or peer.host)
+        return drifted
 
     def _log_change(self) -> None:
         before, self._logged = self._logged, self.lasting

@@ -172,8 +172,13 @@ class LeaderCalls:
 
     def _handle_calls(self) -> None:
         """Forget the requests that no node awaits any more, and begin to answer the new ones."""
-        received, fence = self._status_exchange.list_received(), self._get_fence()
-        calls = {key: each for each in received for key in each.status.asks if key in each.status.calls}
+        received = self._status_exchange.list_received()
+        fence = self._get_fence()
+        calls = {}
+        for sender in received:
+            for key in sender.status.asks:
+                if key in sender.status.calls:
+                    calls[key] = sender
         self._calls = {key: self._calls.get(key) or _ReceivedCall(fence) for key in calls}
         self._status_exchange.answers = {
             key: answer for key, answer in self._status_exchange.answers.items() if key in calls

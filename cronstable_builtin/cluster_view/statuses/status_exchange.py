@@ -44,7 +44,7 @@ from cronstable_builtin.cluster_view.rules.node_status import (
     Silences,
     compute_pause_digest,
 )
-from cronstable_builtin.cluster_view.statuses.differences import Differences
+from cronstable_builtin.cluster_view.statuses.differences import DifferenceFinder
 from cronstable_builtin.cluster_view.statuses.transports import (
     EntryTransport,
     PeerTransport,
@@ -67,7 +67,7 @@ class StatusExchange:
     _state: StateClient
     _exchange: Callable[[], PeerExchange | None]
     _pauses: PauseTracker
-    _differences: Differences
+    _differences: DifferenceFinder
     _clock: Clock
     _ids: Ids
     _log: logging.Logger
@@ -86,7 +86,9 @@ class StatusExchange:
         self._symptoms: dict[str, str] = {}
         self._silences: Silences | None = None
         self._known_peers: frozenset[str] = frozenset()
-        self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
+        self._pause_set = PauseSet()
+        self._digest = ""
+        self._job_set = ""
         self._published: NodeStatus | None = None
         self._count = 0
         self._next_read = anyio.Event()
@@ -273,7 +275,9 @@ class StatusExchange:
     # -- receiving and publishing -------------------------------------------------------------------------------------
 
     def _receive(self, found: Sequence[Json]) -> None:
-        boot, before = self._boot(), self._received
+        """Take in the statuses that were just read, and act on each that has changed."""
+        boot = self._boot()
+        before = self._received
         if boot > self._read_at + ANNOUNCE_FOR:
             # This node may have missed a change. It publishes its status, so that nodes that disagree answer.
             self._announce_until = boot + ANNOUNCE_FOR
@@ -282,7 +286,8 @@ class StatusExchange:
         self._next_read.set()
         self._next_read = anyio.Event()
         parsed = (decode_as(NodeStatus, each, lenient=("book", "sketch", "missing")) for each in found)
-        self._received = statuses.record(before, (each for each in parsed if each and each.token != self._token), boot)
+        others = (status for status in filter(None, parsed) if status.token != self._token)
+        self._received = statuses.record(before, others, boot)
         for token, received in self._received.items():
             old, status = before.get(token), received.status
             if received is old:
@@ -290,30 +295,44 @@ class StatusExchange:
             if status.pause_set is not None and status.pause_set != self._pauses.pause_set:
                 self._pauses.merge(status.pause_set)
                 self._claims.wake()
-            is_asked = not set(status.asks).issubset(() if old is None else old.status.asks)
-            if is_asked and (self._claims.open_log is not None or (self._claims.entry is None and status.calls)):
+            has_new_request = not set(status.asks).issubset(() if old is None else old.status.asks)
+            if has_new_request and self._may_answer(status):
                 self._quick_until = boot + QUICK_FOR
             self.wake()
         for read in self.readers:
             read()
 
+    def _may_answer(self, status: NodeStatus) -> bool:
+        """Return True if the requests in ``status`` may be for this node. With a claim log, only the leader answers."""
+        if self._claims.open_log is not None:
+            return True
+        return self._claims.entry is None and bool(status.calls)
+
     def _compose(self) -> NodeStatus:
-        boot, others, pause_set = self._boot(), self.list_statuses(), self._pauses.pause_set
+        """Return this node's status. A change of the pauses or the jobs, or a new peer, begins an announcement."""
+        boot = self._boot()
+        others = self.list_statuses()
+        pause_set = self._pauses.pause_set
         if pause_set is not self._pause_set:
             self._pause_set, self._digest = pause_set, compute_pause_digest(pause_set)
             self._announce_pauses_until = boot + ANNOUNCE_FOR
-        peers, job_set = frozenset(self.peers.list_peers()), self._loaded.config.job_set_id
+        peers = frozenset(self.peers.list_peers())
+        job_set = self._loaded.config.job_set_id
         if job_set != self._job_set or not peers <= self._known_peers:
             self._announce_until = boot + ANNOUNCE_FOR
         self._job_set, self._known_peers = job_set, peers
         asked = dict.fromkeys(key for other in others for key in other.asks)
-        log, confirmed = self._claims.open_log, list[str]()
+        log = self._claims.open_log
+        confirmed = []
         if log is not None and asked:
             confirmed = [each.id for each in pause_set.changes if each.id in asked and log.is_pause_confirmed(each)]
         # Followers that have only learnt of a change leave its announcement to the leader.
         announces = boot < self._announce_pauses_until and (log is not None or self._claims.entry is None)
         sends_pauses = announces or self._asks or any(other.pauses != self._digest for other in others)
         sketch, missing = self._differences.get_details()
+        notices = {topic: each for topic, each in self._notices.items() if each}
+        jobs_notice = notices.pop(DIFFERENT_JOBS, None)
+        symptoms = {topic: each for topic, each in self._symptoms.items() if each}
         return NodeStatus(
             self._loaded.node,
             self._token,
@@ -332,9 +351,9 @@ class StatusExchange:
             alerts=self._alerts,
             faults=self._faults,
             silences=self._silences,
-            notice=self._notices.get(DIFFERENT_JOBS),
-            notices={topic: each for topic, each in self._notices.items() if each and topic != DIFFERENT_JOBS},
-            symptoms={topic: each for topic, each in self._symptoms.items() if each},
+            notice=jobs_notice,
+            notices=notices,
+            symptoms=symptoms,
         )
 
     def _should_publish(self, status: NodeStatus) -> bool:
