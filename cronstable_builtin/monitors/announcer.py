@@ -81,9 +81,13 @@ class ProblemAnnouncer:
     def _check(self, watch: Watch) -> None:
         others = [each.status for each in self._statuses.list_received() if each.is_alive]
         verdict = watch.check(self._clock.now().boot, others, is_in_contact=self._is_in_contact())
-        notices = [(each.node, notice) for each in others if (notice := each.get_notice(watch.topic)) is not None]
-        self._notice = max([self._notice, *(notice for _, notice in notices)])
-        if all(self._loaded.node <= node for node, _ in notices):
+        is_sender = True  # Of the nodes that share a notice on this topic, the one with the lowest name sends.
+        for other in others:
+            if (notice := other.get_notice(watch.topic)) is not None:
+                self._notice = max(self._notice, notice)
+                if other.node < self._loaded.node:
+                    is_sender = False
+        if is_sender:
             problem_event, end_event = watch.events
             if self._notice.is_open and verdict.is_over:
                 self._send(end_event, self._notice.node, "")
@@ -106,7 +110,8 @@ class ProblemAnnouncer:
         """Keep the later of this node's notice and the stored one, in both places. The next check confirms a write."""
         # Daemons that share only a store exchange no statuses, so each has its own notice.
         name = f"{topic}/{self._loaded.node}" if self._state.shared and not self._cluster.configured else topic
-        if isinstance(found := await self._state.get(name), Unavailable):
+        found = await self._state.get(name)
+        if isinstance(found, Unavailable):
             return
         data, version = (found.data, found.version) if isinstance(found, Stored) else (None, None)
         self._stored = decode_as(Notice, data) or Notice()

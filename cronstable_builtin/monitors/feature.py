@@ -28,6 +28,11 @@ class MonitorsFeature:
     """The components that watch jobs, nodes, the state store and the daemon's streams."""
 
     def __init__(self, core: Components, deps: Dependencies, view: ClusterViewFeature) -> None:
+        self._build_job_monitors(core, view)
+        self._build_node_monitors(core, deps, view)
+        self._build_io_monitors(core, deps, view)
+
+    def _build_job_monitors(self, core: Components, view: ClusterViewFeature) -> None:
         self._lateness_watch = LatenessWatch(
             loaded=core.loaded_config,
             gate=core.gate,
@@ -55,6 +60,8 @@ class MonitorsFeature:
             alerts=core.alert_sender,
             clock=core.clock,
         )
+
+    def _build_node_monitors(self, core: Components, deps: Dependencies, view: ClusterViewFeature) -> None:
         self._silent_nodes = SilentNodes(
             loaded=core.loaded_config,
             cluster=core.cluster_manager,
@@ -70,7 +77,7 @@ class MonitorsFeature:
             lambda: FailingReloads(core.loaded_config, core.reloader),
             lambda: NodeCount(core.loaded_config, core.state_client, view.shared_runs),
         ]
-        self._notices = [
+        self._announcers = [
             ProblemAnnouncer(
                 make_watch=make_watch,
                 loaded=core.loaded_config,
@@ -83,6 +90,8 @@ class MonitorsFeature:
             for make_watch in watches
         ]
         self._peer_faults = PeerFaults(deps.plugin_importer, core.report_sender, view.status_exchange)
+
+    def _build_io_monitors(self, core: Components, deps: Dependencies, view: ClusterViewFeature) -> None:
         self._store_events = StoreEvents(
             loaded=core.loaded_config,
             state=core.state_client,
@@ -110,13 +119,13 @@ class MonitorsFeature:
     def list_phases(self) -> Phases:
         return Phases(
             service_loops=[self._stream_watch.run],
-            on_load=[self._store_events.load, self._silent_nodes.load, *(each.load for each in self._notices)],
+            on_load=[self._store_events.load, self._silent_nodes.load, *(each.load for each in self._announcers)],
             scheduling_loops=[
                 self._lateness_watch.run,
                 self.pinned_jobs.run,
                 self._store_events.run,
                 self._silent_nodes.run,
-                *(each.run for each in self._notices),
+                *(each.run for each in self._announcers),
             ],
         )
 

@@ -170,11 +170,13 @@ class LatenessWatch(RunObserver):
         success, duration = self._succeeded.get(job.name, (since, None))
         watched_from = 0.0 if since <= self._began else since
         due = job.schedule.next_after(int(max(since, self._started.get(job.name, since))))
+        is_overdue = due is not None and due <= now
         success = max(success, watched_from)
+        runs = self._active.get_live_runs().get(job.name, ())
         return SlaFacts(
             now=now,
-            due=due if due is not None and due <= now else None,
-            oldest_start=min((run.started_at for run in self._active.get_live_runs().get(job.name, ())), default=None),
+            due=due if is_overdue else None,
+            oldest_start=min((run.started_at for run in runs), default=None),
             success_since=success + count_excluded(job.schedule, int(success), int(now)),
             last_duration=duration,
             late_start=between.get(Check.LATE_START),
@@ -195,7 +197,13 @@ class LatenessWatch(RunObserver):
         self._log.warning("job %s: %s", job.name, breach.description)
         key = RunKey("", job.name, facts.due)
         record = RunRecord(
-            key, Outcome.FAILURE, None, facts.oldest_start, facts.now, None, fail_reason=breach.description
+            key,
+            Outcome.FAILURE,
+            exit_code=None,
+            started_at=facts.oldest_start,
+            finished_at=facts.now,
+            duration=None,
+            fail_reason=breach.description,
         )
         lateness = next(item for item in self._found[job.name] if item.check == breach.check)
         report = Report("onLate", job, record, self._loaded.hostname, facts=lateness)

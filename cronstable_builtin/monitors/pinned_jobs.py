@@ -19,7 +19,8 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.rows import make_skipped_row
+from cronstable.model.runs import RunKey
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 
 NextTimes: TypeAlias = Mapping[str, EpochSeconds | None]
@@ -62,9 +63,8 @@ class PinnedJobs:
         """Return why this node must not start a job, or None if it may."""
         if (job := self._gate.elsewhere.get(name)) is None:
             return None
-        members = [
-            each for each in self._cluster_runs.list_members() if each.status == "up" and job.options.runs_on(each.name)
-        ]
+        up = (each for each in self._cluster_runs.list_members() if each.status == "up")
+        members = [each for each in up if job.options.runs_on(each.name)]
         if not members:
             return f"it runs only on {', '.join(job.options.on_nodes)}, and this node sees no such node up"
         places = (f"{each.name} (--url {each.address})" if each.address else each.name for each in members)
@@ -101,8 +101,7 @@ class PinnedJobs:
         self._checked[job.name] = until
         if self._is_reporter() and self._state.is_open and not self._pauses.covers(job, at):
             detail = f"no node that matches {', '.join(job.options.on_nodes)} is up"
-            reason, key = Reason.DOWNTIME.value, RunKey("", job.name, at)
-            row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, reason, skip_detail=detail)
+            row = make_skipped_row(RunKey("", job.name, at), at=now, reason=Reason.DOWNTIME.value, detail=detail)
             self._alerts.count_missed(job, row, 1)
 
     def _is_reporter(self) -> bool:

@@ -126,17 +126,25 @@ class SilentNodes:
     async def _check(self) -> None:
         if any(each.status == "silent" for each in self._cluster_runs.list_members()):
             await self._cluster_runs.refresh()
-        members, min_duration = self._find_members(), self._loaded.config.min_problem_duration
+        members = self._find_members()
+        min_duration = self._loaded.config.min_problem_duration
         self._outages = defaultdict(Outage, {name: self._outages[name] for name in members})
+        silent = []
+        back = []
         for name, outage in self._outages.items():
-            outage.check(self._clock.now().boot, is_failing=members[name].status == "silent", min_duration=min_duration)
-        silent = [name for name in members if self._outages[name].is_open and members[name].status == "silent"]
-        back = [name for name in members if not self._outages[name].is_open and members[name].status != "silent"]
+            is_silent = members[name].status == "silent"
+            outage.check(self._clock.now().boot, is_failing=is_silent, min_duration=min_duration)
+            # A node whose state has only just changed is in neither list.
+            if is_silent and outage.is_open:
+                silent.append(name)
+            elif not is_silent and not outage.is_open:
+                back.append(name)
         up = [name for name in back if members[name].status == "up"]
         if len(up) > 1:
             # The others know better whether this node has been back for long enough.
             back.remove(self._loaded.node)
-        if (seen := (silent, back, up)) != self._settled and await self._announce(members, silent, back, up):
+        seen = (silent, back, up)
+        if seen != self._settled and await self._announce(members, silent, back, up):
             self._settled = seen
 
     async def _announce(
@@ -175,7 +183,8 @@ class SilentNodes:
 
     async def _store_change(self, silent: Collection[str], back: Collection[str]) -> SilenceChange | None:
         """Update the shared record. Return None if the store did not answer, or if another node was faster."""
-        if isinstance(found := await self._state.get(DOCUMENT), Unavailable):
+        found = await self._state.get(DOCUMENT)
+        if isinstance(found, Unavailable):
             return None
         version = found.version if isinstance(found, Stored) else None
         before = (decode_as(Announced, found.data) if isinstance(found, Stored) else None) or Announced()

@@ -42,7 +42,9 @@ class StoreEvents:
 
     async def run(self) -> None:
         """Check until cancelled."""
-        outage, is_announced, began = Outage(), False, 0.0
+        outage = Outage()
+        is_announced = False
+        began = 0.0
         while True:
             while not (self._loaded.config.state or outage.is_open):
                 self._config_loaded.clear()

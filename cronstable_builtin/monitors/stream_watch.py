@@ -21,7 +21,7 @@ from cronstable.model.decision import STUCK
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_run
 from cronstable.model.printable import format_count, format_names
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.rows import make_skipped_row
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.process.spawn import Stream
 from cronstable.process.standard_stream import STALLED, StandardStream
@@ -63,7 +63,8 @@ class StreamWatch(StreamAdviser):
     def _describe(self, name: Stream, fault: _Fault) -> str:
         effect = ": its reader takes no output" if fault.text == STALLED else ", so output to it is lost"
         text = f"the daemon's {name} {fault.text}{effect}"
-        if not (runs := [active for active in self._active.list_all() if self._hanging.get(active.key.run_id) == name]):
+        runs = [active for active in self._active.list_all() if self._hanging.get(active.key.run_id) == name]
+        if not runs:
             return text
         jobs = sorted({active.job.name for active in runs})
         return f"{text}; it blocks {format_count(len(runs), 'run')} of {format_names(jobs, NAMED_JOBS)}"
@@ -115,14 +116,14 @@ class StreamWatch(StreamAdviser):
         return usual is not None and lasts >= max(MIN_STUCK_SECONDS, STUCK_FACTOR * usual)
 
     def _report(self, job: Job, active: ActiveRun, name: Stream) -> None:
-        node, started, now = self._loaded.node, active.as_live().started_at, self._clock.now().wall
+        node = self._loaded.node
+        started = active.as_live().started_at
+        now = self._clock.now().wall
         detail = f"a run cannot write its output, because the daemon's {name} {STALLED}"
         self._log.warning(
             "job %s: run %s is stuck: %s", job.name, active.key.run_id, detail, extra=about_run(active.key)
         )
-        row = RunRecord(
-            active.key, Outcome.SKIPPED, None, started, now, None, None, STUCK, node=node, skip_detail=detail
-        )
+        row = make_skipped_row(active.key, at=now, reason=STUCK, detail=detail, node=node, started_at=started)
         self._alerts.count_missed(job, row, 1)
 
 

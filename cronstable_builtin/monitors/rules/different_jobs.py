@@ -22,6 +22,7 @@ def describe(here: str, differences: Sequence[JobDifference]) -> str:
         sentences.append(f"Nodes {replace(difference, node=first).describe(here)}")
         if others:
             sentences.append(f"What holds for {first} also holds for {', '.join(others)}")
-    if rest := [node for nodes in list(groups.values())[MAX_DESCRIBED:] for node in nodes]:
+    rest = [node for nodes in list(groups.values())[MAX_DESCRIBED:] for node in nodes]
+    if rest:
         sentences.append(f"The jobs also differ on {', '.join(rest)}")
     return ". ".join(sentences)

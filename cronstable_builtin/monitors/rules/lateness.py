@@ -86,31 +86,37 @@ class Breach(Struct, frozen=True):
 
 def count_excluded(schedule: Schedule, since: EpochSeconds, until: EpochSeconds) -> int:
     """Return the seconds between two times that the schedule's calendars exclude."""
-    total, zone = 0, schedule.zone
+    zone = schedule.zone
+    total = 0
     while since < until:
-        found = (each.find_free_end(since, zone) for each in schedule.calendars)
-        if (start := min((at for at in found if at is not None), default=until)) >= until:
+        free_ends = (each.find_free_end(since, zone) for each in schedule.calendars)
+        start = min((at for at in free_ends if at is not None), default=until)
+        if start >= until:
             break
         ranges = (each.find_range(start, zone) for each in schedule.calendars)
-        since = max([start + 1, since + 1, *(each[1] for each in ranges if each is not None)])
+        range_ends = [each[1] for each in ranges if each is not None]
+        since = max(start + 1, since + 1, *range_ends)  # Each round advances, whatever the calendars answer.
         total += min(since, until) - start
     return total
 
 
 def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:
     """Return the current breaches in the order of ``Check``."""
-    spans = {
-        Check.LATE_START: None if facts.due is None else facts.now - facts.due,
-        Check.LONG_RUN: None if facts.oldest_start is None else facts.now - facts.oldest_start,
-        Check.NO_SUCCESS: None if facts.success_since is None else facts.now - facts.success_since,
+    beginnings = {
+        Check.LATE_START: facts.due,
+        Check.LONG_RUN: facts.oldest_start,
+        Check.NO_SUCCESS: facts.success_since,
     }
     ended = {Check.LATE_START: facts.late_start, Check.LONG_RUN: facts.long_run}
     found = []
-    for check, span in spans.items():
-        past_span, limit = ended.get(check), limits.get(check)
-        if limit is not None and span is not None and span > limit:
+    for check, since in beginnings.items():
+        if (limit := limits.get(check)) is None:
+            continue
+        span = None if since is None else facts.now - since
+        past_span = ended.get(check)
+        if span is not None and span > limit:
             found.append(Breach(check, limit, span))
-        elif limit is not None and past_span is not None and past_span > limit:
+        elif past_span is not None and past_span > limit:
             found.append(Breach(check, limit, past_span, past=True))
     minimum, duration = limits.get(Check.SHORT_RUN), facts.last_duration
     if minimum is not None and duration is not None and duration < minimum:

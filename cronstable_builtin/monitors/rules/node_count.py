@@ -42,8 +42,9 @@ class RecentNodes(Struct):
 
 
 def _describe(members: Sequence[Member], up: Sequence[str], minimum: int) -> Problem:
-    """Name the nodes that have left last. Those before them have been replaced."""
-    gone = sorted((each for each in members if each.status != "up"), key=lambda each: -(each.last_contact or 0))
+    """Name the nodes that have left last. The nodes that left earlier have been replaced."""
+    gone = [each for each in members if each.status != "up"]
+    gone.sort(key=lambda each: each.last_contact or 0, reverse=True)
     missing = gone[: minimum - len(up)]
     parts = [f"{len(up)} of {minimum} nodes up: {', '.join(up)}", *map(_describe_absence, missing)]
     return Problem(missing[0].name if missing else up[0], "; ".join(parts))

@@ -42,11 +42,12 @@ class DeploymentFault(Struct):
 
     def record(self, now: float, faulty: Collection[str], sound: Collection[str], *, is_in_contact: bool) -> None:
         """Take the nodes that are seen with the fault, and those that are seen without it."""
-        self.seen_at = {
-            node: at if is_in_contact else now
-            for node, at in self.seen_at.items()
-            if node not in sound and now < at + REBOOT_TIME
-        } | dict.fromkeys(faulty, now)
+        remembered = {}
+        for node, at in self.seen_at.items():
+            if node not in sound and now < at + REBOOT_TIME:
+                # Without contact, this node cannot tell that the faulty node has gone away.
+                remembered[node] = at if is_in_contact else now
+        self.seen_at = remembered | dict.fromkeys(faulty, now)
         self.present_since = min(self.present_since, now) if faulty else math.inf
         self.absent_since = min(self.absent_since, now) if is_in_contact and not self.seen_at else math.inf
 

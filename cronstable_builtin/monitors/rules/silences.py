@@ -38,10 +38,9 @@ def find_change(before: Announced, silent: Collection[str], back: Collection[str
 
 def add_reported(members: Mapping[str, Member], shared: Iterable[Silences], now: float) -> dict[str, Member]:
     """Return ``members`` with the nodes that fell silent before this daemon could hear from them."""
-    reported = {
-        name: Member(name, "silent", last_contact=last_contact)
-        for each in shared
-        for name, last_contact in each.last_contacts.items()
-        if now < last_contact + RETIRED_AFTER
-    }
+    reported = {}
+    for silences in shared:
+        for name, last_contact in silences.last_contacts.items():
+            if now < last_contact + RETIRED_AFTER:
+                reported[name] = Member(name, "silent", last_contact=last_contact)
     return {**reported, **members}
