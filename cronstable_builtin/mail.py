@@ -116,6 +116,9 @@ def parse(section: Section) -> MailSettings | None:
     if not sender or not receivers:
         return None
     port, username = section.get("smtpPort"), section.get("username")
+    password = None
+    if "password" in section:
+        password = SecretSource.of(section["password"]) or SecretSource("")
     return MailSettings(
         sender=str(section["from"]),
         receivers=receivers,
@@ -126,7 +129,7 @@ def parse(section: Section) -> MailSettings | None:
         validate_certs=section.get("validate_certs") is not False,
         html=section.get("html") is True,
         username=username if isinstance(username, str) and username else None,
-        password=(SecretSource.of(section["password"]) or SecretSource("")) if "password" in section else None,
+        password=password,
         templates=texts,
     )
 
@@ -205,7 +208,8 @@ class Mail:
         self._host = host
         self._plain = plain
         self._html = html
-        self._tls = load_system_cas() if settings.validate_certs and (settings.tls or settings.starttls) else None
+        is_encrypted = settings.tls or settings.starttls
+        self._tls = load_system_cas() if is_encrypted and settings.validate_certs else None
         # These two differ in the copy that resends a mail to its deferred recipients.
         self._recipients = settings.receivers
         self._refusals: tuple[str, ...] = ()

@@ -289,7 +289,9 @@ def _find_pause(answer: HttpResponse, now: float) -> Seconds:
 
     # Each limit reads SECONDS:CATEGORY;CATEGORY:SCOPE. One without a category covers all.
     limits = re.findall(r"(?:^|,)\s*([0-9]{1,9}(?:\.[0-9]+)?):([^:,]*)", answer.headers.get("x-sentry-rate-limits", ""))
-    if own := [float(seconds) for seconds, kinds in limits if {"", "error", "default"} & {*kinds.split(";")}]:
-        return max(own)
-    asked = parse_retry_after(answer.headers, now) if answer.status in (429, 503) else None
-    return asked if asked is not None else DEFAULT_PAUSE if answer.status == 429 else 0.0
+    pauses = [float(seconds) for seconds, kinds in limits if {"", "error", "default"} & {*kinds.split(";")}]
+    if pauses:
+        return max(pauses)
+    if answer.status in (429, 503) and (asked := parse_retry_after(answer.headers, now)) is not None:
+        return asked
+    return DEFAULT_PAUSE if answer.status == 429 else 0.0

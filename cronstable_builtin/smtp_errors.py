@@ -42,7 +42,8 @@ class SmtpSession(Struct, frozen=True):
 
     def describe_refusal(self, subject: str, code: int, words: str, remedy: str) -> str:
         """Describe a reply that refuses ``subject``. ``remedy`` applies if the reply names no other cause."""
-        if not (self.tls or self.starttls) and (code in (523, 538) or _ASKS_FOR_TLS.search(words)):
+        is_encrypted = self.tls or self.starttls
+        if not is_encrypted and (code in (523, 538) or _ASKS_FOR_TLS.search(words)):
             remedy = "set `starttls: true`"
         elif self.login is None and (code == 530 or _ASKS_FOR_LOGIN.search(words)):
             remedy = "set `username` and `password`"
