@@ -42,7 +42,8 @@ def select_election(cluster: Section, chosen: str, plugins: Plugins) -> Selectio
     known = _list_known(hints.ELECTION_BACKEND) | set(plugins.election_backends)
     owned = [path for fragment in plugins.fragments for path in fragment.descriptor.schemas]
     owned += [service.descriptor.section for service in plugins.services.values()]
-    skipped = {key for key in cluster if key in known and key != chosen and f"cluster.{key}" not in owned}
+    other_backends = known - {chosen}
+    skipped = {key for key in other_backends.intersection(cluster) if f"cluster.{key}" not in owned}
     if chosen not in plugins.election_backends:
         return _report_missing("cluster", _omit(cluster, skipped), chosen, plugins)
     problems = [
@@ -94,15 +95,17 @@ def parse_cluster(
     settings_section: Section = own if isinstance(own, dict) else {}
     settings: object = backend.parse(settings_section) if backend.parse is not None else settings_section
     name = section.get("nodeName")
+    node_name = name.strip() if isinstance(name, str) else ""
+    service_sections = {key: filled[key] for key in services if key in cluster}
     return ClusterConfig(
         backend=backend,
-        node_name=name.strip() if isinstance(name, str) and name.strip() else hostname,
+        node_name=node_name or hostname,
         connect_timeout=_get_number(section, "connectTimeout", 10),
         elect_leader=Capability.LEASE in backend.capabilities or section.get("electLeader") is True,
         distribution=str(section.get("distribution", "single-leader")),
         settings=settings,
         section=section,
-        service_sections={key: filled[key] for key in services if key in cluster},
+        service_sections=service_sections,
     )
 
 
@@ -171,11 +174,12 @@ def _report_missing(name: str, section: Section, chosen: str, plugins: Plugins) 
     kind = hints.STATE_STORE if name == "state" else hints.ELECTION_BACKEND
     installed = set(plugins.state_stores) if name == "state" else set(plugins.election_backends) - {"none"}
     meant = None if chosen in _list_known(kind) else find_close_match(chosen, sorted(installed | _list_known(kind)))
+    hint = f"did you mean `{meant}`?" if meant else plugins.explain_missing(kind, chosen)
+    is_written = "backend" in section
+    path = (name, "backend") if is_written else (name,)
+    shown = f"`{chosen}`" if is_written else f"`{chosen}` (the default)"
     problem = Problem(
-        (name, "backend") if "backend" in section else (name,),
-        f"there is no {kind} `{chosen}`{'' if 'backend' in section else ' (the default)'} in this installation",
-        allowed=tuple(sorted(installed)),
-        hint=f"did you mean `{meant}`?" if meant else plugins.explain_missing(kind, chosen),
+        path, f"there is no {kind} {shown} in this installation", allowed=tuple(sorted(installed)), hint=hint
     )
     # The backend's keys cannot be checked without its plugin, so do not report them as well.
     skipped = {chosen, *(key for key in section if f"{name}.{key}" in hints.PATHS)}

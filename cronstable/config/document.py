@@ -136,10 +136,12 @@ def _walk(document: YamlDocument, node: Json, path: KeyPath = ()) -> Iterator[tu
 
 def _has_broken_layout(document: YamlDocument) -> bool:
     """Return True if a space of another kind starts a key, or has turned a whole section into text."""
-    return any(
-        re.match(f"-?[{SPACES}]", str(path[-1])) or (len(path) == 1 and re.search(f"[{SPACES}]", value))
-        for path, value, _ in _walk(document, document.root)
-    )
+    for path, value, _ in _walk(document, document.root):
+        starts_key = re.match(f"-?[{SPACES}]", str(path[-1]))
+        is_section = len(path) == 1
+        if starts_key or (is_section and re.search(f"[{SPACES}]", value)):
+            return True
+    return False
 
 
 def _repair_layout(document: YamlDocument, text: str) -> YamlDocument:

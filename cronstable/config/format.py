@@ -21,8 +21,13 @@ def format_findings(findings: Iterable[Finding], fmt: Literal["text", "json"] = 
 
 def _format_lines(findings: Sequence[Finding]) -> Iterator[str]:
     """Yield a line for each finding. If several lack a plugin, one last line has the command that installs them."""
-    parts = [(finding, *(finding.hint or "").partition(INSTALL_WITH)[::2]) for finding in findings]
-    commands = [command for _, _, command in parts if command and ";" not in command]
+    parts = []
+    commands = []
+    for finding in findings:
+        hint, _, command = (finding.hint or "").partition(INSTALL_WITH)
+        parts.append((finding, hint, command))
+        if command and ";" not in command:
+            commands.append(command)
     if len(commands) < 2:
         yield from map(_format_line, findings)
         return

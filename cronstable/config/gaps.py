@@ -23,14 +23,21 @@ def list_gaps(
     by_layer = defaultdict[tuple[str, KeyPath], list[Gap]](list)
     for finding, is_mistake in job_set.findings.passed_over.items():
         path = finding.path
-        depth = 2 if path[:1] == ("jobs",) else 1 if path[:1] == ("defaults",) else 0
+        if path[:1] == ("jobs",):
+            depth = 2  # The job's index is part of its layer's prefix.
+        elif path[:1] == ("defaults",):
+            depth = 1
+        else:
+            depth = 0
         is_unset, is_guessed = path in unset.get(finding.file, ()), path in guessed.get(finding.file, ())
         gap = Gap(finding, None, path[depth:], is_unset, is_mistake, is_guessed)
         if depth:
             by_layer[finding.file, path[:depth]].append(gap)
         else:
             yield gap
-    for name in job_set.by_name if by_layer else ():
+    if not by_layer:
+        return
+    for name in job_set.by_name:
         layers = job_set.list_layers(name)
         for layer in layers:
             gaps = by_layer.get((layer.document.file, layer.prefix), ())

@@ -76,7 +76,9 @@ class Interpolator(Struct):
 
     def substitute(self, text: str, path: KeyPath) -> tuple[str, list[tuple[str, int, int]]]:
         """Return the expanded text, and the name, start and end of each value from the environment."""
-        expanded, variables, position = "", [], 0
+        expanded = ""
+        variables = []
+        position = 0
         for match in _REFERENCE.finditer(text):
             expanded, position = expanded + text[position : match.start()], match.end()
             name, has_default, default = match.groups()

@@ -122,14 +122,17 @@ class OptionsBuilder(Struct):
                 **{FAILS_WHEN_FIELDS[key]: bool(value) for key, value in fails_when.items()}
             )
         environment = merged.get("environment")
-        entries = [each for each in environment if isinstance(each, dict)] if isinstance(environment, list) else []
+        entries = []
+        if isinstance(environment, list):
+            entries = [each for each in environment if isinstance(each, dict)]
         fields["environment"], fields["secret_files"] = _split_variables(entries)
         directory = fields.get("working_directory")
         if isinstance(directory, str):
             fields["working_directory"] = self._expand_home(directory)
         raw, problems = self._share_raw({k: v for k, v in merged.items() if k not in _FIELD_BY_KEY})
         fields["raw"] = raw
-        if overridden := frozenset(key for key in raw if f"jobs[].{key}" in self.plugins.overridden):
+        overridden = frozenset(key for key in raw if f"jobs[].{key}" in self.plugins.overridden)
+        if overridden:
             fields["overridden"] = overridden
         options = JobOptions(**fields)  # type: ignore[arg-type]  # the schema has checked each of them
         zone, unknown = self._find_zone(options)

@@ -75,7 +75,9 @@ class JobCollector(Struct):
 
     def supply_schedule(self, job: Job) -> None:
         """Replace one of the ``unscheduled`` jobs. Its ``except`` is added to its schedule, which is then checked."""
-        schedule, usable, problems = job.schedule, self.calendars.usable, []
+        schedule = job.schedule
+        usable = self.calendars.usable
+        problems = []
         calendars = [usable[name] for name in job.options.calendars if name in usable]
         if len(calendars) > len(schedule.calendars):
             schedule = schedule.with_calendars(calendars)
@@ -86,8 +88,9 @@ class JobCollector(Struct):
             problems += check_retries(job.name, schedule.without_calendars, job.options)
         del self.unscheduled[job.name]
         self.replace(replace(job, schedule=schedule))
-        for problem in problems if job.options.enabled else ():
-            self.report_at(job.name, problem, "cronstable")
+        if job.options.enabled:
+            for problem in problems:
+                self.report_at(job.name, problem, "cronstable")
 
     def list_written_keys(self, name: str) -> Iterable[str]:
         """Return the keys that a YAML job has itself."""
@@ -138,12 +141,13 @@ class JobCollector(Struct):
         self._files.append((document, defaults))
         for i, job in _enumerate_jobs(document):
             invalid_keys = checked.invalid_keys.get(i, ())
-            usable: Mapping[str, Json] = (
-                {k: v for k, v in job.items() if k not in invalid_keys} if invalid_keys else job
-            )
+            usable: Mapping[str, Json] = job
+            if invalid_keys:
+                usable = {key: value for key, value in job.items() if key not in invalid_keys}
             own = {key: value for key, value in usable.items() if key not in _IDENTITY}
             for key in self.options.droppable_lists:
-                if isinstance(listed := own.get(key), Seq) and listed.at == UNWRITTEN:
+                listed = own.get(key)
+                if isinstance(listed, Seq) and listed.at == UNWRITTEN:
                     del own[key]  # All its lines are commented out. Only `[]` drops the inherited list.
             prepared = self.options.prepare(own, defaults)
             complete = not invalid_keys or not prepared.options.enabled
@@ -170,8 +174,12 @@ class JobCollector(Struct):
         calendars = self.calendars
         for names, uses in self._calendar_uses.items():
             usable = tuple(calendars.usable[name] for name in names if name in calendars.usable)
-            unknown = {name: problem for name in names if (problem := calendars.check_reference(name)) is not None}
-            free_days, are_read = FreeDays(self.now), all(each.horizon != UNREAD_HORIZON for each in usable)
+            unknown = {}
+            for calendar in names:
+                if (problem := calendars.check_reference(calendar)) is not None:
+                    unknown[calendar] = problem
+            free_days = FreeDays(self.now)
+            are_read = all(each.horizon != UNREAD_HORIZON for each in usable)
             for name, options, layers in uses:
                 for missing, problem in unknown.items():
                     self._report_item(layers, missing, problem if options.enabled else excuse_disabled(problem))
@@ -188,7 +196,8 @@ class JobCollector(Struct):
     def _report_item(self, layers: Sequence[Layer], name: str, problem: Problem) -> None:
         """Report a problem at the item ``name`` of ``except``, in the layer that lists it."""
         for layer in layers:
-            if isinstance(names := layer.keys.get("except"), list) and name in names:
+            names = layer.keys.get("except")
+            if isinstance(names, list) and name in names:
                 self._report([layer], replace(problem, path=("except", names.index(name))))
                 return
 
@@ -288,7 +297,9 @@ class JobCollector(Struct):
 
 def _enumerate_jobs(document: YamlDocument) -> Iterator[tuple[int, Map]]:
     jobs = document.root.get("jobs") if document.root is not None else None
-    return ((i, job) for i, job in enumerate(jobs if isinstance(jobs, list) else ()) if isinstance(job, Map))
+    if not isinstance(jobs, list):
+        return iter(())
+    return ((i, job) for i, job in enumerate(jobs) if isinstance(job, Map))
 
 
 def _is_variable_file(problem: Problem) -> bool:

@@ -182,8 +182,9 @@ class _Loader(Struct):
         for section in sections[1:]:
             problem = Problem((section,), f"`{sections[0]}` is a log store too", hint="keep only one of the two")
             self.job_set.report_once(Layer(self._section_documents[section], ()), problem)
-        for job in log_stores.capture_stdout(self.job_set.jobs) if sections else ():
-            self.job_set.replace(job)
+        if sections:
+            for job in log_stores.capture_stdout(self.job_set.jobs):
+                self.job_set.replace(job)
 
     def _list_enabled_yaml_jobs(self) -> list[Job]:
         return [job for job in self.job_set.jobs if job.options.enabled and not job.options.from_crontab]
@@ -213,23 +214,23 @@ class _Loader(Struct):
 
     def _build_rules(self, path: str) -> JobRules:
         """Build the admission rules that the configuration uses. Build none after an error: jobs may be missing."""
-        providers = [
-            provided
-            for provided in self.plugins.rules.values()
-            if not (keys := provided.descriptor.keys)
-            or not keys.isdisjoint(self.sections)
-            or any(map(self.options.is_used, provided.descriptor.job_keys))
-        ]
+        providers = []
+        for provided in self.plugins.rules.values():
+            keys = provided.descriptor.keys
+            is_always_on = not keys
+            has_section = not keys.isdisjoint(self.sections)
+            if is_always_on or has_section or any(map(self.options.is_used, provided.descriptor.job_keys)):
+                providers.append(provided)
         if not providers or self.findings.has_errors:
             return NO_RULES
         # Imported late, because most configurations have no rules.
         from cronstable.config.validation.admission import RuleBuilder
 
-        cluster, has_state = self.cluster, "state" in self._section_documents
+        cluster = self.cluster
+        has_state = "state" in self._section_documents
         election = cluster.backend.capabilities if cluster is not None and cluster.elect_leader else None
-        return RuleBuilder(self.job_set, path, self.sections, self._section_documents, election, has_state).build(
-            providers
-        )
+        builder = RuleBuilder(self.job_set, path, self.sections, self._section_documents, election, has_state)
+        return builder.build(providers)
 
     def _get_env_file_names(self, job: Job) -> frozenset[str]:
         return self.options.env_names.get(job.options.env_file or "", frozenset())

@@ -59,10 +59,12 @@ class Layer(Struct, frozen=True):
         return self.document.locate((*self.prefix, *path))[2] == len(self.prefix) + len(path)
 
     def list_variables(self) -> list[str | None]:
-        """Return the name of each entry of ``environment``."""
+        """Return the name of each entry of ``environment``, or None for an invalid entry."""
         entries = self.keys.get("environment")
-        names = (each.get("key") if isinstance(each, dict) else None for each in entries or ())
-        return [name if isinstance(name, str) else None for name in names] if isinstance(entries, list) else []
+        if not isinstance(entries, list):
+            return []
+        names = (each.get("key") if isinstance(each, dict) else None for each in entries)
+        return [name if isinstance(name, str) else None for name in names]
 
 
 def find_variable(layers: Sequence[Layer], name: str) -> tuple[Layer, int] | None:

@@ -138,7 +138,9 @@ class Config(Struct, frozen=True, dict=True):
 def _list_tokens(web: Mapping[str, Json] | None) -> list[Json]:
     """Return the sources of ``web.authTokens``. They stand beside a label and scopes, so their shape hides them."""
     tokens = None if web is None else web.get("authTokens")
-    entries = [each for each in tokens if isinstance(each, Mapping)] if isinstance(tokens, list | tuple) else []
+    if not isinstance(tokens, list | tuple):
+        return []
+    entries = [each for each in tokens if isinstance(each, Mapping)]
     return [{key: each[key] for key in each.keys() & SECRET_SOURCES} for each in entries]
 
 
@@ -205,7 +207,8 @@ class Findings(Struct):
         """Record a problem at a position. ``owner`` is the distribution whose schema or check found it."""
         problem = self._name_variables(problem, file)
         is_skipped = self.offline and isinstance(problem, MachineProblem)
-        if (is_skipped and problem.severity is Severity.ERROR) or (self.offline and problem.message.endswith(DISABLED)):
+        is_excused = self.offline and problem.message.endswith(DISABLED)
+        if is_excused or (is_skipped and problem.severity is Severity.ERROR):
             message = problem.message.removesuffix(DISABLED)
             self.passed_over[Finding(file, line, column, problem.path, message, hint=problem.hint)] = not is_skipped
         if self.offline and isinstance(problem, MachineProblem):

@@ -105,7 +105,8 @@ def _list_job_keys(job: Job, plugins: Plugins) -> _Keys:
 def _list_reporters(key: str, section: object, plugins: Plugins) -> _Keys:
     if not isinstance(section, Mapping) or section.get("enabled") is False:
         return
-    if not isinstance(report := section.get("report"), Mapping):
+    report = section.get("report")
+    if not isinstance(report, Mapping):
         return
     for name, settings in report.items():
         if name in plugins.notifiers and settings is not None:

@@ -92,7 +92,9 @@ def check_reporters(
     """Yield the problems of the secrets and reporters in the section ``key``, which passed the schema."""
     yield from check_secrets({**hook, "report": None}, rule, (key,), environ, watched)
     path, report = (key, "report"), hook.get("report")
-    for name, section in report.items() if isinstance(report, Mapping) else ():
+    if not isinstance(report, Mapping):
+        return
+    for name, section in report.items():
         section_rule = rule.props["report"].get_child(name)
         if section_rule is None or not isinstance(section, Mapping):
             continue

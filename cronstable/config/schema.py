@@ -59,7 +59,8 @@ class ComposedSchema(Struct, frozen=True):
         if len(path) > 2 and (source := self.owners.get(f"{path[0]}.*.{path[2]}")) is not None:
             return source
         for end in range(len(steps), 0, -1):
-            owner = self.owners.get(dotted := ".".join(steps[:end])) or self.owners.get(dotted.removesuffix("[]"))
+            dotted = ".".join(steps[:end])
+            owner = self.owners.get(dotted) or self.owners.get(dotted.removesuffix("[]"))
             if owner is not None:
                 return owner
         return "cronstable"

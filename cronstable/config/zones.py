@@ -35,12 +35,15 @@ _known: Final[dict[str, tuple[bytes, tzinfo]]] = {}
 def find_zone(name: str) -> tzinfo | None:
     """Return the IANA time zone ``name``, or None if it is unknown. UTC is UTC, whatever its file holds."""
     zone = _find_in_database(name)
-    return _build_utc(name) if name in UTC_NAMES and (zone is None or list_offsets(zone) != {0}) else zone
+    if name in UTC_NAMES and (zone is None or list_offsets(zone) != {0}):
+        return _build_utc(name)
+    return zone
 
 
 def list_offsets(zone: tzinfo) -> set[int]:
     """Return the offsets of a zone from UTC in winter and in summer, in seconds."""
-    return {int(offset.total_seconds()) if (offset := zone.utcoffset(day)) else 0 for day in _SAMPLE_DAYS}
+    offsets = (zone.utcoffset(day) for day in _SAMPLE_DAYS)
+    return {int(offset.total_seconds()) if offset else 0 for offset in offsets}
 
 
 def find_unknown_tz(environ: Mapping[str, str]) -> str | None:
@@ -93,7 +96,9 @@ def list_zone_files(name: str) -> list[str]:
 @cache
 def _list_package_directories() -> tuple[str, ...]:
     spec = importlib.util.find_spec("tzdata")
-    return tuple(os.path.join(each, "zoneinfo") for each in (spec and spec.submodule_search_locations) or ())
+    if spec is None or not spec.submodule_search_locations:
+        return ()
+    return tuple(os.path.join(each, "zoneinfo") for each in spec.submodule_search_locations)
 
 
 def _build_named_zone(name: str) -> tzinfo:

@@ -122,9 +122,11 @@ class CrontabReader(Struct):
     def parse(self, text: str) -> Iterator[CronLine]:
         """Yield the valid entries in order."""
         lines = split_lines(text)
-        if len(lines) > MAX_JOBS and sum(1 for line in lines if line and _FIRST_COLUMN.match(line)) > MAX_JOBS:
-            self._report_error(1, TOO_MANY_JOBS)
-            return
+        if len(lines) > MAX_JOBS:
+            entries = sum(1 for line in filter(None, lines) if _FIRST_COLUMN.match(line))
+            if entries > MAX_JOBS:
+                self._report_error(1, TOO_MANY_JOBS)
+                return
         for number, line in enumerate(lines, start=1):
             if remark := check_line_end(line):
                 self._advise(number, remark)
@@ -286,11 +288,18 @@ class CrontabReader(Struct):
 
     def _is_program(self, word: str) -> bool:
         if word not in self._programs:
-            paths = {self.path, self._variables.get("PATH", self.path)}
-            lists = (os.get_exec_path(None if path is None else {"PATH": path}) for path in paths if path != "")
-            places = (f"{folder or '.'}/{word}" for folders in lists for folder in folders)
+            places = (f"{folder}/{word}" for folder in self._list_search_folders())
             self._programs[word] = is_builtin(word) or any(check_in_time(shutil.which, place) for place in places)
         return self._programs[word]
+
+    def _list_search_folders(self) -> Iterator[str]:
+        """Yield the folders of the default search path, and those of the crontab's own ``PATH``."""
+        for path in {self.path, self._variables.get("PATH", self.path)}:
+            if path == "":
+                continue
+            environment = None if path is None else {"PATH": path}
+            for folder in os.get_exec_path(environment):
+                yield folder or "."
 
     def _check_command(self, number: int, command: str) -> bool:
         """Report pasted characters and a ``%`` that is not meant as input. Return False to drop the line."""

@@ -86,7 +86,9 @@ class _RuleContext:
     """The ``RuleContext`` of one provider."""
 
     def __init__(self, builder: RuleBuilder, provided: Provided[RuleProvider]) -> None:
-        self._builder, self._job_set, self._provided = builder, builder.job_set, provided
+        self._builder = builder
+        self._job_set = builder.job_set
+        self._provided = provided
         self._definitions: dict[str, Mapping[str, Json]] = {}
         self.keys = provided.descriptor.keys
         self.jobs = builder.job_set.by_name
@@ -157,7 +159,8 @@ class _RuleContext:
             applied.setdefault(job.name, []).append(AppliedRule(provider.name, rule, scope))
             keys = self._definitions.get(job.name)
             if keys is None:
-                keys = {key: value for key in job_keys if (value := job.options.raw.get(key)) is not None}
+                raw = job.options.raw
+                keys = {key: raw[key] for key in job_keys if raw.get(key) is not None}
             rule_keys = MappingProxyType({**job.options.rule_keys, **keys})
             self._job_set.replace(replace(job, options=self._builder.change_options(job, rule_keys=rule_keys)))
 

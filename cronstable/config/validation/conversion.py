@@ -76,7 +76,9 @@ class Rule:
         self.path = self.config_file or key in PATH_KEYS
         self.template = schema.get("contentMediaType") == "text/x-jinja2"
         properties: Mapping[str, JsonSchema] = schema.get("properties", {})
-        self._properties, self.root, self._mask = properties, root, mask
+        self._properties = properties
+        self.root = root
+        self._mask = mask
         extra = schema.get("additionalProperties")
         self.extra = Rule(extra, root, mask) if isinstance(extra, Mapping) else None
         items = schema.get("items")
@@ -204,7 +206,8 @@ def _convert_null(text: str, types: frozenset[str]) -> Json:
 
 def _convert_number(text: str, types: frozenset[str]) -> Json:
     """Return the number that ``text`` spells, if ``types`` allows it. Return any other text unchanged."""
-    if ("integer" in types or "number" in types) and (_INTEGER.fullmatch(text) or _GROUPED.fullmatch(text)):
+    allows_integer = "integer" in types or "number" in types
+    if allows_integer and (_INTEGER.fullmatch(text) or _GROUPED.fullmatch(text)):
         return int(text)
     if "number" in types and _NUMBER.fullmatch(text) and math.isfinite(number := float(text)):
         return number

@@ -31,7 +31,9 @@ def check_host_zone(job_set: JobCollector, jobs: Sequence[Job], environ: Mapping
         problem = MachineProblem(("timezone",), message, Severity.ADVISORY, hint=hint, subject=HOST_ZONE)
         job_set.report_at(job.name, problem, "cronstable")
 
-    for job in (job for job in jobs if job.options.timezone is None and job.schedule.timed):
+    for job in jobs:
+        if job.options.timezone is not None or not job.schedule.timed:
+            continue
         if job.options.utc and any(layer.has(("utc",)) for layer in job_set.list_layers(job.name)):
             continue
         if unknown is not None:
@@ -53,8 +55,15 @@ def _differs_in_zone(schedule: Schedule, offsets: Collection[int]) -> bool:
         return not _ELAPSED_TIME.fullmatch(schedule.resolved)
     line = schedule.calendar
     is_hourly = Calendar(1, 1, line.hours, line.months, line.years, line.days) == _parse_hourly()
+    if not is_hourly:
+        return True
+    # A schedule that runs in every hour differs only if an offset moves its minutes, as that of India does.
     minutes = {minute for minute in range(60) if line.minutes >> minute & 1}
-    return not is_hourly or any({(minute + offset // 60) % 60 for minute in minutes} != minutes for offset in offsets)
+    for offset in offsets:
+        shifted = {(minute + offset // 60) % 60 for minute in minutes}
+        if shifted != minutes:
+            return True
+    return False
 
 
 @cache

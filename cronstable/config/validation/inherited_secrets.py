@@ -31,15 +31,17 @@ def check_inherited_secrets(
     jobs = [job for job in job_set.jobs if job.options.enabled and job.runner is None and is_other(job.options.user)]
     if not jobs:
         return
-    by_file, seen = defaultdict[str, dict[KeyPath, list[str]]](dict), set[str]()
+    by_file: defaultdict[str, dict[KeyPath, list[str]]] = defaultdict(dict)
     for file, path, name in references:
         by_file[file].setdefault(path, []).append(name)
+    seen: set[str] = set()
     for document in job_set.documents:
         for path, name in _find_secret_variables(document.root, (), by_file[document.file], environ):
             if name in seen:
                 continue
             seen.add(name)
-            if heirs := [job for job in jobs if not _replaces(job, name, job_set)]:
+            heirs = [job for job in jobs if not _replaces(job, name, job_set)]
+            if heirs:
                 job_set.report_once(Layer(document, ()), _advise(path, name, heirs))
 
 
@@ -76,8 +78,10 @@ def _find_secret_variables(
 
 def _is_secret(name: str, value: str, path: KeyPath, text: str) -> bool:
     """Return True if the variable supplies a secret part of ``text``, and not only a host or a user's name."""
+    if is_secret_variable(name, value):
+        return True
     password = _PASSWORD.search(text)
-    if is_secret_variable(name, value) or (password and (password[1] or password[2]) in value):
+    if password and (password[1] or password[2]) in value:
         return True
     # The other parts of a URL with a password are public.
     is_secret_key = path[-1] == "value" or (not password and is_secret_variable(str(path[-1]), text))

@@ -115,10 +115,11 @@ def find_close_match(word: str, candidates: list[str]) -> str | None:
     folded = {candidate.lower(): candidate for candidate in candidates}
     if word.lower() in folded:
         return folded[word.lower()]
-    found = difflib.get_close_matches(word, candidates, cutoff=0.6)
-    # A weak match may be an abbreviation, such as `cmd`, but only if it begins alike.
-    alike = (each for each in found if each[0].lower() == word[0].lower() or _is_near(word, each))
-    return next(alike, None)
+    for candidate in difflib.get_close_matches(word, candidates, cutoff=0.6):
+        # A weak match may be an abbreviation, such as `cmd`, but only if it begins alike.
+        if candidate[0].lower() == word[0].lower() or _is_near(word, candidate):
+            return candidate
+    return None
 
 
 def _is_near(word: str, other: str) -> bool:
@@ -139,11 +140,9 @@ def _describe_value(error: _SchemaFailure) -> str:
         return ", not a mapping"
     if isinstance(error.instance, list):
         return ", not a list"
-    if (
-        error.schema.get("writeOnly")
-        or is_secret_path(error.path)
-        or (isinstance(error.instance, str) and ("@" in error.instance or contains_secret(error.instance)))
-    ):
+    if error.schema.get("writeOnly") or is_secret_path(error.path):
+        return ""
+    if isinstance(error.instance, str) and ("@" in error.instance or contains_secret(error.instance)):
         return ""
     if error.instance == "":
         return ", not empty"
@@ -202,12 +201,12 @@ def _explain_unknown_keys(error: _SchemaFailure) -> Iterator[Problem]:
         if key in known:
             continue
         meant = _find_synonym(key, known) or find_close_match(key, list(known))
-        yield Problem(
-            (*error.path, key),
-            f"{UNKNOWN_KEY} `{key}`",
-            allowed=() if meant or len(known) > 12 else tuple(known),
-            hint=f"did you mean `{meant}`?" if meant else None,
-        )
+        path = (*error.path, key)
+        message = f"{UNKNOWN_KEY} `{key}`"
+        if meant:
+            yield Problem(path, message, hint=f"did you mean `{meant}`?")
+        else:
+            yield Problem(path, message, allowed=tuple(known) if len(known) <= 12 else ())
 
 
 def _find_synonym(key: str, known: Mapping[str, Any]) -> str | None:

@@ -221,25 +221,30 @@ def check_jobs(job_set: JobCollector, jobs: Sequence[Job], sections: Collection[
         if not any(section in sections for section in check.unless):
             problem = _advise(tuple(check.key.split(".")), f"`{check.key}` has no effect {check.reason}", check.hint)
             # Jobs that share their options have the same keys, so one job shows whether the key is written at all.
-            matching = (group for group in groups.values() if check.applies(group[0]))
-            found = [job for group in matching if _find_layer(job_set, group[0], problem.path) for job in group]
+            found = []
+            for group in groups.values():
+                if check.applies(group[0]) and _find_layer(job_set, group[0], problem.path):
+                    found += group
             _report(job_set, problem, found, jobs, in_defaults=check.in_defaults)
     _check_dropping_policies(job_set, jobs)
     _check_competing_nodes(job_set, jobs)
     _check_process_defaults(job_set, jobs)
     _check_reports(job_set, jobs, plugins)
-    for layer in job_set.list_unused_defaults() if job_set.by_name else ():
-        hint = "move it to the files of the jobs, or `include` a file with only `defaults` in each of them"
-        job_set.report_once(layer, _advise((), "`defaults` has no effect, because no job inherits it", hint))
+    if job_set.by_name:
+        for layer in job_set.list_unused_defaults():
+            hint = "move it to the files of the jobs, or `include` a file with only `defaults` in each of them"
+            job_set.report_once(layer, _advise((), "`defaults` has no effect, because no job inherits it", hint))
 
 
 def _check_dropping_policies(job_set: JobCollector, jobs: Sequence[Job]) -> None:
     """Report the policies that drop an occurrence, although ``onMissed: run-all`` asks for each."""
-    for job in (job for job in jobs if job.options.on_missed is OnMissed.RUN_ALL and job.schedule.timed):
-        policy, path = job.options.concurrency_policy, ("concurrencyPolicy",)
-        if policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE) and (
-            layer := _find_layer(job_set, job, path)
-        ):
+    path = ("concurrencyPolicy",)
+    for job in jobs:
+        if job.options.on_missed is not OnMissed.RUN_ALL or not job.schedule.timed:
+            continue
+        policy = job.options.concurrency_policy
+        drops_occurrences = policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)
+        if drops_occurrences and (layer := _find_layer(job_set, job, path)):
             message = f"`{policy.value}` drops an occurrence when runs overlap, but `onMissed: run-all` needs each"
             hint = "write `concurrencyPolicy: Queue` in that job, which lets the occurrence wait"
             if job.options.cluster_scoped:
@@ -263,8 +268,13 @@ def _check_competing_nodes(job_set: JobCollector, jobs: Sequence[Job]) -> None:
 def _check_process_defaults(job_set: JobCollector, jobs: Sequence[Job]) -> None:
     """Report the keys of a process that only jobs with a runner inherit. In such a job itself, they are errors."""
     remote = [job for job in jobs if job.runner is not None]
-    inherited = {key for job in remote for layer in job_set.list_layers(job.name)[1:] for key in layer.keys}
-    for key in (key for key in _PROCESS_SETTINGS if key in inherited):
+    inherited: set[str] = set()
+    for job in remote:
+        for defaults in job_set.list_layers(job.name)[1:]:
+            inherited.update(defaults.keys)
+    for key in _PROCESS_SETTINGS:
+        if key not in inherited:
+            continue
         layers = ((job, _find_layer(job_set, job, (key,))) for job in remote if key not in job.options.overridden)
         affected = [job for job, layer in layers if layer is not None and layer.prefix == ("defaults",)]
         hint = "write the variables under `environment`" if key == "env_file" else "set it where the runner works"
@@ -295,7 +305,9 @@ def _check_reports(job_set: JobCollector, jobs: Sequence[Job], plugins: Plugins)
 def _check_reporters(key: str, hook: Json, plugins: Plugins) -> Iterator[Problem]:
     """Yield an advisory for each reporter that is off for lack of a key. An empty value turns it off on purpose."""
     report = hook.get("report") if isinstance(hook, dict) else None
-    for name, section in report.items() if isinstance(report, dict) else ():
+    if not isinstance(report, dict):
+        return
+    for name, section in report.items():
         if name not in plugins.notifiers or not isinstance(section, dict) or not section or _has_blank(section):
             continue
         backend = plugins.notifiers[name].descriptor
@@ -326,8 +338,11 @@ def _report(
             job_set.report_once(layer, problem)
         elif in_defaults:
             inherited[layer.document.file] = layer
+    if not inherited:
+        return
     names = {job.name for job in affected}
-    for job in (job for job in jobs if job.name not in names) if inherited else ():
+    unaffected = (job for job in jobs if job.name not in names)
+    for job in unaffected:
         for layer in job_set.list_layers(job.name)[1:]:
             inherited.pop(layer.document.file, None)
     for layer in inherited.values():
@@ -354,7 +369,9 @@ def check_notify(
     elif events is None and "cluster" not in sections and jobs and not any(map(_has_reporter, jobs)):
         message = "sends nothing, because its default events need `cluster`, and it reports no jobs"
         yield _advise(("notify",), message, "for the failures of jobs, use `alert` under `defaults`")
-    for i, event in enumerate(events) if isinstance(events, list) else ():
+    if not isinstance(events, list):
+        return
+    for i, event in enumerate(events):
         needed = _EVENT_SECTIONS.get(str(event).partition("_")[0], ())
         if needed and not any(name in sections for name in needed):
             message = f"this event never happens without `{needed[0]}`"

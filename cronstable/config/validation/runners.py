@@ -94,7 +94,8 @@ def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json], options
 def _check_ignored_keys(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
     for dotted, hint in backend.ignored_keys.items():
         value: object = job
-        for key in (path := tuple(dotted.split("."))):
+        path = tuple(dotted.split("."))
+        for key in path:
             value = value.get(key) if isinstance(value, Mapping) else None
         if value not in (None, []) and dotted not in options.overridden:
             yield Problem(path, f"has no effect with `{backend.name}`", Severity.ADVISORY, hint=hint)
@@ -109,11 +110,12 @@ def _check_options(backend: RunnerBackend, options: JobOptions) -> Iterator[Prob
     if backend.durable and options.cluster_policy is ClusterPolicy.EVERY_NODE:
         message = f"`{backend.name}` names a run after its occurrence, so the runs of all nodes would collide"
         yield Problem(("clusterPolicy",), message, hint="write `clusterPolicy: Leader` or `PreferLeader` in this job")
-    for name in options.secret_params if backend.durable else ():
-        message = f"`{backend.name}` stores the parameters of a run, so none can be secret"
-        if backend.secret_variables:
-            message = f"another daemon may follow a run of `{backend.name}`, and could not mask a secret parameter"
-        yield Problem(("params", name, "secret"), message, hint="pass the name of a secret that the run looks up")
+    if backend.durable:
+        for name in options.secret_params:
+            message = f"`{backend.name}` stores the parameters of a run, so none can be secret"
+            if backend.secret_variables:
+                message = f"another daemon may follow a run of `{backend.name}`, and could not mask a secret parameter"
+            yield Problem(("params", name, "secret"), message, hint="pass the name of a secret that the run looks up")
     if backend.cancellable:
         return
     for key, ends_runs, instead in (

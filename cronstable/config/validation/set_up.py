@@ -21,7 +21,8 @@ from cronstable.plugin.descriptors import Capability
 def check_elected_starts(job_set: JobCollector) -> None:
     """Report ``atEachStart`` on the jobs that an elected leader runs."""
     jobs = [job for job in job_set.jobs if job.schedule.reboot and job.options.at_each_start]
-    if jobs := [job for job in jobs if job.options.cluster_policy is not ClusterPolicy.EVERY_NODE]:
+    jobs = [job for job in jobs if job.options.cluster_policy is not ClusterPolicy.EVERY_NODE]
+    if jobs:
         message = f"`atEachStart` has no effect on a job that the leader runs; it is set for {_format_names(jobs)}"
         _report_at_job(job_set, jobs[0], message, "write `clusterPolicy: EveryNode` in a YAML job", Severity.ADVISORY)
 
@@ -36,7 +37,9 @@ def check_jobs_without_state(job_set: JobCollector, cluster: ClusterConfig | Non
     has_claims = cluster is not None and Capability.OCCURRENCE_CLAIMS in cluster.backend.capabilities
     has_peers = cluster is not None and cluster.elect_leader and peers.has_peers(cluster)
     for name, key in sorted(JOB_KEYS.items(), reverse=True):
-        jobs = [job for job in job_set.jobs if read_key(job.options, key) != key.default] if key.needs_state else []
+        if not key.needs_state:
+            continue
+        jobs = [job for job in job_set.jobs if read_key(job.options, key) != key.default]
         if name == "onMissed" and (has_claims or has_peers):
             # The claim log or the peers remember what the other jobs have missed.
             jobs = [job for job in jobs if job.options.cluster_policy is ClusterPolicy.EVERY_NODE]

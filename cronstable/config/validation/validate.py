@@ -57,8 +57,10 @@ class Validator:
         assert jobs is not None
         self.job_rule = jobs
         own = (key for key in ("schedule", "except") if composed.owners.get(f"jobs[].{key}") == "cronstable")
-        limits = {key: self._job_schema["properties"].get(key, {}).get("maxItems") for key in composed.schedule_keys}
-        self._bounded_lists = (*((key, MAX_ITEMS) for key in own), *(each for each in limits.items() if each[1]))
+        self._bounded_lists = [(key, MAX_ITEMS) for key in own]
+        for key in composed.schedule_keys:
+            if limit := self._job_schema["properties"].get(key, {}).get("maxItems"):
+                self._bounded_lists.append((key, limit))
         self._valid_shapes: set[JobShape] = set()
 
     def check(self, document: YamlDocument, overrides: Mapping[str, Mapping[str, Json]]) -> Validation:
@@ -106,11 +108,14 @@ class Validator:
         return iter(self._job_validators[required].iter_errors(job))
 
     def _check_jobs(self, jobs: Seq, converter: Converter, checked: Validation) -> None:
-        rule, valid_shapes, disabled = self.job_rule, self._valid_shapes, 0
+        rule = self.job_rule
+        valid_shapes = self._valid_shapes
+        disabled = 0
         for i, job in enumerate(jobs):
             if type(job) is Map:
                 for key, limit in self._bounded_lists:
-                    if type(items := job.get(key)) is Seq:
+                    items = job.get(key)
+                    if type(items) is Seq:
                         del items[limit + 1 :]  # One item too many is enough for the error.
                 converter.needs_interpolation = False
                 shape = converter.convert_mapping(job, rule)

@@ -151,7 +151,10 @@ def _check_command(job: Job) -> Iterator[Problem]:
 
 
 def _check_placeholders(text: str, options: JobOptions, path: KeyPath) -> Problem | None:
-    name = next((name for name in _PLACEHOLDER.findall(text) if name in options.params), None) if "{{" in text else None
+    """Advise against ``{{ name }}`` for one of the job's parameters in a value that is no template."""
+    if "{{" not in text:
+        return None
+    name = next((name for name in _PLACEHOLDER.findall(text) if name in options.params), None)
     if name is None:
         return None
     message = f"the parameter {name} is not filled in, because this value is no template"
