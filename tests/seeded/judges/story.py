@@ -6,6 +6,7 @@ from collections import defaultdict
 from cronstable.api import Outcome
 from tests.seeded.edits import apply_edit
 from tests.seeded.evidence import show_time
+from tests.seeded.plan import RENAMED
 
 MOMENT = 0.1
 """The seconds that a daemon may take to act on what it knows."""
@@ -97,7 +98,8 @@ class Story:
 
     def list_last_failures(self, name, when):
         """Return for the job's last run before a time whether it failed. Runs that end together are all the last."""
-        ended = [run for run in self.runs_of[name] if run.end <= when]
+        names = (name, name.removesuffix(RENAMED))  # A hold outlasts a rename.
+        ended = [run for run in self.runs if run.job.name in names and run.end <= when]
         return [run.code != 0 for run in ended if run.end == max(each.end for each in ended)] or [False]
 
     # -- why an occurrence has no result
