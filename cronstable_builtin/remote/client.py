@@ -226,7 +226,7 @@ class NodeClient:
                         if idle is not None:
                             sock.settimeout(idle)
         except (ConnectionError, http.client.HTTPException) as error:
-            raise ConnectionLost(f"{self.label}: the connection broke: {error or type(error).__name__}") from None
+            raise ConnectionLost(f"{self.label}: the connection broke: {str(error) or type(error).__name__}") from None
         finally:
             connection.close()
 
@@ -316,7 +316,7 @@ class NodeClient:
                 hint = "; renew the certificate, or correct the clock"
             elif error.verify_code in UNKNOWN_ISSUER:
                 hint = f"; {describe_cas()}{hint}"
-        return ConnectionLost(f"{self.label} cannot be reached: {error or type(error).__name__}{hint}")
+        return ConnectionLost(f"{self.label} cannot be reached: {str(error) or type(error).__name__}{hint}")
 
 
 def _is_object(value: _Object | None) -> TypeGuard[_Object]:

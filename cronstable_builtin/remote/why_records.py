@@ -177,9 +177,9 @@ def _fetch_history(
     since = min((require_time(iso) for iso in times if isinstance(iso, str)), default=0)
 
     def is_on_page(decision: AnyDecision) -> bool:
-        if decision["run_id"] in ids:
-            return True
-        return decision["run_id"] is None and _get_due_time(decision) >= since
+        if decision["run_id"] is None:
+            return _get_due_time(decision) >= since
+        return decision["run_id"] in ids
 
     is_covered = all(map(is_on_page, matches)) if matches else at >= since
     if is_covered or len(rows) < FIRST_LIMIT:
@@ -210,7 +210,8 @@ def check_not_due(facts: JobFacts, found: FoundRecords, moment: TimeArgument) ->
 def _require_rows(rows: list[_Answer] | None, key: str, needed: Sequence[str]) -> list[_Answer]:
     if not isinstance(rows, list):
         raise NodeError(f"the answer has no {key}: is this the API of a cronstable 2?")
-    matches = [row for row in to_rows(rows) if row.keys() >= set(needed)]
+    fields = set(needed)
+    matches = [row for row in to_rows(rows) if row.keys() >= fields]
     if len(matches) < len(rows):
         raise NodeError(f"some {key} lack {', '.join(needed)}: is this the API of a cronstable 2?")
     return matches

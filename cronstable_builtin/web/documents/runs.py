@@ -76,7 +76,7 @@ def describe_miss(*, missed: bool) -> MissedJson:
 
 
 def _describe_request(key: RunKey) -> ManualStartJson:
-    """Return the fields that only a manual start has."""
+    """Return the run's parameters and who started it, if it has them."""
     fields: ManualStartJson = {}
     if key.params:
         fields["params"] = dict(key.params)

@@ -628,6 +628,14 @@ def test_a_gap_older_than_the_first_page_outranks_a_followers_decision(served: F
     assert "(outside-window)" in why("job", "03:00", "--url", served.url).output
 
 
+def test_a_skip_on_the_first_page_does_not_hide_an_older_gap(served: FakeNode) -> None:
+    later = "2026-01-01T08:00:00+00:00"
+    skip = {**GAP, "scheduled_at": later, "skipped_until": later, "finished_at": later}
+    served.decisions = [decision("2026-01-01T03:00:00+00:00", "skip", "not-leader")]
+    served.runs = [skip, *(ended(f"r{n}", "success", at="2026-01-01T07:00:00+00:00") for n in range(120)), GAP]
+    assert "(outside-window)" in why("job", "03:00", "--url", served.url).output
+
+
 def test_the_node_that_recorded_a_gap_shows_it_once(served: FakeNode) -> None:
     own = decision(GAP["skipped_until"], "skip", "outside-window", first=NEW_YEAR + 7200, count=4)
     served.decisions, served.runs = [{**own, "node": "node-b"}], [GAP]
