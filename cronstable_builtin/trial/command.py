@@ -96,7 +96,7 @@ def try_command(
     your other variables are listed. An -e is refused if a parameter, the run or the command would replace its value.
 
     A warning names a variable that the command reads without a default, and that nobody sets. Under sudo, which drops
-    your variables, such a job is refused. Write -e NAME=VALUE, or -e NAME= for an empty value.
+    your variables, a terminal refuses such a job without --yes. Write -e NAME=VALUE, or -e NAME= for an empty value.
 
     Only this job's secrets and variables must exist. The run has its own CRONSTABLE_OCCURRENCE_ID, and no fence. A job
     without `workingDirectory` runs in the current directory.
@@ -137,7 +137,8 @@ def try_command(
     _check_lacking(job, withheld - own, dry_run=dry_run)
     _warn_of_replaced(callers, environ, of_service=service.values.keys() - own - passed.keys())
     unset = list_unset(job, known={*own, *environ, *withheld}, with_defaults=not service.is_complete)
-    _check_unset(unset, callers, knows_service=service.is_complete, dry_run=dry_run)
+    is_interactive = not yes and os.isatty(0)
+    _check_unset(unset, callers, knows_service=service.is_complete, is_interactive=is_interactive, dry_run=dry_run)
     has_default_path = "PATH" not in {*own, *service.values}
     if has_default_path:
         _warn_of_programs(job, callers, environ)
@@ -146,18 +147,18 @@ def try_command(
         for remark in _list_remarks(job, trial.node):
             click.echo(sanitize(remark), err=True)
         return anyio.run(_describe, trial, job, time or "none", account)
-    _announce(job, trial.node, time, yes=yes)
+    _announce(job, trial.node, time, is_interactive=is_interactive)
     return _execute(trial, job, has_default_path=has_default_path)
 
 
-def _announce(job: Job, node: str, time: str | None, *, yes: bool) -> None:
+def _announce(job: Job, node: str, time: str | None, *, is_interactive: bool) -> None:
     """Say what is about to run. On a terminal, ask first, and fail the command if the user declines."""
     subject = f"{job.name} {_say_how(job)}"
     if time is not None:
         subject += f", for {time}"
     sentences = [f"This really runs {subject}.", *_list_remarks(job, node), "The run is not recorded."]
     click.echo(sanitize(" ".join(sentences)), err=True)
-    if not yes and os.isatty(0) and not _confirm():
+    if is_interactive and not _confirm():
         raise click.ClickException("not started")
 
 
@@ -180,7 +181,9 @@ def _check_lacking(job: Job, lacking: Set[str], *, dry_run: bool) -> None:
         click.echo(sanitize(f"cronstable: not passed on without -e: {', '.join(others)}"), err=True)
 
 
-def _check_unset(names: list[str], callers: Mapping[str, str], *, knows_service: bool, dry_run: bool) -> None:
+def _check_unset(
+    names: list[str], callers: Mapping[str, str], *, knows_service: bool, is_interactive: bool, dry_run: bool
+) -> None:
     """Name the command's variables that nobody sets. Refuse it if a value may exist that this process cannot see."""
     if not names:
         return
@@ -188,7 +191,8 @@ def _check_unset(names: list[str], callers: Mapping[str, str], *, knows_service:
     remedy = f"add -e {names[0]}=VALUE, or -e {names[0]}= for an empty value"
     if not knows_service:
         _refuse(f"{fact}, which the service may set; {remedy}", dry_run=dry_run)
-    elif "SUDO_USER" in callers:
+    elif "SUDO_USER" in callers and is_interactive:
+        # A script gets only the warning below: the variable may be optional, and the daemon runs the job without it.
         _refuse(f"{fact}, which nobody sets, and sudo drops your variables; {remedy}", dry_run=dry_run)
     else:
         warn(f"{fact}, which nobody sets; {remedy}")

@@ -336,14 +336,27 @@ def test_the_export_recipe_loads_each_hour_once_across_both_clock_changes(tmp_pa
         assert ask("warehouse", "SELECT day FROM loaded_days ORDER BY 1") == ["2025-03-30", "2025-10-26"]
 
 
-def test_a_variable_that_nobody_sets_is_named_and_is_refused_under_sudo(tmp_path, monkeypatch):
+def test_a_variable_that_nobody_sets_is_named_and_stops_no_script_under_sudo(tmp_path, monkeypatch):
     write_jobs(tmp_path, {"command": "echo $NOBODYS/cache"})
     monkeypatch.delenv("SUDO_USER", raising=False)
     results = [run_try(tmp_path, "job")]
     monkeypatch.setenv("SUDO_USER", "ann")
     results += [run_try(tmp_path, "job", option) for option in ("--yes", "--dry-run", "-eNOBODYS=")]
     told = [(code, "NOBODYS, which nobody sets" in output) for code, output in results]
-    assert told == [(0, True), (1, True), (0, True), (0, False)]
+    assert told == [(0, True), (0, True), (0, True), (0, False)]
+
+
+@pytest.mark.parametrize(("arguments", "code"), [([], 1), (["--yes"], 0)])
+def test_a_terminal_under_sudo_refuses_a_variable_that_nobody_sets(tmp_path, monkeypatch, arguments, code):
+    write_jobs(tmp_path, {"command": "touch ran $NOBODYS"})
+    monkeypatch.setenv("SUDO_USER", "ann")
+    ours, theirs = pty.openpty()
+    with open(ours, "wb", buffering=0) as keyboard, open(theirs, "rb") as terminal:
+        keyboard.write(b"y\n")
+        with start_try(tmp_path, "job", *arguments, stdin=terminal) as process:
+            process.communicate(timeout=DEADLINE)
+    assert process.returncode == code
+    assert (tmp_path / "ran").exists() == (code == 0)
 
 
 @pytest.mark.parametrize(("file", "code"), [("default", 0), (".", 1)], ids=["readable", "unreadable"])
