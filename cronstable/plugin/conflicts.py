@@ -49,7 +49,7 @@ def _withdraw_overridden(loaded: list[LoadedPlugin]) -> frozenset[str]:
     names = set(map(identify_feature, others))
     paths = [path for item in others for path in list_key_paths(item)]
     taken = hints.OVERRIDABLE_KEYS.intersection(paths)
-    taken |= {key for key in hints.CALENDAR_KEYS if _has_path_below(key, paths)}
+    taken |= {key for key in hints.OVERRIDABLE_FROM_BELOW if _has_path_below(key, paths)}
     for entry in filter(lambda entry: entry.plugin.builtin, loaded):
         kept: list[Descriptor] = []
         for item in entry.descriptors:

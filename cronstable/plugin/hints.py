@@ -83,7 +83,7 @@ OVERRIDABLE_KEYS: Final = frozenset(
 )
 """Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""
 
-CALENDAR_KEYS: Final = ("calendars", "jobs[].except")
+OVERRIDABLE_FROM_BELOW: Final = ("calendars", "jobs[].except", "jobs[].tags", REQUIRED_PLUGINS)
 """A third-party plugin also keeps one of these if it provides only keys below it."""
 
 SCHEDULE_KEY: Final = "after"

@@ -45,6 +45,19 @@ def test_a_plugin_that_owns_the_key_keeps_it_and_its_merge(load_files, monkeypat
         assert (options.tags, options.raw["tags"]) == ((), value)
 
 
+def test_a_plugin_with_only_a_key_below_tags_keeps_the_name(load_files, monkeypatch):
+    class Old:
+        @hookimpl
+        def cronstable_config_fragments(self):
+            yield ConfigFragment(id="urn:old", schemas={"jobs[].tags.team": {"examples": ["x"]}})
+
+    info = manager.PluginInfo("old", "old", "1", "old", builtin=False)
+    monkeypatch.setattr(manager, "discover", lambda *_: [DiscoveredPlugin(info, namespace=Old())])
+    load = type(load_files)(load_files.directory, manager.load_plugins({}))
+    (job,) = load("jobs: [{name: a, command: a, schedule: '@daily', tags: {team: web}}]").config.jobs
+    assert (job.options.tags, job.options.raw["tags"]) == ((), {"team": "web"})
+
+
 def test_a_report_gets_the_tags_and_the_description_as_text(load_files):
     text = "<b>{{ 7*7 }} $(id)"
     (job,) = load_files(f"{FILE}tags: ['{text}']\n  description: '{text}'").config.jobs
