@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import anyio
 
 from cronstable.config import Config
@@ -18,7 +16,6 @@ from cronstable.engine.claims.logged_stamp import find_logged_stamp
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
-from cronstable.engine.gate.paused_parents import explain_paused_ancestor
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
@@ -159,9 +156,8 @@ def build_history(parts: Components, deps: Dependencies) -> None:
     parts.run_recorder = RunRecorder(
         loaded=parts.loaded_config,
         recent=parts.recent_runs,
-        store_row=parts.outbox.add_row,
-        explain_pause=parts.pause_tracker.explain,
-        explain_paused_ancestor=partial(explain_paused_ancestor, parts.loaded_config, parts.pause_tracker),
+        outbox=parts.outbox,
+        pauses=parts.pause_tracker,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,

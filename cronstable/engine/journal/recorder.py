@@ -1,9 +1,8 @@
-"""Records this node's decisions and history rows in memory, and notifies the observers of them."""
+"""Records this node's decisions and history rows. Each row stays in memory, and goes to the outbox to be stored."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
@@ -11,13 +10,17 @@ from typing import Final
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.gate.paused_parents import explain_paused_ancestor
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.reporting.outbox import Outbox
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import RULE_SKIPS, SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_result
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.rows import make_gap_row, make_skipped_row
+from cronstable.model.runs import RunKey, RunRecord
 
 DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN, Reason.STOPPING}
 """The skips whose row keeps the ``detail`` of their evidence."""
@@ -25,13 +28,12 @@ DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RunRecorder:
-    """Holds the latest ``decisions``, and the ``recent`` rows of each job. ``store_row`` puts a row into the outbox."""
+    """Holds the latest ``decisions`` and the ``recent`` rows of each job, and notifies the observers of new ones."""
 
     _loaded: LoadedConfig
     recent: RecentRuns
-    _store_row: Callable[[RunRecord], None]
-    _explain_pause: Callable[[str, EpochSeconds], str | None]
-    _explain_paused_ancestor: Callable[[str, EpochSeconds], str | None]
+    _outbox: Outbox
+    _pauses: PauseTracker
     _observers: Observers
     _clock: Clock
     _log: logging.Logger
@@ -51,8 +53,8 @@ class RunRecorder:
     ) -> None:
         """Record a decision. A final skip also gets a log line and a history row.
 
-        A ``provisional`` decision may be replaced by a later one about the same occurrence. So may any decision by
-        one about a ``rerun`` with a higher attempt number.
+        A later decision about the same occurrence may replace a ``provisional`` one. ``rerun`` is the attempt number
+        of a rerun. A decision with a higher number also replaces a final one.
         """
         now = self._clock.now().wall
         # A follower's "not leader" is provisional, because this node may still take over and catch up.
@@ -66,24 +68,24 @@ class RunRecorder:
             return
         self._observers.notify(RunObserver.on_decided, record)
         if decision.verdict is Verdict.SKIP and not provisional:
-            words = str(decision.evidence.get("detail", "")) if decision.reason in DETAILED_SKIPS else ""
-            detail = words or ", ".join(f"{k}={v}" for k, v in decision.evidence.items() if v != "")
-            key = RunKey("", job.name, scheduled_at, rerun)
-            row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value)
-            self._log.info(
-                "job %s: skipped (%s)%s",
-                job.name,
-                decision.reason,
-                f": {detail}" if detail else "",
-                extra=about_result(row),
-            )
-            self.add_row(replace(row, skip_detail=words) if words else row)
+            self._record_skip(RunKey("", job.name, scheduled_at, rerun), decision, now)
+
+    def _record_skip(self, key: RunKey, skip: Decision, now: float) -> None:
+        """Log a final skip, and add its row. If the skip has no detail in words, the log shows its evidence."""
+        detail = str(skip.evidence.get("detail", "")) if skip.reason in DETAILED_SKIPS else ""
+        row = make_skipped_row(key, at=now, reason=skip.reason.value)
+        explanation = detail or _format_evidence(skip)
+        suffix = f": {explanation}" if explanation else ""
+        self._log.info("job %s: skipped (%s)%s", key.job, skip.reason, suffix, extra=about_result(row))
+        self.add_row(replace(row, skip_detail=detail) if detail else row)
 
     def _name_pause(self, job: Job, at: EpochSeconds, skip: Decision) -> Decision:
         """Add an ancestor's pause to the words of an admission rule, which knows only that a parent was skipped."""
-        if (pause := self._explain_paused_ancestor(job.name, at)) is None:
+        pause = explain_paused_ancestor(self._loaded, self._pauses, job.name, at)
+        if pause is None:
             return skip
-        detail = f"{words}; {pause}" if (words := skip.evidence.get("detail")) else pause
+        words = skip.evidence.get("detail")
+        detail = f"{words}; {pause}" if words else pause
         return Decision(skip.verdict, skip.reason, MappingProxyType({**skip.evidence, "detail": detail}))
 
     def record_gap(
@@ -95,15 +97,15 @@ class RunRecorder:
         record = DecisionRecord(self._loaded.node, job.name, last, now, Decision(Verdict.SKIP, reason, evidence))
         if self.decisions.add(record):
             self._observers.notify(RunObserver.on_decided, record)
-        key, why = RunKey("", job.name, first), reason.value
-        row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, why, skipped_until=last, skipped_count=count)
-        self.add_row(row := replace(row, skip_detail=detail))
+        key = RunKey("", job.name, first)
+        row = make_gap_row(key, at=now, reason=reason.value, last=last, count=count, detail=detail)
+        self.add_row(row)
         return row
 
     def add_row(self, record: RunRecord) -> None:
         """Add a row to the history of its job. The skip of a pause or a rename gets its explanation."""
         if record.skip_reason == Reason.PAUSED and (at := record.key.scheduled_at) is not None:
-            record = replace(record, skip_detail=self._explain_pause(record.key.job, at))
+            record = replace(record, skip_detail=self._pauses.explain(record.key.job, at))
         if record.skip_reason == Reason.DISABLED:
             job = self._loaded.find_job(record.key.job)
             if job is not None and job.name != record.key.job:
@@ -128,6 +130,10 @@ class RunRecorder:
     def publish_row(self, record: RunRecord) -> None:
         """Store a row that is already among the ``recent`` ones, and then notify the observers."""
         try:
-            self._store_row(record)
+            self._outbox.add_row(record)
         finally:
             self._observers.notify(RunObserver.on_recorded, record)
+
+
+def _format_evidence(decision: Decision) -> str:
+    return ", ".join(f"{name}={value}" for name, value in decision.evidence.items() if value != "")
