@@ -17,7 +17,6 @@ from msgspec import structs
 from cronstable.cli.alert_test.idle_host import IdleHost
 from cronstable.config import Config
 from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
-from cronstable.daemon.runners import Runners
 from cronstable.engine.journal.active import ActiveRun, ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.observer import Observers, RunObserver
@@ -25,6 +24,7 @@ from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest, bui
 from cronstable.engine.occurrences.ids import make_start_id
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.runs.command import RunTools
+from cronstable.engine.runs.executor import RunExecutor
 from cronstable.engine.runs.launcher import judge_cancellation
 from cronstable.engine.runs.masking import SecretReader
 from cronstable.engine.runs.prepare import add_date, prepare
@@ -157,7 +157,7 @@ class Trial:
             render_uncaptured=None,
         )
         durable = cast(DurableRuns, _Untracked())
-        runners = Runners(tools=tools, factories=self._factories, remote=self._remote, durable=durable)
+        runners = RunExecutor(tools=tools, factories=self._factories, remote=self._remote, durable=durable)
         judges = {name: each for name, each in self._plugins.observers.items() if name in _JUDGES}
         context = DaemonContext(host, os.environ, self._tasks, self._active)
         await PluginObservers(tasks=self._tasks, providers=judges, context=context, observers=self._observers).start()

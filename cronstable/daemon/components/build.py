@@ -19,6 +19,7 @@ def build_components(first: LoadResult, config: Config, deps: Dependencies) -> C
     saved = retries.build_saved(parts)
     sequences = retries.build_sequences(parts, saved)
     retries.build_scan(parts, saved, sequences)
+    runs.build_ending(parts)
     runs.build_launcher(parts, deps)
     runs.build_recovery(parts, deps)
     attempts.build_claims_driver(parts)

@@ -189,8 +189,10 @@ class Components:
     inherited_retries: InheritedRetries
     retry_scan: RetryScan
 
-    # runs.build_launcher
+    # runs.build_ending
     run_ending: RunEnding
+
+    # runs.build_launcher
     run_tasks: TaskGroup
     """The task group of the runs. The daemon enters it."""
     lease_guard: LeaseGuard

@@ -7,7 +7,6 @@ import anyio
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.json_log import format_json_lines
-from cronstable.daemon.runners import Runners
 from cronstable.engine.admission.context import DaemonAdmissionContext
 from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.admission.stored import StoredWaits
@@ -28,6 +27,7 @@ from cronstable.engine.reporting.lost_groups import LostGroupFinder
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.result_reporter import ResultReporter
 from cronstable.engine.runs.command import RunTools
+from cronstable.engine.runs.executor import RunExecutor
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.lost_runs import LostRuns
@@ -138,8 +138,8 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
     )
 
 
-def build_launcher(parts: Components, deps: Dependencies) -> None:
-    """Build the runners, the launcher, and the steps after a run."""
+def build_ending(parts: Components) -> None:
+    """Build the steps after a run."""
     parts.run_ending = RunEnding(
         recorder=parts.run_recorder,
         retries=parts.retry_manager,
@@ -148,6 +148,10 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         outbox=parts.outbox,
         log=parts.log,
     )
+
+
+def build_launcher(parts: Components, deps: Dependencies) -> None:
+    """Build the launcher, and what executes and guards its runs."""
     parts.run_tasks = anyio.create_task_group()
     parts.lease_guard = LeaseGuard(
         gate=parts.gate, cluster=parts.cluster_manager, active=parts.active_runs, clock=parts.clock, log=parts.log
@@ -174,19 +178,10 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
         log=parts.log,
     )
-    run_tools = RunTools(
-        deps.spawner,
-        parts.clock,
-        deps.seams.threads,
-        parts.output_sink,
-        parts.secret_reader,
-        parts.log,
-        deps.environ,
-        deps.streams,
-        on_stuck=parts.active_runs.set_stuck,
-        render_uncaptured=render if deps.is_log_json else None,
+    tools = _make_run_tools(parts, deps)
+    executor = RunExecutor(
+        tools=tools, factories=parts.runner_factories, remote=remote_runs, durable=parts.durable_runs
     )
-    runners = Runners(tools=run_tools, factories=parts.runner_factories, remote=remote_runs, durable=parts.durable_runs)
     parts.launcher = Launcher(
         tasks=parts.run_tasks,
         loaded=parts.loaded_config,
@@ -194,7 +189,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         advisers=parts.adviser_registry,
         active=parts.active_runs,
         slots=parts.slot_manager,
-        execute=runners.execute,
+        executor=executor,
         ending=parts.run_ending,
         recorder=parts.run_recorder,
         observers=parts.observers,
@@ -211,6 +206,21 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         recorder=parts.run_recorder,
         is_stored=parts.outbox.is_stored,
         clock=parts.clock,
+    )
+
+
+def _make_run_tools(parts: Components, deps: Dependencies) -> RunTools:
+    return RunTools(
+        spawner=deps.spawner,
+        clock=parts.clock,
+        threads=deps.seams.threads,
+        sink=parts.output_sink,
+        secrets=parts.secret_reader,
+        log=parts.log,
+        environ=deps.environ,
+        streams=deps.streams,
+        on_stuck=parts.active_runs.set_stuck,
+        render_uncaptured=format_json_lines if deps.is_log_json else None,
     )
 
 

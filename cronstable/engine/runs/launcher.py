@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import anyio
 from anyio.abc import TaskGroup
@@ -22,6 +22,7 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.journal.request import RunRequest, build_variables
+from cronstable.engine.runs.executor import RunExecutor
 from cronstable.engine.runs.rules.outcome import mark_interruption
 from cronstable.engine.runs.rules.overlap import (
     REPLACE_GRACE,
@@ -38,18 +39,12 @@ from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_result, about_run
+from cronstable.model.rows import make_unknown_end_row, make_unstarted_row
 from cronstable.model.runs import LAUNCH_FAILED, REPLACED, LiveRun, Outcome, Params, RowKind, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.system import Ids
 from cronstable.system.bounded_dict import BoundedDict
 
 SECRETS_KEPT: Final = 10_000
-
-Execute: TypeAlias = Callable[[RunRequest, Callable[[LiveRun], None], Callable[[], None]], Awaitable[RunRecord]]
-"""Executes one run and returns its record.
-
-The arguments are the request, a callback for the started process, and a permission check. The check is called right
-before the spawn, and raises to prevent it.
-"""
 
 
 class HeldClaim(Protocol):
@@ -85,6 +80,16 @@ class Adoption(Struct, frozen=True):
     follow: Callable[[], Awaitable[RunRecord | None]]
 
 
+class _Launch(Struct):
+    """An attempt that has become an active run. ``decision`` is recorded once the run may start."""
+
+    active: ActiveRun
+    attempt: Attempt
+    decision: Decision
+    claim: HeldClaim | None
+    replaces: bool  # it ends the runs that are ahead of it
+
+
 class Denied(Exception):
     """A run was refused after its admission."""
 
@@ -107,7 +112,7 @@ class Launcher:
     _advisers: AdviserRegistry
     _active: ActiveRuns
     _slots: SlotManager
-    _execute: Execute
+    _executor: RunExecutor
     _recorder: RunRecorder
     _ending: Ending
     _observers: Observers
@@ -130,7 +135,8 @@ class Launcher:
         self._active.ends.flush(job.name)
         runs = self._active.list_runs(job.name)
         overlap = _check_overlap(attempt, runs)
-        if refusal := self._gate.check_conditions(attempt) or _refuse_overlap(overlap):
+        refusal = self._gate.check_conditions(attempt) or _refuse_overlap(overlap)
+        if refusal:
             self._recorder.record(job, attempt.scheduled_at, refusal, rerun=attempt.rerun)
             attempt.finish(refusal)
             return refusal
@@ -139,78 +145,103 @@ class Launcher:
         if attempt.secrets:
             self._secrets[key.run_id] = attempt.secrets
         if isinstance(overlap, Replace | Enqueue):
-            active.ahead, active.queued = tuple(runs), isinstance(overlap, Enqueue)
+            active.ahead = tuple(runs)
+            active.queued = isinstance(overlap, Enqueue)
         self._active.add(active)
         self._notify(RunObserver.on_admitted, job, key)
         if isinstance(overlap, Enqueue):
             queued = Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": overlap.behind.key.run_id}))
             self._recorder.record(job, key.scheduled_at, queued, run_id=key.run_id, rerun=attempt.rerun)
-        self._tasks.start_soon(self._run, active, attempt, decision, claim)
+        launch = _Launch(active, attempt, decision, claim, replaces=isinstance(overlap, Replace))
+        self._tasks.start_soon(self._run, launch)
         return decision
 
-    async def _run(self, active: ActiveRun, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> None:
-        """Wait for the run's turn, check it one last time, execute it, and finish it whatever happens."""
-        job, key = active.job, active.key
-        replaces = bool(active.ahead) and not active.queued
+    async def _run(self, launch: _Launch) -> None:
+        """Execute the run, and end its launch whatever happens."""
+        active = launch.active
+        key = active.key  # `_add_date` replaces the active run's key.
         record: RunRecord | None = None
         refusal: Decision | None = None
-
-        def permit() -> None:
-            final = self._gate.check_again(attempt, has_replaced=replaces, ignores_stop=_outlasts_stop(attempt, active))
-            final = final if claim is None else claim.permit(final)
-            if final.verdict is not Verdict.RUN:
-                raise Denied(final)
-            self._recorder.record(job, key.scheduled_at, decision, run_id=key.run_id, rerun=attempt.rerun)
-
-        def finish() -> None:
-            self._remove(active)
-            is_over = claim is None or claim.release(refusal)
-            if refusal is not None:
-                self._notify(RunObserver.on_denied, job, key, refusal)
-            self._finish(active, record)
-            if is_over:
-                attempt.finish(refusal)
-
         self._output.open(key.run_id)
         try:
-            if active.ahead:
-                await (self._replace(active) if replaces else self._wait_in_queue(active))
-            await self._add_date(active)
-            if self._slots.is_needed(job):
-                await self._enter_slot(active)
-            request = self._make_request(active, claim)
-            record = await self._execute(request, partial(self._active.set_started, active), permit)
-            if active.run is None and record.kind is RowKind.INTERRUPTED:
-                record = None
-                raise Denied(Decision(Verdict.SKIP, Reason.STOPPING))
+            record = await self._execute(launch)
         except Denied as denied:
-            refusal = denied.decision if claim is None else claim.refuse(denied.decision)
-            self._recorder.record(job, key.scheduled_at, _name_dropped_start(refusal, key), rerun=attempt.rerun)
+            refusal = denied.decision if launch.claim is None else launch.claim.refuse(denied.decision)
+            explained = _name_dropped_start(refusal, key)
+            self._recorder.record(active.job, key.scheduled_at, explained, rerun=launch.attempt.rerun)
         except RunLeft:
             active.is_left = True
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
             record = self._make_error_record(active, error)
         finally:
-            self._active.ends.submit(job.name, finish)
+            # This calls `_end_launch` at once, or after a burst of starts.
+            self._active.ends.submit(active.job.name, partial(self._end_launch, launch, key, record, refusal))
+
+    async def _execute(self, launch: _Launch) -> RunRecord:
+        """Wait for the run's turn, execute the run, and return its record. Raise ``Denied`` if it may not start."""
+        active = launch.active
+        if launch.replaces:
+            await self._replace(active)
+        elif active.ahead:
+            await self._wait_in_queue(active)
+        await self._add_date(active)
+        if self._slots.is_needed(active.job):
+            await self._enter_slot(active)
+        request = self._make_request(active, launch.claim)
+        on_started = partial(self._active.set_started, active)
+        record = await self._executor.execute(request, on_started, partial(self._permit, launch))
+        if active.run is None and record.kind is RowKind.INTERRUPTED:
+            # The stop has ended the run before it had a process, so no work was interrupted.
+            raise Denied(Decision(Verdict.SKIP, Reason.STOPPING))
+        return record
+
+    def _permit(self, launch: _Launch) -> None:
+        """Check the gate and the claim right before the spawn. Record the decision to run, or raise ``Denied``."""
+        attempt = launch.attempt
+        ignores_stop = _outlasts_stop(attempt, launch.active)
+        final = self._gate.check_again(attempt, has_replaced=launch.replaces, ignores_stop=ignores_stop)
+        if launch.claim is not None:
+            final = launch.claim.permit(final)
+        if final.verdict is not Verdict.RUN:
+            raise Denied(final)
+        key = launch.active.key
+        self._recorder.record(
+            launch.active.job, key.scheduled_at, launch.decision, run_id=key.run_id, rerun=attempt.rerun
+        )
+
+    def _end_launch(self, launch: _Launch, key: RunKey, record: RunRecord | None, refusal: Decision | None) -> None:
+        """Remove the active run, and finish it. The attempt ends too, unless its claim is launched again."""
+        self._remove(launch.active)
+        is_over = launch.claim is None or launch.claim.release(refusal)
+        if refusal is not None:
+            self._notify(RunObserver.on_denied, launch.active.job, key, refusal)
+        self._finish(launch.active, record)
+        if is_over:
+            launch.attempt.finish(refusal)
 
     def _finish(self, active: ActiveRun, record: RunRecord | None) -> None:
         """Complete the record, pass it to ``RunEnding``, and then notify the observers."""
         job, key = active.job, active.key
         if record is not None:
-            handle = None if active.run is None else active.run.handle
-            if handle is not None or active.usage is not None:
-                record = replace(record, handle=handle, resources=active.usage)
-            if job.options.params and not active.is_adopted:
-                values = sorted(job.options.fill_params(key.params).items())
-                record = replace(record, param_values=job.options.mask_params(values))
-            record = mark_interruption(job, record, stopping=self._loaded.stopping)
-            record = judge_cancellation(active, record)
+            record = self._complete_record(active, record)
             self._log_result(record)
             self._ending.finish(job, record)
             self._notify(RunObserver.on_finished, job, record)
         elif active.is_left:
             self._notify(RunObserver.on_left, job, key)
         self._notify(RunObserver.on_ended, job, key, record)
+
+    def _complete_record(self, active: ActiveRun, record: RunRecord) -> RunRecord:
+        """Add what only the daemon knows: the handle, the resources, the parameters, and who has ended the run."""
+        options = active.job.options
+        handle = None if active.run is None else active.run.handle
+        if handle is not None or active.usage is not None:
+            record = replace(record, handle=handle, resources=active.usage)
+        if options.params and not active.is_adopted:
+            values = sorted(options.fill_params(active.key.params).items())
+            record = replace(record, param_values=options.mask_params(values))
+        record = mark_interruption(active.job, record, stopping=self._loaded.stopping)
+        return judge_cancellation(active, record)
 
     # -- adopted runs -------------------------------------------------------------------------------------------------
 
@@ -299,11 +330,12 @@ class Launcher:
             extra=about_run(key),
         )
         # The error's text is left out, because it may hold a secret.
-        now, reason = self._clock.now().wall, f"internal error in cronstable: {type(error).__name__}"
+        reason = f"internal error in cronstable: {type(error).__name__}"
+        now = self._clock.now().wall
         if active.run is None:
-            return RunRecord(key, Outcome.FAILURE, LAUNCH_FAILED, None, now, None, f"launch failed: {reason}")
-        started = active.run.started_at
-        return RunRecord(key, Outcome.UNKNOWN, None, started, now, now - started, reason)
+            reason = f"launch failed: {reason}"
+            return make_unstarted_row(key, Outcome.FAILURE, at=now, reason=reason, exit_code=LAUNCH_FAILED)
+        return make_unknown_end_row(key, started_at=active.run.started_at, at=now, reason=reason)
 
     def _log_result(self, record: RunRecord) -> None:
         name, run = record.key.job, record.key.run_id
@@ -351,7 +383,8 @@ def _name_dropped_start(refusal: Decision, key: RunKey) -> Decision:
 
 def _check_overlap(attempt: Attempt, runs: Sequence[ActiveRun]) -> Overlap:
     live = [active.as_live() for active in runs]
-    waiting = next((active.as_live() for active in runs if active.queued), None) if live else None
+    queued = [active.as_live() for active in runs if active.queued]
+    waiting = queued[0] if queued else None
     return decide_overlap(attempt.job.options.concurrency_policy, live, waiting=waiting)
 
 

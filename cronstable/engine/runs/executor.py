@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from typing import Protocol
 
 from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.runs.command import RunTools, run_command
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.errors import PluginError
 from cronstable.process.spawn import SpawnFailed
 
 
-class Runners:
-    """Provides the launcher's ``Execute``."""
+class DurableTracker(Protocol):
+    """The part of ``DurableRuns`` in ``engine/recovery/durable_runs.py`` that a new run needs."""
+
+    async def track(self, request: RunRequest, start: Callable[[], Awaitable[RunRecord]]) -> RunRecord: ...
+
+
+class RunExecutor:
+    """Executes a run as a local command, or in the engine of a runner plugin."""
 
     def __init__(
-        self, *, tools: RunTools, factories: RunnerFactories, remote: RemoteRuns, durable: DurableRuns
+        self, *, tools: RunTools, factories: RunnerFactories, remote: RemoteRuns, durable: DurableTracker
     ) -> None:
         self._tools = tools
         self._factories = factories
@@ -28,7 +35,10 @@ class Runners:
     def execute(
         self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
     ) -> Awaitable[RunRecord]:
-        """Execute one run and return its record."""
+        """Execute one run and return its record.
+
+        ``permit`` is called right before the start, and raises to prevent it. ``on_started`` receives the started run.
+        """
         if request.job.runner is None:
             return run_command(request, self._tools, on_started, permit)
         return self._run_remotely(request, on_started, permit)
@@ -36,14 +46,15 @@ class Runners:
     async def _run_remotely(
         self, request: RunRequest, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
     ) -> RunRecord:
-        key, cancellation, clock = request.key, request.cancellation, self._tools.clock
+        key = request.key
+        clock = self._tools.clock
         try:
             remote = await self._remote.prepare_start(request)
         except (PluginError, SpawnFailed) as error:
             reason = f"launch failed: {error}"
-            return RunRecord(key, Outcome.FAILURE, LAUNCH_FAILED, None, clock.now().wall, None, reason)
-        if cancellation.requested:
-            return RunRecord(key, Outcome.CANCELLED, None, None, clock.now().wall, None, cancellation.reason)
+            return make_unstarted_row(key, Outcome.FAILURE, at=clock.now().wall, reason=reason, exit_code=LAUNCH_FAILED)
+        if request.cancellation.requested:
+            return make_unstarted_row(key, Outcome.CANCELLED, at=clock.now().wall, reason=request.cancellation.reason)
         permit()
         # The run counts as started before the engine answers, so that its claim is never given back.
         on_started(LiveRun(key, 0, clock.now().wall))
