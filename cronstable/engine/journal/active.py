@@ -87,12 +87,13 @@ class ActiveRuns:
         self._live_view = None
 
     def regroup(self) -> None:
-        """Note that runs may count for other jobs now."""
+        """Drop the cached view by job, because a rename has given runs to another job."""
         self._live_view = None
 
     def set_started(self, active: ActiveRun, live: LiveRun) -> None:
         """Record that a run has a process, or is on the way to its engine."""
-        active.run, self._live_view = live, None
+        active.run = live
+        self._live_view = None
         self._observers.notify(RunObserver.on_started, active.job, live)
 
     def set_handle(self, key: RunKey, handle: str) -> None:
@@ -106,13 +107,15 @@ class ActiveRuns:
         """Cancel a run for the caller with the label ``by``. A daemon that adopts the run learns of that."""
         active.cancellation.request("cancelled", by=by)
         if active.run is not None and active.run.handle is not None:
-            active.run, self._live_view = replace(active.run, cancelled_by=active.cancellation.by), None
+            active.run = replace(active.run, cancelled_by=active.cancellation.by)
+            self._live_view = None
             self._observers.notify(RunObserver.on_cancelled, active.run)
 
     def set_stuck(self, key: RunKey, now: float) -> None:
         """Record that a run cannot be ended. Calls may be repeated."""
         if (active := self.find(key.job, key.run_id)) is not None and active.as_live().stuck_since is None:
-            active.run, self._live_view = replace(active.as_live(), stuck_since=now), None
+            active.run = replace(active.as_live(), stuck_since=now)
+            self._live_view = None
             self._observers.notify(RunObserver.on_stuck, active.job, active.run)
 
     def set_usage(self, key: RunKey, usage: Resources) -> None:
@@ -125,7 +128,8 @@ class ActiveRuns:
     def list_runs(self, job: str) -> Sequence[ActiveRun]:
         """Return the runs of ``job``, also under its former names, oldest first."""
         if former := self._names.list_former(job):
-            return sorted((run for name in (*former, job) for run in self._runs.get(name, ())), key=lambda run: run.at)
+            runs = (run for name in (*former, job) for run in self._runs.get(name, ()))
+            return sorted(runs, key=lambda run: run.at)
         return self._runs.get(job, ())
 
     def list_all(self) -> list[ActiveRun]:
@@ -139,9 +143,12 @@ class ActiveRuns:
     def get_live_runs(self) -> Mapping[str, tuple[LiveRun, ...]]:
         """Return the runs that have a process, by their job's present name. The object is reused until they change."""
         if self._live_view is None:
-            names = map(self._names.get_present, self._runs)
-            found = {name: tuple(run.run for run in self.list_runs(name) if run.run is not None) for name in names}
-            self._live_view = MappingProxyType({name: runs for name, runs in found.items() if runs})
+            by_job = {}
+            for name in map(self._names.get_present, self._runs):
+                started = tuple(active.run for active in self.list_runs(name) if active.run is not None)
+                if started:
+                    by_job[name] = started
+            self._live_view = MappingProxyType(by_job)
         return self._live_view
 
     def get_jobs(self) -> Mapping[str, Job]:
@@ -155,7 +162,7 @@ class ActiveRuns:
     @property
     def queued(self) -> frozenset[str]:
         """The names of the jobs that have a queued run."""
-        return frozenset(name for name, runs in self._runs.items() if any(run.queued for run in runs))
+        return frozenset(run.job.name for run in self.list_all() if run.queued)
 
     @property
     def count(self) -> int:
@@ -172,11 +179,12 @@ class ActiveRuns:
         return len(self.list_runs(job)) > self.ends.count(job)
 
     def is_waiting(self, job: str, run_id: str) -> bool:
-        """Return True if this run must wait for another run of its job, or for whatever delays that one's start."""
+        """Return True if this run waits for another run of its job, or if an earlier run is still unable to start."""
         if (active := self.find(job, run_id)) is None:
             return False
-        late = (other for other in self.list_runs(job) if other.run is None and other.at < active.at - LATE_START)
-        return bool(active.ahead) or next(late, None) is not None
+        if active.ahead:
+            return True
+        return any(other.run is None and other.at < active.at - LATE_START for other in self.list_runs(job))
 
     async def wait_idle(self) -> None:
         """Wait until no run is active."""

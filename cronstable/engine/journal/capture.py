@@ -110,7 +110,9 @@ class _SavedLines:
             tail[0] = f"[.... {excess} characters discarded ...] {tail[0][excess:]}"
         dropped = self.count - len(self._head) - len(tail)
         marker = [f"[.... {dropped} lines discarded ...]"] if dropped else []
-        return "\n".join([*self._head, *marker, *tail]) + ("" if open_end and self._limit else "\n")
+        text = "\n".join([*self._head, *marker, *tail])
+        # With a limit of 0, the last line is the marker, and not the job's unfinished line.
+        return text if open_end and self._limit else text + "\n"
 
     def _trim(self) -> int:
         """Drop the lines that lie wholly outside the limits. Return how many characters are still too many."""
@@ -190,7 +192,7 @@ class StreamCapture:
         text = self._drawn + self._mask(text)
         lines = text.split("\n")
         rest = lines.pop()
-        self._drawn = rest and f"{redraw(rest)}\r"
+        self._drawn = f"{redraw(rest)}\r" if rest else ""
         if "\r" in text:
             lines = [redraw(line) for line in lines]
         self._saved.add(lines, len(text))
@@ -198,7 +200,8 @@ class StreamCapture:
 
     def _cut(self, state: bytes) -> str:
         """Decode a state, or only its end if it is too long."""
-        dropped, self._dropped = self._dropped + max(0, len(state) - self._max), 0
+        dropped = self._dropped + max(0, len(state) - self._max)
+        self._dropped = 0
         text = state[-self._max :].decode("utf-8", "replace")
         if not dropped:
             return text

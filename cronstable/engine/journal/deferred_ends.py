@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 import anyio
+from msgspec import Struct
 
 from cronstable.model.clock import Clock, Seconds
 
@@ -15,13 +16,20 @@ MAX_DELAY: Final[Seconds] = 0.5
 TICK: Final[Seconds] = 0.05
 
 
+class _WaitingEnds(Struct):
+    """The queued callbacks of one job. ``since`` is the boot time at which the first was queued."""
+
+    since: float
+    callbacks: list[Callable[[], None]]
+
+
 class DeferredEnds:
     """Runs callbacks at once, or queues them per job while on hold. Several holders may overlap."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._holders: set[object] = set()
-        self._waiting: OrderedDict[str, tuple[float, list[Callable[[], None]]]] = OrderedDict()  # with the boot time
+        self._waiting: OrderedDict[str, _WaitingEnds] = OrderedDict()
         self._queued: anyio.Event | None = None
         self._released: anyio.Event | None = None
 
@@ -30,13 +38,14 @@ class DeferredEnds:
         if not self._holders:
             work()
             return
-        self._waiting.setdefault(job, (self._clock.now().boot, []))[1].append(work)
+        waiting = self._waiting.setdefault(job, _WaitingEnds(self._clock.now().boot, []))
+        waiting.callbacks.append(work)
         if self._queued is not None:
             self._queued.set()
 
     def count(self, job: str) -> int:
         """Return the number of queued callbacks of a job."""
-        return len(self._waiting[job][1]) if job in self._waiting else 0
+        return len(self._waiting[job].callbacks) if job in self._waiting else 0
 
     def hold(self, holder: object) -> None:
         """Queue callbacks from now on. The holder must call ``release``, also after an error."""
@@ -68,7 +77,7 @@ class DeferredEnds:
         """Run the queued callbacks of one job."""
         while job in self._waiting:
             # Take one at a time, so that the rest stay queued if one raises.
-            waiting = self._waiting[job][1]
+            waiting = self._waiting[job].callbacks
             work = waiting.pop(0)
             if not waiting:
                 del self._waiting[job]
@@ -86,7 +95,7 @@ class DeferredEnds:
     def _flush_overdue(self) -> None:
         """Run the callbacks that cannot wait for another tick."""
         while self._waiting:
-            job, (since, _) = next(iter(self._waiting.items()))
-            if self._clock.now().boot + TICK <= since + MAX_DELAY:
+            job, oldest = next(iter(self._waiting.items()))
+            if self._clock.now().boot + TICK <= oldest.since + MAX_DELAY:
                 return
             self.flush(job)

@@ -104,8 +104,11 @@ class LogStores(RunObserver):
         """Why logs are not being saved, or None."""
         if (lifetime := self._latest) is None:
             return None
-        problem = "it has not started" if lifetime.store is None else _read_problem(lifetime.store)
-        problem = (lifetime.error or problem) if lifetime.store is None else (problem or lifetime.error)
+        problem: str | None
+        if lifetime.store is None:
+            problem = lifetime.error or "it has not started"
+        else:
+            problem = _read_problem(lifetime.store) or lifetime.error
         return problem and problem[:MAX_PROBLEM]
 
     @property
@@ -121,7 +124,8 @@ class LogStores(RunObserver):
 
     async def reconcile(self) -> None:
         """Open the store of the current configuration, unless it is open. Active runs keep the store that they have."""
-        settings, old = self._loaded.config.settings, self._latest
+        settings = self._loaded.config.settings
+        old = self._latest
         wanted = [(each, settings[each.descriptor.section]) for each in list_log_stores(self._plugins, settings)]
         if old is not None and wanted == [(old.provided, old.settings)] and not old.ended.is_set():
             return
@@ -163,7 +167,8 @@ class LogStores(RunObserver):
             with lifetime.scope:
                 factory = await self._host.threads.run(load, timeout=START_TIMEOUT, lane="config")
                 async with cast(AbstractAsyncContextManager[LogStore], factory(lifetime.settings, self._host)) as store:
-                    lifetime.store, lifetime.scope.deadline = store, math.inf
+                    lifetime.store = store
+                    lifetime.scope.deadline = math.inf
                     lifetime.settled.set()
                     async with anyio.create_task_group() as tasks:
                         tasks.start_soon(self._log_problems, store)
@@ -181,7 +186,9 @@ class LogStores(RunObserver):
 
     async def _log_problems(self, store: LogStore) -> None:
         """Log each change of the store's problem, until cancelled. A store that flaps gets one warning a minute."""
-        clock, logged, quiet_until = self._host.clock, None, -math.inf
+        clock = self._host.clock
+        logged = None
+        quiet_until = -math.inf
         while True:
             await clock.sleep(time_until_next_tick(CHECK_INTERVAL, clock.now()))
             problem = _read_problem(store)
@@ -189,13 +196,15 @@ class LogStores(RunObserver):
                 logged = None
                 self._host.log.info("logs are being saved again")
             elif problem and problem != logged and clock.now().boot >= quiet_until:
-                logged, quiet_until = problem, clock.now().boot + FAULT_TIME
+                logged = problem
+                quiet_until = clock.now().boot + FAULT_TIME
                 self._host.log.warning("logs are not being saved: %s", problem)
 
     def _fail(self, lifetime: _StoreLifetime, error: str) -> None:
         if error != lifetime.error:
             self._host.log.error("logs: the store of plugin %s fails: %s", lifetime.provided.plugin, error)
-        lifetime.error, lifetime.waits_from = error, self._host.clock.now().boot + FAULT_TIME
+        lifetime.error = error
+        lifetime.waits_from = self._host.clock.now().boot + FAULT_TIME
 
     # -- writing ------------------------------------------------------------------------------------------------------
 
@@ -233,7 +242,8 @@ class LogStores(RunObserver):
         log = self._logs.get(run_id)
         if log is None or log.writer is None or self._host.clock.now().boot < log.lifetime.waits_from:
             return
-        lifetime, clock = log.lifetime, self._host.clock
+        lifetime = log.lifetime
+        clock = self._host.clock
         since = clock.now().boot - lifetime.waited
         try:
             with anyio.move_on_after(WRITE_TIMEOUT - lifetime.waited) as limit:
@@ -253,7 +263,9 @@ class LogStores(RunObserver):
 
     def _close(self, run_id: str) -> None:
         log = self._logs.pop(run_id)
-        lifetime, writer, log.writer = log.lifetime, log.writer, None
+        lifetime = log.lifetime
+        writer = log.writer
+        log.writer = None
         if writer is not None and lifetime.store is not None:
             if not log.has_failed and self._host.clock.now().boot >= lifetime.waits_from:
                 lifetime.error = None
@@ -292,7 +304,8 @@ class LogStores(RunObserver):
             names = names[names.index(before.job) :]
         for name in names:
             while page := await self._ask(partial(self._get_store().list_logs, name, limit, before)):
-                if own := [log for log in page if self._loaded.names.owns(job, name, log.started_at)]:
+                own = [log for log in page if self._loaded.names.owns(job, name, log.started_at)]
+                if own:
                     return own
                 before = page[-1]
             before = None
@@ -300,7 +313,8 @@ class LogStores(RunObserver):
 
     async def read(self, log: StoredLog, after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
         """Work like ``RunLog.read``. The store skips no line, because that would hide gaps. No batch is empty."""
-        store, batches = self._get_store(log.run_id), None
+        store = self._get_store(log.run_id)
+        batches = None
 
         async def take() -> Sequence[Line] | None:
             nonlocal batches

@@ -110,11 +110,11 @@ class Observers:
         self._index()
 
     def _index(self) -> None:
-        self._handlers: dict[str, list[Callable[..., None]]] = {
-            name: [getattr(each, name) for each in self._observers if _handles(each, name)]
-            for name in dir(RunObserver)
-            if name.startswith("on_")
-        }
+        """List the handlers of each event in advance, so that an event costs nothing where it is not handled."""
+        events = [name for name in dir(RunObserver) if name.startswith("on_")]
+        self._handlers: dict[str, list[Callable[..., None]]] = {}
+        for event in events:
+            self._handlers[event] = [getattr(each, event) for each in self._observers if _handles(each, event)]
 
     def notify(self, event: Callable[Concatenate[RunObserver, P], None], *args: P.args, **keys: P.kwargs) -> None:
         """Call a method of ``RunObserver``, such as ``RunObserver.on_started``, on every observer."""

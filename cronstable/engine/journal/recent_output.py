@@ -46,13 +46,17 @@ class LiveLog:
     def add(self, batch: LineBatch) -> None:
         self.job = batch.key.job
         for line in batch.lines(LINES_PER_RUN):
-            kept = line if len(line.text) <= LONGEST_LINE else truncate_line(line, LONGEST_LINE)
+            kept = line
+            if len(line.text) > LONGEST_LINE:
+                kept = truncate_line(line, LONGEST_LINE)
+                self.is_whole = False
             self.lines.append(kept)
             self.size += len(kept.text)
-            self.is_whole &= kept is line
         while len(self.lines) > LINES_PER_RUN or (self.size > CHARACTERS_PER_RUN and len(self.lines) > 1):
             self.size -= len(self.lines.popleft().text)
-        self.is_whole &= len(self.lines) == batch.first + len(batch.texts) - 1
+        last_number = batch.first + len(batch.texts) - 1
+        if len(self.lines) != last_number:
+            self.is_whole = False
         self.notify()
 
     def measure_memory(self) -> int:
@@ -65,8 +69,10 @@ class LiveLog:
 
     def after(self, number: int) -> list[Line]:
         """Return the next buffered lines after line ``number``."""
-        unseen = 0 if not self.lines else self.lines[-1].number - number
-        tail = islice(self.lines, max(0, len(self.lines) - unseen), None) if unseen > 0 else ()
+        unseen = self.lines[-1].number - number if self.lines else 0
+        if unseen <= 0:
+            return []
+        tail = islice(self.lines, max(0, len(self.lines) - unseen), None)
         return list(islice((line for line in tail if line.number > number), READ_AT_ONCE))
 
 
@@ -103,10 +109,15 @@ class RecentOutput:
         buffer.unfinished.clear()
         buffer.notify()
         self._finished_size += buffer.measure_memory()
-        while len(self._finished) > FINISHED_RUNS or (
-            len(self._finished) > 1 and self._finished_size > BYTES_OF_FINISHED
-        ):
-            self._finished_size -= self._finished.popitem(last=False)[1].measure_memory()
+        while self._is_over_budget():
+            _, oldest = self._finished.popitem(last=False)
+            self._finished_size -= oldest.measure_memory()
+
+    def _is_over_budget(self) -> bool:
+        """Return True if a finished run must be evicted. The newest one stays, however large it is."""
+        if len(self._finished) > FINISHED_RUNS:
+            return True
+        return len(self._finished) > 1 and self._finished_size > BYTES_OF_FINISHED
 
     def find(self, run_id: str) -> LiveLog | None:
         """Return the live log of an active or recent run."""
@@ -136,5 +147,6 @@ class RecentOutput:
 
 def truncate_line(line: Line, length: int) -> Line:
     """Keep ``length`` characters of a longer line, from its start and its end, and note how many are missing."""
-    text, head = line.text, length // 2
+    text = line.text
+    head = length // 2
     return replace(line, text=f"{text[:head]} [.... {len(text) - length} characters more] {text[head - length :]}")

@@ -101,16 +101,21 @@ class RecentRuns:
             self._add(owned, count)
 
     def _add(self, record: RunRecord, count: int) -> None:
-        job, now = record.key.job, self._clock.now()
+        """Add a row of which ``count`` occurrences are new."""
+        job = record.key.job
+        now = self._clock.now()
         history = self._history.get(job, ())
-        if count == record.occurrences and (history[-1].order if history else 0.0) <= record.order <= now.wall:
+        last_order = history[-1].order if history else 0.0
+        if count == record.occurrences and last_order <= record.order <= now.wall:
+            # The row replaces no other and sorts last, so it needs no merge.
             self._set_history(job, (*self._older.get(job, ()), *history, record))
             self._set_last_run(job, update_last_run(self._last.get(job), [record]))
         else:
             self._insert(job, [record])
         if count and self._is_own(record):
             counted = record if count == record.occurrences else replace(record, skipped_count=count)
-            self._days[job] = (self._days.get(job) or Day(self._counted_since)).counting(counted, now)
+            day = self._days.get(job) or Day(self._counted_since)
+            self._days[job] = day.counting(counted, now)
             self._days_view = None
         if record.stdout or record.stderr or job in self._output_bytes:
             self._limit_output(job)
@@ -124,7 +129,8 @@ class RecentRuns:
         day = self._days.get(job) or Day(self._counted_since)
         if day.recalled is None:
             counted = {identify_row(row) for row in self._history.get(job, ()) if self._is_own(row)}
-            own = merge_rows(len(rows), (row for row in rows if self._is_own(row) and identify_row(row) not in counted))
+            uncounted = (row for row in filter(self._is_own, rows) if identify_row(row) not in counted)
+            own = merge_rows(len(rows), uncounted)
             if own:
                 self._days[job] = day.recalling(own, self._clock.now())
                 self._days_view = None
@@ -138,9 +144,14 @@ class RecentRuns:
         self._set_last_run(job, update_last_run(None, merged))
 
     def _set_history(self, job: str, rows: tuple[RunRecord, ...]) -> None:
-        self._history[job], self._history_view = rows[-HISTORY_LENGTH:], None
-        deciding = set(map(id, select_deciding(rows))) if len(rows) > HISTORY_LENGTH else ()
-        if older := [discard_output(row) for row in rows[:-HISTORY_LENGTH] if id(row) in deciding]:
+        """Keep the newest rows as the job's history, and the older rows that still decide the job's state."""
+        self._history[job] = rows[-HISTORY_LENGTH:]
+        self._history_view = None
+        older = []
+        if len(rows) > HISTORY_LENGTH:
+            deciding = set(map(id, select_deciding(rows)))
+            older = [discard_output(row) for row in rows[:-HISTORY_LENGTH] if id(row) in deciding]
+        if older:
             self._older[job] = older
         else:
             self._older.pop(job, None)
@@ -150,7 +161,9 @@ class RecentRuns:
         rows = {name: (*self._list_rows(name), *self._older.get(name, ())) for name in moves}
         days = {name: self._days.pop(name) for name in moves if name in self._days}
         self.forget(self._history.keys() - moves.keys())
-        self._days |= {new: day for name, day in days.items() if (new := moves[name]) is not None}
+        for name, day in days.items():
+            if (new_name := moves[name]) is not None:
+                self._days[new_name] = day
         for name, found in rows.items():
             for owner, owned in self._loaded.names.group(name, found).items():
                 self._insert(owner, owned)
@@ -185,19 +198,26 @@ class RecentRuns:
         return self._loaded.node if is_per_node else None
 
     def _set_last_run(self, job: str, last: LastRun | None) -> None:
+        if last is None:
+            return
         before = self._last.get(job)
-        if last is not None and (before is None or last.run is not before.run or last.judged is not before.judged):
+        if before is None or last.run is not before.run or last.judged is not before.judged:
             self._last[job] = last
             self._last_view = None
 
     def _list_rows(self, job: str) -> Sequence[RunRecord]:
         """Return the job's rows, oldest first. Its last run may have left the history."""
-        history, last = self._history.get(job, ()), self._last.get(job)
+        history = self._history.get(job, ())
+        last = self._last.get(job)
         if last is None or (history and last.judged is history[-1]):
             return history
-        rows = {id(row): row for row in history}
-        older = {id(row): row for row in (last.judged, last.run) if row and id(row) not in rows}
-        return [*older.values(), *history]
+        listed = set(map(id, history))
+        older = []
+        for row in (last.judged, last.run):
+            if row is not None and id(row) not in listed:
+                listed.add(id(row))
+                older.append(row)
+        return [*older, *history]
 
     def _limit_output(self, job: str) -> None:
         """Apply both budgets. The jobs with the most output lose some first, so a noisy job spares the quiet ones."""

@@ -43,7 +43,8 @@ class Cancellation:
         if grace is not None and (self.grace is None or grace < self.grace):
             self.grace = grace
         if not self.requested:
-            self.reason, self.by = reason, by and by[:MAX_LABEL]
+            self.reason = reason
+            self.by = by and by[:MAX_LABEL]
             self.requested = True
             if self._interrupt is not None:
                 self._interrupt()

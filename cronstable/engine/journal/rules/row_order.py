@@ -32,6 +32,13 @@ def order_stored(rows: Sequence[RunRecord], now: float, marked: Container[int] =
     ordered = list(rows)
     if not marked and all(row.order <= now for row in rows):
         return ordered
+    _lower_future_rows(ordered, now)
+    _raise_marked_rows(ordered, marked)
+    return ordered
+
+
+def _lower_future_rows(ordered: list[RunRecord], now: float) -> None:
+    """Make each row from the future sort before the rows that were stored after it. A fresh row sorts at ``now``."""
     following = now
     for index in reversed(range(len(ordered))):
         row = ordered[index]
@@ -39,14 +46,18 @@ def order_stored(rows: Sequence[RunRecord], now: float, marked: Container[int] =
             at = now if is_fresh(row, now) else math.nextafter(following, -math.inf)
             row = ordered[index] = replace(row, sorts_at=at)
         following = min(following, row.order)
-    latest, raised_from = -math.inf, math.inf
+
+
+def _raise_marked_rows(ordered: list[RunRecord], marked: Container[int]) -> None:
+    """Make each marked row sort after all rows that were stored before it."""
+    latest = -math.inf
+    raised_from = math.inf
     for index, row in enumerate(ordered):
         # A row that finished after a raised one stays after it.
         if row.order <= latest and (index in marked or row.order >= raised_from):
             raised_from = row.order
             ordered[index] = replace(row, sorts_at=math.nextafter(latest, math.inf))
         latest = max(latest, ordered[index].order)
-    return ordered
 
 
 def set_back(known: Iterable[RunRecord], new: Iterable[RunRecord], now: float) -> dict[int, RunRecord]:
@@ -54,7 +65,8 @@ def set_back(known: Iterable[RunRecord], new: Iterable[RunRecord], now: float) -
 
     The keys are the ``id`` of each replaced row. The rows keep their order, and sort before the fresh ``new`` rows.
     """
-    future = sorted({id(row): row for row in known if row.order > now}.values(), key=lambda row: row.order)
+    distinct = {id(row): row for row in known if row.order > now}
+    future = sorted(distinct.values(), key=lambda row: row.order)
     if not future:
         return {}
     at = min([now, *(row.order for row in new if is_fresh(row, now))])
