@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from cronstable.engine.journal.capture import LineBatch, LineSink
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest
-from cronstable.engine.runs.helper_starts import HelperStarts
+from cronstable.engine.runs.helper_starts import HelperStartLimiter
 from cronstable.engine.runs.line_relay import LineRelay
 from cronstable.engine.runs.masking import MaskedRelay, SecretReader
 from cronstable.engine.runs.prepare import add_date, needs_lookups, prepare
@@ -62,7 +62,7 @@ class RunTools(Struct, frozen=True):
     on_stuck: OnStuck
     render_uncaptured: Callable[[LineBatch], str] | None
     """Formats the output that a job does not capture. With None, that output stays as it is."""
-    helper_starts: HelperStarts = field(default_factory=HelperStarts)
+    helper_starts: HelperStartLimiter = field(default_factory=HelperStartLimiter)
 
 
 class _CancelledBeforeSpawn(Exception):
@@ -77,7 +77,9 @@ async def run_command(
     ``on_started`` is called when the process runs. An exception from ``permit`` prevents the spawn and propagates.
     Cancelling this coroutine kills all processes of the run.
     """
-    job, cancellation, timeout = request.job, request.cancellation, request.job.options.execution_timeout
+    job = request.job
+    cancellation = request.cancellation
+    timeout = request.job.options.execution_timeout
 
     def before_spawn() -> None:
         if cancellation.requested:
@@ -88,12 +90,16 @@ async def run_command(
         tools.log.error("job %s: launch failed: %s", job.name, error, extra=about_run(request.key))
         return supervisor.judge(RunEnd(LAUNCH_FAILED), f"launch failed: {error}")
 
-    runner = CommandRunner(request, tools, before_spawn, lambda pid, at: on_started(LiveRun(request.key, pid, at)))
+    def report_start(pid: int, at: float) -> None:
+        on_started(LiveRun(request.key, pid, at))
+
+    runner = CommandRunner(request, tools, before_spawn, report_start)
     supervisor = RunSupervisor(
         runner, request, tools.clock, tools.sink, tools.secrets, tools.log, cancel_nowait=runner.cancel_nowait
     )
     try:
-        end = await supervisor.follow(await runner.spawn(request.variables), timeout)
+        handle = await runner.spawn(request.variables)
+        end = await supervisor.follow(handle, timeout)
     except _CancelledBeforeSpawn:
         result = RunVerdict(Outcome.CANCELLED, None, cancellation.reason)
     except StartRefused as error:
@@ -178,7 +184,8 @@ class CommandRunner(GroupRunner):
 
     async def _take_slot(self, spec: SpawnSpec) -> anyio.Semaphore | None:
         """Wait for the turn of a start through the exec helper. Return what the caller must release."""
-        starts, may_hang = self._tools.helper_starts, self._tools.spawner.may_hang(spec)
+        starts = self._tools.helper_starts
+        may_hang = self._tools.spawner.may_hang(spec)
         if not may_hang and spec.identity is None:
             return None
         slots = starts.on_shares if may_hang else starts.as_users
@@ -204,7 +211,8 @@ class CommandRunner(GroupRunner):
         """Wait for as long as the job allows, because a share may only be slow. Raise ``SpawnFailed``."""
         if (awaited := await self._wait_started(process, SLOW_START)) is None:
             return
-        name, limit = self._job.name, START_TIMEOUT if self._job.options.execution_timeout is None else math.inf
+        name = self._job.name
+        limit = START_TIMEOUT if self._job.options.execution_timeout is None else math.inf
         with self._tools.helper_starts.count_hung(name, awaited):
             self._log.warning(
                 "job %s: the start waits for an answer from %s (run %s)",
@@ -267,7 +275,9 @@ class CommandRunner(GroupRunner):
         if stream not in self._relayed:
             await write(stream, data)
             return
-        if data := await self._masked[stream].feed(data) if stream in self._masked else data:
+        if stream in self._masked:
+            data = await self._masked[stream].feed(data)
+        if data:
             self._relayed[stream].write(data)
         await self._tools.sink.ready(self._run_id)
         await anyio.lowlevel.checkpoint()
@@ -276,11 +286,15 @@ class CommandRunner(GroupRunner):
         """Copy the captured streams until the command has exited."""
         if (process := self._process) is None:
             return RunEnd(1, "this runner has started no process")
-        streams, write = self._piped, partial(self._relay, write) if self._relayed else write
+        if self._relayed:
+            write = partial(self._relay, write)
         try:
             if self._is_starting and not await self._settle_start(process):
                 return RunEnd(-signal.SIGKILL)
-            code = await (self._wait_and_copy(process, streams, write) if streams else self._wait(process))
+            if self._piped:
+                code = await self._wait_and_copy(process, self._piped, write)
+            else:
+                code = await self._wait(process)
         finally:
             for stream, masked in self._masked.items():
                 if rest := masked.finish():

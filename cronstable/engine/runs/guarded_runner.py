@@ -80,7 +80,8 @@ class GuardedRunner:
 
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
         """Follow the run through outages. Output that the runner writes a second time is dropped."""
-        written, position = Counter[str](), Counter[str]()
+        written = Counter[str]()
+        position = Counter[str]()
 
         async def write_new(stream: Literal["stdout", "stderr"], data: bytes) -> None:
             new = data[written[stream] - position[stream] :]
@@ -155,7 +156,8 @@ class GuardedRunner:
         """Wait before the next try. Only the run's first outage is logged."""
         if not self._warned:
             self._warned = True
-            job, message = self._run.job, "job %s: %s is unavailable, trying again: %s (run %s)"
+            job = self._run.job
+            message = "job %s: %s is unavailable, trying again: %s (run %s)"
             reason = await self._secrets.open(self._run).apply_to_error(_describe(error))
             self._host.log.warning(
                 message, job.name, job.runner, reason, self._run.key.run_id, extra=about_run(self._run.key)

@@ -18,7 +18,7 @@ MAX_HUNG: Final = 512
 MAX_NEW: Final = 128
 
 
-class HelperStarts:
+class HelperStartLimiter:
     """Lets a burst take turns, and counts the starts that hang.
 
     A new start holds a slot of ``on_shares`` or ``as_users`` until it succeeds, or for ``QUICK_START`` at most.

@@ -125,12 +125,16 @@ class LeaseGuard(RunObserver):
             if left > 0:
                 pause = min(pause, left)
                 continue
-            gone_by = boot if guarded.deadline is None else self._plan_termination(guarded, guarded.deadline).kill_at
-            grace = 0.0 if guarded.mode is OnLeaseLost.KILL else max(0.0, gone_by - boot)
-            # Without a lease there is no deadline, so the job gets its full killTimeout.
-            full_grace = guarded.deadline is None and guarded.mode is OnLeaseLost.TERM
-            self._end(run_id, guarded, LOST, None if full_grace else grace)
+            self._end(run_id, guarded, LOST, self._choose_grace(guarded, boot))
         return pause
+
+    def _choose_grace(self, guarded: _GuardedRun, boot: float) -> Seconds | None:
+        """Return the seconds until SIGKILL for a run that must end now. None allows the full ``killTimeout``."""
+        if guarded.mode is OnLeaseLost.KILL:
+            return 0.0
+        if guarded.deadline is None:
+            return None  # Without a lease there is no deadline.
+        return max(0.0, self._plan_termination(guarded, guarded.deadline).kill_at - boot)
 
     def _compute_time_left(self, guarded: _GuardedRun, boot: float) -> Seconds:
         """Return the seconds that remain until the run must be signalled."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property, partial
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple
 
 import anyio
 from attrs import define
@@ -33,8 +33,12 @@ QUOTED_LENGTH: Final = 250
 """The characters that a reporter's error keeps from the end of the output that it quotes."""
 _NO_OPTIONS: Final = JobOptions()
 
-_File: TypeAlias = tuple[str, bool]
-"""A path, and whether it is an env file."""
+
+class _File(NamedTuple):
+    """A file with secrets. An env file has variables, and any other file is one secret."""
+
+    path: str
+    is_env_file: bool = False
 
 
 class _SecretFile:
@@ -49,7 +53,7 @@ class _SecretFile:
         """Updates ``values``, and returns the type of the error if that fails."""
 
     async def _read(self) -> type[Exception] | None:
-        lane = f"secrets{FILE_LANE}{self._file[0]}"
+        lane = f"secrets{FILE_LANE}{self._file.path}"
         try:
             found = await self._threads.run(partial(_read_file, *self._file), timeout=READ_TIMEOUT, lane=lane)
         except (OSError, EnvFileError) as error:
@@ -101,17 +105,21 @@ class SecretReader:
 
         The lines after the first quote a program or a server. They are shortened only once they are masked.
         """
-        mask = self._make_mask(message.job if isinstance(message, Report) else None, list, [])
+        job = message.job if isinstance(message, Report) else None
+        mask = self._make_mask(job, list_given=list, params=[])
         await mask.refresh()
         head, _, quoted = strip_controls(text).partition("\n")
         if quoted.strip() and mask.unreadable:
             quoted = f"its output is withheld, because {mask.unreadable} cannot be read"
-        quoted = " ".join(redact_urls(mask.apply(quoted, is_piece=True), paths=True).split())[-QUOTED_LENGTH:]
-        return redact_urls(mask.apply(head), paths=True) + (quoted and f": {quoted}")
+        quoted = redact_urls(mask.apply(quoted, is_piece=True), paths=True)
+        quoted = " ".join(quoted.split())[-QUOTED_LENGTH:]
+        head = redact_urls(mask.apply(head), paths=True)
+        return f"{head}: {quoted}" if quoted else head
 
     def _make_mask(self, job: Job | None, list_given: Callable[[], list[str]], params: list[str]) -> RunMask:
         options = _NO_OPTIONS if job is None else job.options
-        sources, own = list(self._list_sources()), _list_job_files(options)
+        sources = list(self._list_sources())
+        own = _list_job_files(options)
         files = {file: self._find_file(file) for file in _list_files(sources) | own}
         return RunMask(partial(self._list_values, job, sources, list_given), params, files, own, self._clock)
 
@@ -148,7 +156,8 @@ class RunMask:
         own: set[_File],
         clock: Clock,
     ) -> None:
-        self._known, self.params = Mask(params), Mask(params)
+        self._known = Mask(params)
+        self.params = Mask(params)
         self._list_values: Callable[[], list[str]] | None = list_values
         self._files = files
         self._own = own
@@ -188,14 +197,15 @@ class RunMask:
                     self._read_at = self._clock.now().boot
 
     async def _add(self, file: _File) -> None:
-        error = await (source := self._files[file]).read()
+        source = self._files[file]
+        error = await source.read()
         if error is not None and issubclass(error, TimeoutError):
             del self._files[file]
         if source.values is not None:
             self._known.add(source.values)
         # No job can read a missing file. But another daemon may have given the job's own to this run.
         elif self._read_at is None and (file in self._own or error is not FileNotFoundError):
-            self.unreadable = file[0]
+            self.unreadable = file.path
 
 
 class MaskedRelay:
@@ -231,12 +241,15 @@ class MaskedRelay:
 
 
 def _list_files(sources: Iterable[Mapping[str, Json]]) -> set[_File]:
-    return {(path, False) for source in sources if isinstance(path := source.get("fromFile"), str)}
+    paths = (source.get("fromFile") for source in sources)
+    return {_File(path) for path in paths if isinstance(path, str)}
 
 
 def _list_job_files(options: JobOptions) -> set[_File]:
-    files = _list_files(find_secret_sources(options.raw)) | {(path, False) for _, path in options.secret_files}
-    return files if options.env_file is None else files | {(options.env_file, True)}
+    files = _list_files(find_secret_sources(options.raw)) | {_File(path) for _, path in options.secret_files}
+    if options.env_file is None:
+        return files
+    return files | {_File(options.env_file, is_env_file=True)}
 
 
 def _list_given_secrets(request: RunRequest) -> list[str]:
@@ -244,7 +257,8 @@ def _list_given_secrets(request: RunRequest) -> list[str]:
 
     The files may have changed since. A parameter that is not declared ``secret`` is none, as the history shows it.
     """
-    options, variables = request.job.options, request.variables
+    options = request.job.options
+    variables = request.variables
     declared = (*(name for name, _ in options.secret_files), *options.secret_params)
     params = options.params
     others = (pair for pair in variables.items() if pair[0] not in params)

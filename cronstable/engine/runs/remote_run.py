@@ -22,6 +22,7 @@ from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.log_fields import about_run
+from cronstable.model.rows import make_unstarted_row
 from cronstable.model.runs import (
     EXECUTION_TIMEOUT,
     INTERRUPTED,
@@ -37,7 +38,7 @@ from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, Runner
 END_TIMEOUT: Final[Seconds] = REPLACE_GRACE + 1
 """How long an engine may be silent after a run's grace period. A replacing run gives up earlier."""
 STUCK_SILENCE: Final[Seconds] = 300.0
-"""The same once the run is known to have outlived its grace period."""
+"""How long an engine may be silent once the run is known to have outlived its grace period."""
 STUCK_INTERVAL: Final[Seconds] = 10.0
 """How often the engine is asked about such a run."""
 
@@ -56,7 +57,8 @@ class _FindingRunner:
         self._on_handle = on_handle
         self._searched = anyio.Event()
         self._handle: str | None = None
-        self.start, self.find = runner.start, runner.find
+        self.start = runner.start
+        self.find = runner.find
 
     @property
     def is_unknown(self) -> bool:
@@ -118,7 +120,9 @@ class RemoteRun:
             result = RunVerdict(outcome, LAUNCH_FAILED, f"launch failed: {reason}")
             if self._is_interrupted_if_unknown and outcome is Outcome.FAILURE and isinstance(error, RunnerUnavailable):
                 result = _interrupt(reason)
-            return RunRecord(request.key, result.outcome, result.exit_code, None, now, None, result.reason)
+            return make_unstarted_row(
+                request.key, result.outcome, at=now, reason=result.reason, exit_code=result.exit_code
+            )
         self._set_handle(handle)
         self._timeout_from = self._host.clock.now().boot
         return await self._supervise(self.runner, self._compute_time_left(0.0))
@@ -143,12 +147,17 @@ class RemoteRun:
         return await self._supervise(self.runner, self._compute_time_left())
 
     def _compute_time_left(self, at_least: Seconds = CALL_TIMEOUT) -> Seconds | None:
-        """The run may have ended in time while no daemon followed it, so the engine gets a moment to say so."""
+        """Return the seconds until the run's ``executionTimeout``, or None if it has none.
+
+        The run may have ended in time while no daemon followed it. So the engine gets ``at_least`` seconds to say so.
+        """
         limit = self.request.job.options.execution_timeout
         return None if limit is None else max(at_least, self._timeout_from + limit - self._host.clock.now().boot)
 
     async def _supervise(self, runner: Runner, left: Seconds | None) -> RunRecord:
-        request, clock, log = self.request, self._host.clock, self._host.log
+        request = self.request
+        clock = self._host.clock
+        log = self._host.log
         supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets, log, self._wait_for_silence)
         end = await supervisor.follow(self.handle, left)
         self._has_timed_out |= supervisor.timed_out
@@ -164,15 +173,19 @@ class RemoteRun:
 
     async def _wait_for_silence(self) -> None:
         """Return once nothing shows any more that a run lives after its grace period. Until then, it is stuck."""
-        clock, written = self._host.clock, self.runner.bytes_written
-        stuck_at, delay = anyio.current_time() + END_TIMEOUT, RETRY_DELAY / 2
+        clock = self._host.clock
+        written = self.runner.bytes_written
+        stuck_at = anyio.current_time() + END_TIMEOUT
+        delay = RETRY_DELAY / 2
         with anyio.move_on_after(END_TIMEOUT) as silence:
             while True:
                 await clock.sleep(delay)
                 is_alive = await self.runner.is_run_alive(self.handle)
-                has_output, written = self.runner.bytes_written > written, self.runner.bytes_written
+                has_output = self.runner.bytes_written > written
+                written = self.runner.bytes_written
                 if is_alive or has_output:
-                    silence.deadline, delay = anyio.current_time() + STUCK_SILENCE, STUCK_INTERVAL
+                    silence.deadline = anyio.current_time() + STUCK_SILENCE
+                    delay = STUCK_INTERVAL
                     # A run that has ended may still have output to send.
                     if is_alive is not False and anyio.current_time() >= stuck_at:
                         self._active.set_stuck(self.request.key, clock.now().wall)
@@ -214,7 +227,8 @@ class RemoteRun:
         return _interrupt(end.failure) if end.interrupted else supervisor.judge(end)
 
     def _judge_cancelled(self, end: RunEnd | None) -> RunVerdict:
-        key, reason = self.request.key, self.request.cancellation.reason
+        key = self.request.key
+        reason = self.request.cancellation.reason
         if end is None or end.lost:
             reason = self._add_doubt(reason)
             if not is_interruption(reason):

@@ -59,9 +59,9 @@ class RunSupervisor:
     def __attrs_post_init__(self) -> None:
         options = self._options = self._request.job.options
         self._mask = self._secrets.open(self._request)
-        streams = [
-            name for name, is_on in (("stdout", options.capture_stdout), ("stderr", options.capture_stderr)) if is_on
-        ]
+        streams = ["stdout"] if options.capture_stdout else []
+        if options.capture_stderr:
+            streams.append("stderr")
         capture = partial(StreamCapture, options.save_limit, options.max_line_length)
         self._captures = {stream: capture(self._mask.apply) for stream in streams}
         self._unmasked = {stream: capture(self._mask.params.apply) for stream in streams if needs_raw_output(options)}
@@ -85,8 +85,10 @@ class RunSupervisor:
             self._note_missing_output(end.missing_output)
         if self._lines or (end is not None and end.failure):
             await self._mask.refresh(0)
-        if end is not None and end.failure and (failure := self._mask.apply(end.failure)) != end.failure:
-            return replace(end, failure=failure)
+        if end is not None and end.failure:
+            masked = self._mask.apply(end.failure)
+            if masked != end.failure:
+                return replace(end, failure=masked)
         return end
 
     async def _follow_with_tasks(self, handle: str, timeout: Seconds | None) -> RunEnd | None:
@@ -103,9 +105,11 @@ class RunSupervisor:
 
     def judge(self, end: RunEnd, detail: str | None = None) -> RunVerdict:
         """Apply the job's ``failsWhen``. ``detail`` is added to the reason, and always fails the run."""
-        # A log store captures stdout too, which must fail no job.
-        judged = ({"stderr"} if self._options.is_stdout_implied else {"stdout", "stderr"}) - {self._only_notice}
-        produced = [stream for stream, capture in self._captures.items() if capture.produced and stream in judged]
+        produced = {stream for stream, capture in self._captures.items() if capture.produced}
+        if self._options.is_stdout_implied:
+            produced.discard("stdout")  # It is captured only for a log store, which must fail no job.
+        if self._only_notice is not None:
+            produced.discard(self._only_notice)
         reason = end.failure or find_fail_reason(self._options, end.exit_code, produced, detail)
         outcome = Outcome.SUCCESS if reason is None else Outcome.FAILURE
         return RunVerdict(outcome, end.exit_code, reason, end.retry_after)
@@ -115,10 +119,16 @@ class RunSupervisor:
         ended = ended or self._clock.now()
         # The last read may have found a secret that is newer than the lines.
         texts = {stream: self._mask.apply(capture.text()) for stream, capture in self._captures.items()}
-        texts = {stream: text and WITHHELD for stream, text in texts.items()} if self._mask.unreadable else texts
-        raw = tuple((name, text) for name, capture in self._unmasked.items() if (text := capture.text()) != texts[name])
+        if self._mask.unreadable:
+            texts = {stream: WITHHELD if text else "" for stream, text in texts.items()}
+        raw_output = []
+        for stream, capture in self._unmasked.items():
+            unmasked = capture.text()
+            if unmasked != texts[stream]:
+                raw_output.append((stream, unmasked))
         # Free the lines now. The traceback of a cancelled timer keeps this object until the next garbage collection.
-        self._captures, self._unmasked = {}, {}
+        self._captures = {}
+        self._unmasked = {}
         return RunRecord(
             key=self._request.key,
             outcome=result.outcome,
@@ -130,7 +140,7 @@ class RunSupervisor:
             stdout=texts.get("stdout"),
             stderr=texts.get("stderr"),
             retry_after=result.retry_after,
-            raw_output=raw,
+            raw_output=tuple(raw_output),
             is_silent=not self._lines,
         )
 
@@ -143,7 +153,8 @@ class RunSupervisor:
         self._end(tasks, handle)
 
     def _choose_grace(self) -> Seconds:
-        asked, timeout = self._request.cancellation.grace, self._options.kill_timeout
+        asked = self._request.cancellation.grace
+        timeout = self._options.kill_timeout
         return timeout if asked is None else min(timeout, asked)
 
     def _end(self, tasks: TaskGroup, handle: str) -> None:
@@ -178,13 +189,15 @@ class RunSupervisor:
         if texts:
             key = self._request.key
             prefix = format_prefix(self._options.stream_prefix, self._request.job.name, stream)
-            now, is_private = self._clock.now().wall, bool(self._mask.unreadable)
+            now = self._clock.now().wall
+            is_private = bool(self._mask.unreadable)
             self._sink.write(LineBatch(key, stream, prefix, self._lines + 1, texts, now, is_private))
             self._lines += len(texts)
 
     def _note_missing_output(self, cause: str) -> None:
         """End the output with a line that ``failsWhen`` does not count."""
-        stream, line = [*self._captures][-1], f"[... output may be missing: {cause} ...]\n".encode()
+        stream = [*self._captures][-1]
+        line = f"[... output may be missing: {cause} ...]\n".encode()
         self._only_notice = None if self._captures[stream].produced else stream
         self._forward(stream, self._captures[stream].feed(line))
         if stream in self._unmasked:

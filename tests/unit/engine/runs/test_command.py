@@ -15,7 +15,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.engine.runs.command import RunTools
-from cronstable.engine.runs.helper_starts import HelperStarts
+from cronstable.engine.runs.helper_starts import HelperStartLimiter
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
@@ -141,7 +141,7 @@ class RunHarness:
         self.clock = VirtualClock.of_loop()
         self.process = FakeProcess(self.clock)
         self.sink = Sink()
-        self.starts = HelperStarts()
+        self.starts = HelperStartLimiter()
         self.hung = self.starts.hung
         self.threads = FakeThreads(self.clock)
         self.cancellation = Cancellation()
