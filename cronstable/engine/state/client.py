@@ -20,7 +20,7 @@ from msgspec import Struct
 from cronstable.config.model import StateConfig
 from cronstable.engine.state.history_cache import HistoryCache, NamedRows
 from cronstable.engine.state.queue_writer import WORKERS, WRITE_TRIES, NoAnswer, QueueWriter
-from cronstable.engine.state.rate_limit import Operations, Throttle
+from cronstable.engine.state.rate_limit import OperationCounter, Throttle
 from cronstable.engine.state.reserve import Reserve
 from cronstable.engine.state.rules.late_rows import has_newest
 from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, WriteKind, decode, encode
@@ -96,7 +96,7 @@ class StateClient:
         self._queue = WriteQueue()
         self._throttle = Throttle(self._clock)
         self._histories = HistoryCache(self._read_named, self._clock)
-        self._operations = Operations()
+        self._operations = OperationCounter()
         self._dropped: Counter[str] = Counter()
         self._changed = anyio.Event()
         self._opened = anyio.Event()
@@ -276,7 +276,12 @@ class StateClient:
         found = await self._read_records(lambda store: store.read(stream, limit=limit, after=after), gaps=gaps)
         if found is None:
             return None
-        return {each.name: data for each in found if (data := await self._decode_record(stream, each)) is not None}
+        rows = {}
+        for record in found:
+            data = await self._decode_record(stream, record)
+            if data is not None:
+                rows[record.name] = data
+        return rows
 
     async def read_after(self, stream: str, after: str, limit: int) -> Sequence[tuple[str, object]] | None:
         """Return (name, data) for the newest readable records named above ``after``, or None without an answer."""
@@ -307,8 +312,11 @@ class StateClient:
             return Newest(None)
         if (data := await self._decode_record(stream, found[-1])) is not None:
             return Newest(data)
-        again = await self.read(stream, gaps=gaps)
-        return None if again is None else Newest(again[-1] if again else None)
+        # The newest record is damaged, so look for the last valid one.
+        valid = await self.read(stream, gaps=gaps)
+        if valid is None:
+            return None
+        return Newest(valid[-1] if valid else None)
 
     async def streams(self, prefix: str = "") -> Sequence[str] | None:
         """Return the sorted stream names, or None if the store did not answer."""
@@ -416,7 +424,8 @@ class StateClient:
     def _mark_healthy(self, store: StateStore, *, wrote: bool) -> None:
         """Enable concurrent writes after a store's first answer. After a failed write, only a write counts."""
         if store is self._store and not self._healthy and (wrote or self._write_error is None):
-            self._healthy, self._write_error = True, None
+            self._healthy = True
+            self._write_error = None
             self._wake_waiters()
             if self._warned:
                 self._log.info("state: the store answers again")
@@ -511,12 +520,13 @@ class StateClient:
             self._log.warning("state: %s lost: the store did not accept %s in time", lost, them)
 
     async def _serve(self, policy: StateConfig) -> None:
+        """Create and open one store, and reopen it with backoff after each failure, until cancelled."""
         store: StateStore | None = None
         pause = FIRST_RETRY_DELAY
         try:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(QueueWriter(queue=self._queue, connection=self, clock=self._clock).run)
-                fresh = True
+                fresh = True  # The store has never been open.
                 while True:
                     if store is None and (store := self._create_store(policy)) is not None:
                         self._reserve = Reserve(store=store, queue=self._queue, clock=self._clock, log=self._log)
@@ -526,7 +536,8 @@ class StateClient:
                             tasks.start_soon(self._poll_warning, store)
                         fresh = False
                         await self._failed.wait()
-                        pause = FIRST_RETRY_DELAY if self._healthy else pause
+                        if self._healthy:  # A store that opens and then fails each call keeps its backoff.
+                            pause = FIRST_RETRY_DELAY
                     self._reopen_now.clear()
                     await self._reopen_now.wait(pause * (0.75 + self._rng.random() / 2))
                     pause = min(2 * pause, MAX_RETRY_DELAY)
@@ -578,7 +589,9 @@ class StateClient:
             self._log.info("state: %s at %s, %s", info.backend, info.location, info.topology)
             self._warned.clear()
         self._healthy = False
-        self.info, self.error, self.opened_at = info, None, self._clock.now().boot
+        self.info = info
+        self.error = None
+        self.opened_at = self._clock.now().boot
         self._failed = anyio.Event()
         self._store = store
         self._has_batches = isinstance(store, HasBatches)

@@ -48,7 +48,8 @@ class ActionDeduplicator:
             if new and isinstance(await self._state.put(DOCUMENT, kept, version), Conflict | Unavailable):
                 continue
             # The token identifies this daemon's own write after a lost answer.
-            won = [key for key in keys if winners[key] == self._token and key not in self._won]
+            own = [key for key in keys if winners[key] == self._token]
+            won = [key for key in own if key not in self._won]  # An earlier call has returned the others.
             self._won = dict.fromkeys([*self._won, *won][-KEYS_KEPT:])
             return set(won)
         return None

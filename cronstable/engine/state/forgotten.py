@@ -42,7 +42,7 @@ class ForgottenPeriod:
         self._comparing = anyio.Lock()
 
     async def read_end(self) -> EpochSeconds:
-        """Return that time, or 0. Stored work from before it may have started."""
+        """Return the end of the forgotten period, or 0. Work that was stored before that time may have started."""
         is_restarting = self._cluster.elects and self._cluster.view() is None
         if not self._state.shared or (self._cluster.claims is None and not is_restarting):
             return 0
@@ -67,7 +67,8 @@ class ForgottenPeriod:
     async def _compare_stamps(self) -> None:
         """Compare once for each opening of the state store, because no leader may have done so yet."""
         async with self._comparing:
-            log, opening = self._cluster.claims, self._state.opened_at
+            log = self._cluster.claims
+            opening = self._state.opened_at
             if log is None or opening == self._compared_opening:
                 return
             self._compared_opening = opening
@@ -78,7 +79,8 @@ class ForgottenPeriod:
         """Return True if the state store has just been opened, and the election cannot yet rule out a rollback."""
         if not self._state.is_open or self._clock.now().boot >= self._state.opened_at + ELECTION_WAIT:
             return False
-        return (view := self._cluster.view()) is None or not view.quorate or self._seen_writes.is_undecided
+        view = self._cluster.view()
+        return view is None or not view.quorate or self._seen_writes.is_undecided
 
     async def run(self) -> None:
         """Store the time of each rollback that this node finds, until cancelled."""

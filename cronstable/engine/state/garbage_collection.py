@@ -42,7 +42,12 @@ class GarbageScan:
     async def read_manifests(self) -> list[rules.Manifest]:
         """Return the manifests of all nodes."""
         names = await self._call("list", lambda store: store.streams("manifests/"))
-        return [found for name in names for row in await self._read(name) if (found := rules.decode_manifest(row))]
+        manifests = []
+        for name in names:
+            for record in await self._read(name):
+                if manifest := rules.decode_manifest(record):
+                    manifests.append(manifest)
+        return manifests
 
     async def delete_jobs(self, retention: rules.Retention) -> AsyncIterator[Deleted]:
         """Delete and yield the streams of removed jobs. Each is read first, in case its job has returned."""
@@ -62,7 +67,7 @@ class GarbageScan:
         for _, names in sorted(rules.group_by_former_node(all_names, former, manifests).items()):
             # The manifests go last, because the next collection needs them if this one is interrupted.
             streams = sorted(all_streams.intersection(names), key=lambda name: (name.startswith("manifests/"), name))
-            documents = {name: found for name in names if name not in all_streams and (found := await self._get(name))}
+            documents = await self._get_documents([name for name in names if name not in all_streams])
             records = [decode(document.data) or {} for document in documents.values()]
             records += [record for name in streams for record in await self._read(name, limit=1)]
             if any(map(retention.is_recent, records)):
@@ -75,9 +80,16 @@ class GarbageScan:
                 yield "stream", name
 
     async def _read(self, name: str, limit: int | None = None) -> list[Mapping[str, Json]]:
-        return [
-            decode(each.data) or {} for each in await self._call("read", lambda store: store.read(name, limit=limit))
-        ]
+        """Return the newest records of a stream. A damaged record is empty."""
+        records = await self._call("read", lambda store: store.read(name, limit=limit))
+        return [decode(each.data) or {} for each in records]
+
+    async def _get_documents(self, names: Sequence[str]) -> dict[str, Document]:
+        documents = {}
+        for name in names:
+            if document := await self._get(name):
+                documents[name] = document
+        return documents
 
     async def _get(self, name: str) -> Document | None:
         return await self._call("get", lambda store: store.get(name))
@@ -112,7 +124,8 @@ class GarbageCollector:
 
     async def _collect(self, grace: Seconds) -> None:
         scan = GarbageScan(self._state.call, dry_run=False)
-        manifests, now = await scan.read_manifests(), self._clock.now().wall
+        manifests = await scan.read_manifests()
+        now = self._clock.now().wall
         retention = rules.Retention.from_manifests(manifests, grace, now)
         former = rules.find_former_nodes(manifests, grace, now)
         before, self._seen = self._seen, {(each.host, each.at) for each in manifests}

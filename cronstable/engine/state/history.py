@@ -49,11 +49,17 @@ POLL_INTERVAL: Final[Seconds] = 5.0
 
 
 def _has_success(rows: Sequence[RunRecord]) -> bool:
-    """Return True if no decision needs a row from before these. A repair may be for a time before a failure."""
-    keys = (row.key for row in rows if row.outcome is Outcome.SUCCESS)
-    return any(
-        not (key.params or key.requested_for or (key.attempt and key.trigger is not Trigger.RETRY)) for key in keys
-    )
+    """Return True if one of the rows is an ordinary success, so that no decision needs an older row."""
+    return any(map(_is_ordinary_success, rows))
+
+
+def _is_ordinary_success(row: RunRecord) -> bool:
+    """Return True for a success without parameters that is no repair. A repair may be for a time before a failure."""
+    if row.outcome is not Outcome.SUCCESS:
+        return False
+    key = row.key
+    is_rerun = key.attempt and key.trigger is not Trigger.RETRY
+    return not (key.params or key.requested_for or is_rerun)
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -89,22 +95,32 @@ class RunHistory:
             row = {**row, IN_ORDER: True}
         while self._writes and self._writes[0].over.is_set():
             self._writes.popleft()
-        job, keep = record.key.job, policy.max_runs_per_job
-        if keep is not None and job in self._loaded.config.rules.parents:
-            keep = max(keep, MAX_SEARCHED_ROWS)
-        if keep is not None and self._advisers.undone.may_have_undone(job):
-            keep = max(keep, MAX_HISTORY_ROWS)
-        if write := self._state.write(WriteKind.RUN_RECORD, make_stream_name("runs", job), row, keep=keep):
+        job = record.key.job
+        keep = self._choose_retention(job, policy.max_runs_per_job)
+        write = self._state.write(WriteKind.RUN_RECORD, make_stream_name("runs", job), row, keep=keep)
+        if write is not None:
             self._writes.append(write)
-            if not _has_success([record]):
+            if not _is_ordinary_success(record):
                 write.before_trim = partial(self._keep_results, job, keep)
         return write
+
+    def _choose_retention(self, job: str, keep: int | None) -> int | None:
+        """Return how many rows the job's stream keeps. A parent, or a job with work to repair, may exceed ``keep``."""
+        if keep is None:
+            return None
+        if job in self._loaded.config.rules.parents:
+            keep = max(keep, MAX_SEARCHED_ROWS)
+        if self._advisers.undone.may_have_undone(job):
+            keep = max(keep, MAX_HISTORY_ROWS)
+        return keep
 
     async def _keep_results(self, job: str, keep: int | None) -> int | None:
         """Copy the rows that decisions need to ``results/<job>``. Return ``keep``, or None without an answer."""
         if (newest := await self._rows.read(job, HISTORY_LENGTH, gaps=True)) is None:
             return None
-        if (keep is None or keep > 2 * HISTORY_LENGTH) and (len(newest) < HISTORY_LENGTH or _has_success(newest)):
+        trim_spares_newest = keep is None or keep > 2 * HISTORY_LENGTH
+        newest_suffice = len(newest) < HISTORY_LENGTH or _has_success(newest)
+        if trim_spares_newest and newest_suffice:
             return keep
         if (rows := await self._rows.read(job, MAX_SEARCHED_ROWS, gaps=True, with_results=True)) is None:
             return None
@@ -150,12 +166,14 @@ class RunHistory:
 
     async def read_since(self, run: OpenRun) -> Sequence[RunRecord] | None:
         """Return the stored rows among which the run's row would be, or None if the store did not answer."""
-        job, since = run.key.job, run.started_at or run.key.scheduled_at or 0
+        job = run.key.job
+        since = run.started_at or run.key.scheduled_at or 0
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
             stored = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=True)
             if stored is None:
                 return None
-            rows = [row for data in stored if (row := decode_run(job, data)) is not None]
+            decoded = (decode_run(job, data) for data in stored)
+            rows = [row for row in decoded if row is not None]
             if len(stored) < limit or reaches_back(rows, limit, since):
                 break
         return rows
@@ -163,7 +181,8 @@ class RunHistory:
     def find_row(self, run: OpenRun, stored: Sequence[RunRecord] | None) -> RunRecord | None:
         """Return the run's row, if it is in memory or among the ``stored`` rows."""
         known = (*self._recent.get_history().get(run.key.job, ()), *(stored or ()))
-        return next(iter(merge_rows(1, (row for row in known if row.key.run_id == run.key.run_id))), None)
+        merged = merge_rows(1, (row for row in known if row.key.run_id == run.key.run_id))
+        return merged[0] if merged else None
 
     # -- onlyIfLastSucceeded ------------------------------------------------------------------------------------------
 
@@ -222,11 +241,12 @@ class RunHistory:
                 self._read_at.pop(name, None)
             jobs = self._loaded.jobs
             gated = [job.name for job in jobs.values() if job.options.only_if_last_succeeded]
-            await self._restore([name for name in gated if self._state.shared or name not in self._known], READERS)
+            if not self._state.shared:  # In a shared store, other nodes add rows, so these are read in each round.
+                gated = [name for name in gated if name not in self._known]
+            await self._restore(gated, READERS)
             self._restored.set()
-            await self._restore(
-                [name for name in jobs if name not in self._known], READERS if self._state.shared else 1
-            )
+            unread = [name for name in jobs if name not in self._known]
+            await self._restore(unread, READERS if self._state.shared else 1)
             await self._woken.wait(POLL_INTERVAL)
 
     def _follows_last_read(self, job: str, rows: Sequence[RunRecord]) -> bool:
@@ -234,35 +254,43 @@ class RunHistory:
         now = self._clock.now()
         return job in self._read_at and now.wall - rows[0].finished_at > now.boot - self._read_at[job]
 
+    async def _read_deciding(self, job: str, *, is_gated: bool, is_first: bool) -> Sequence[RunRecord] | None:
+        """Read a job's newest rows, and older ones if its state may depend on them. Return None without an answer."""
+        # A gated job allows no gaps, because an older row must not stand in for its last run.
+        gaps = not is_gated
+        limit = MAX_SEARCHED_ROWS if is_first and is_gated else HISTORY_LENGTH
+        rows = await self._rows.read(job, limit, gaps=gaps)
+        if rows and not _has_success(rows) and not self._follows_last_read(job, rows):
+            return await self._rows.read(job, MAX_SEARCHED_ROWS, gaps=gaps, with_results=True)
+        return rows
+
     async def _restore(self, names: Sequence[str], readers: int) -> None:
+        """Merge the stored rows of these jobs into memory. So many ``readers`` take their names from one iterator."""
         started = self._clock.now().boot
         if not names:
             return
-        jobs, waiting = self._loaded.jobs, iter(names)
+        jobs = self._loaded.jobs
+        waiting = iter(names)
         found = 0
 
         async def read() -> None:
             nonlocal found
             for name in waiting:
-                job, first = jobs.get(name), name not in self._known
+                job = jobs.get(name)
                 if job is None:
                     # A reload removed it while others were read.
                     continue
-                gated = job.options.only_if_last_succeeded
-                # A gated job allows no gaps, because an older row must not stand in for its last run.
-                rows = await self._rows.read(
-                    name, MAX_SEARCHED_ROWS if first and gated else HISTORY_LENGTH, gaps=not gated
-                )
-                if rows and not _has_success(rows) and not self._follows_last_read(name, rows):
-                    rows = await self._rows.read(name, MAX_SEARCHED_ROWS, gaps=not gated, with_results=True)
+                is_first = name not in self._known
+                rows = await self._read_deciding(name, is_gated=job.options.only_if_last_succeeded, is_first=is_first)
                 if rows is None and self._state.is_open:
-                    continue
+                    continue  # Only this stream cannot be read.
                 if rows is None:
                     return
                 self._known.add(name)
                 self._read_at[name] = self._clock.now().boot
                 if rows:
-                    found += first
+                    if is_first:
+                        found += 1
                     self.merge(name, rows)
 
         async with anyio.create_task_group() as tasks:

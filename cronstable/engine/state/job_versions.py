@@ -87,7 +87,9 @@ class JobVersions:
 
     def load(self) -> None:
         """Follow a new configuration."""
-        self._is_confirmed |= self._loaded_at is not None and self._is_leader()
+        is_reload = self._loaded_at is not None
+        if is_reload and self._is_leader():
+            self._is_confirmed = True
         self._loaded_at = self._clock.now().wall
         self._jobs = self._loaded.jobs
         self._count()
@@ -118,7 +120,8 @@ class JobVersions:
         """Return since when the cluster has had the job's schedule. ``own`` is the time that this node would name."""
         if not self._is_common or is_every_node(job) or (since := self.index.get_start(job.name)) is None:
             return own
-        was_removed = any(each.until != since for each in self.index.list_former(job.name)[-1:])
+        former = self.index.list_former(job.name)
+        was_removed = bool(former) and former[-1].until != since
         return since + 1 if was_removed else min(own, since + 1)
 
     def make_job(self, version: JobVersion) -> Job:
@@ -150,17 +153,19 @@ class JobVersions:
         """Bring ``index`` and the store up to date. Return False if the store must be tried again."""
         await self._has_jobs.wait()
         async with self._lock:
-            self._deadline, is_known = None, await self._read()
+            is_known = await self._read()
+            self._deadline = None
             if self._indexed_jobs is self._jobs and self._indexed == self._stored.versions:
                 return is_known
-            jobs, now = self._jobs, self._clock.now().wall
-            kept = 0 if (policy := self._state.policy) is None else policy.max_runs_per_job or MAX_HISTORY_ROWS
-            limits = dict.fromkeys(self.counted, kept)
+            jobs = self._jobs
+            now = self._clock.now().wall
+            limits = dict.fromkeys(self.counted, self._count_rows_kept())
             loaded = describe_jobs(jobs, self._loaded.config.rules, limits, self._loaded.names.lines.keys)
             # The occurrence of this second may belong to the new version already.
             versions = self._apply(loaded, int(now) - 1)
             record = self._choose_record(loaded, versions, now) if is_known else None
-            self._indexed, self._indexed_jobs = versions if record is None else record.versions, jobs
+            self._indexed = versions if record is None else record.versions
+            self._indexed_jobs = jobs
             self.index = VersionIndex(self._indexed, now + MAX_SKEW)
             has_renames = self._loaded.names.load_uses(list_name_uses(self._indexed), jobs)
             is_done = is_known and (record is None or self._write(record))
@@ -170,6 +175,13 @@ class JobVersions:
             for watcher in self._watchers:
                 watcher()
         return is_done
+
+    def _count_rows_kept(self) -> int:
+        """Return how many rows of a job the store keeps, or 0 without a store."""
+        policy = self._state.policy
+        if policy is None:
+            return 0
+        return policy.max_runs_per_job or MAX_HISTORY_ROWS
 
     def _apply(self, loaded: Mapping[str, JobVersion], at: EpochSeconds) -> list[JobVersion]:
         jobs = self._jobs
@@ -183,27 +195,31 @@ class JobVersions:
         """Return the record to store, or None if this node's jobs do not count for the cluster, or not yet."""
         if not self._is_common:
             return StoredVersions(versions, now)
-        stored, arrival = self._stored, self._note_arrival(loaded, now)
+        stored = self._stored
+        arrival = self._note_arrival(loaded, now)
         if not (edited := list_edited(stored.versions, versions)):
             return StoredVersions(versions, now, stored.edited_at) if self._is_leader() else None
         if arrival.at < stored.edited_at <= now + MAX_SKEW:
-            return None
+            return None  # The stored edit is newer than this node's jobs.
         if self._is_leader():
             return StoredVersions(versions, now, arrival.at)
         if not arrival.is_edit:
             return None
         since = int(max(arrival.at, stored.at))
-        if now <= (deadline := find_deadline([*filter(None, map(self._jobs.get, edited))], since)):
+        deadline = find_deadline([self._jobs[name] for name in edited if name in self._jobs], since)
+        if now <= deadline:
             self._deadline = deadline + 1
             return None
         return StoredVersions(self._apply(loaded, since - 1), now, arrival.at)
 
     def _note_arrival(self, loaded: Mapping[str, JobVersion], now: float) -> Arrival:
         """Return since when this node has had its jobs, and store that for its next daemon."""
-        arrival = find_arrival(self._arrival, loaded, loaded_at := self._loaded_at or now)
+        loaded_at = self._loaded_at or now
+        arrival = find_arrival(self._arrival, loaded, loaded_at)
         if self._is_confirmed:
             at = max(loaded_at, min(self._stored.edited_at, now + MAX_SKEW))
-            arrival, self._is_confirmed = replace(arrival, at=at), False
+            arrival = replace(arrival, at=at)
+            self._is_confirmed = False
         if arrival != self._arrival:
             self._arrival = arrival
             self._state.write(WriteKind.MANIFEST, self._own_stream, to_builtins(arrival), keep=1)
@@ -218,7 +234,8 @@ class JobVersions:
     @property
     def _is_common(self) -> bool:
         """True if the nodes of an election share the record. The cluster manager knows that only after its start."""
-        return self._state.shared and (cluster := self._loaded.config.cluster) is not None and cluster.elect_leader
+        cluster = self._loaded.config.cluster
+        return self._state.shared and cluster is not None and cluster.elect_leader
 
     @property
     def _own_stream(self) -> str:
@@ -232,22 +249,31 @@ class JobVersions:
         return False
 
     def _list_streams(self) -> list[str]:
-        """Without an election, daemons in one store may have different jobs. A new one continues the common stream."""
+        """Return the streams of the record, in the order in which they are read.
+
+        Without an election, daemons in one store may have different jobs, so each has a stream of its own. A new
+        daemon continues the common stream.
+        """
         return [self._own_stream, STREAM] if self._state.shared and not self._is_common else [STREAM]
 
     async def _read(self) -> bool:
         """Read the record, unless this node has the newest. Return False if the store does not answer."""
-        generation, is_writing = self._state.generation, any(each and not each.over.is_set() for each in self._writes)
-        if not self._state.configured or (self._generation == generation and (is_writing or not self._is_common)):
+        if not self._state.configured:
+            return True
+        generation = self._state.generation
+        is_writing = any(each and not each.over.is_set() for each in self._writes)
+        if self._generation == generation and (is_writing or not self._is_common):
             return True
         if not await self._line_records.restore(generation):
             return False
         if self._is_common and self._generation != generation:
             if (own := await self._state.newest(self._own_stream, gaps=True)) is None:
                 return False
-            self._arrival, self._indexed_jobs = decode_as(Arrival, own.record), None
+            self._arrival = decode_as(Arrival, own.record)
+            self._indexed_jobs = None
         if (stored := await self._read_versions()) is not None:
-            self._stored, self._generation = stored, generation
+            self._stored = stored
+            self._generation = generation
         return stored is not None
 
     async def _read_versions(self) -> StoredVersions | None:
@@ -256,7 +282,8 @@ class JobVersions:
                 return None
             if (stored := decode_as(StoredVersions, newest.record)) is not None:
                 return stored
-        return None if (versions := await self._list_unrecorded()) is None else StoredVersions(versions)
+        versions = await self._list_unrecorded()
+        return None if versions is None else StoredVersions(versions)
 
     async def _list_unrecorded(self) -> list[JobVersion] | None:
         """Return a version for each job that has rows, and that was removed before any version was stored."""
@@ -265,12 +292,14 @@ class JobVersions:
         if (streams := await self._state.streams("runs/")) is None:
             return None
         names = (stream.removeprefix("runs/") for stream in streams)
-        return [JobVersion(name) for name in names if name not in self._jobs and not name.startswith("~")]
+        unhashed = (name for name in names if not name.startswith("~"))  # See `make_stream_name`.
+        return [JobVersion(name) for name in unhashed if name not in self._jobs]
 
     def _write(self, record: StoredVersions) -> bool:
         if record.versions == self._stored.versions:
             return True
-        data, streams = to_builtins(record), self._list_streams() if self._state.configured else ()
+        data = to_builtins(record)
+        streams = self._list_streams() if self._state.configured else ()
         self._writes = [self._state.write(WriteKind.MANIFEST, each, data, keep=RECORDS_KEPT) for each in streams]
         if all(self._writes):
             self._stored = record

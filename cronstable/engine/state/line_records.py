@@ -50,9 +50,11 @@ class LineRecords:
 
     def _save(self) -> None:
         """Store the history if it has changed. If it is too large, the names that were loaded last are kept."""
-        names, size = {}, 0
+        names = {}
+        size = 0
         for name, keys in sorted(self._loaded.names.lines.history.items(), key=lambda item: -item[1][-1][0]):
-            if (size := size + len(ascii(name)) + len(keys) * _BYTES_PER_KEY) <= MAX_BYTES:
+            size += len(ascii(name)) + len(keys) * _BYTES_PER_KEY
+            if size <= MAX_BYTES:
                 names[name] = keys
         if names != self._saved:
             self._saved = names

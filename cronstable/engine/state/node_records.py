@@ -88,12 +88,14 @@ class CounterStore:
                 return False
             self._read.add(part)
             if newest.record is not None:
-                jobs, is_exact = decode_counters(newest.record), not (self._is_late or newest.record.get(RUNNING))
+                jobs = decode_counters(newest.record)
+                is_exact = not (self._is_late or newest.record.get(RUNNING))
                 self._counts.restore(jobs if is_exact else {name: keep_gauges(each) for name, each in jobs.items()})
         return True
 
     async def finish(self) -> None:
         """Save the last changes at shutdown."""
+        # Make each job count as changed, so that every record loses its `RUNNING` mark.
         self._written = MappingProxyType(dict.fromkeys(self._written, JobMetrics()))
         self.snapshot(is_last=True)
         self._is_finished = True
@@ -110,7 +112,8 @@ class CounterStore:
         names = group_by_shard(jobs)
         for part in sorted(group_by_shard(changed)):
             data = encode_counters({name: jobs[name] for name in names.get(part, ())})
-            data |= {} if is_last else {RUNNING: True}
+            if not is_last:
+                data[RUNNING] = True
             self._state.write(WriteKind.COUNTERS, self._get_stream(part), data, keep=RECORDS_KEPT[WriteKind.COUNTERS])
         self._written = jobs
 
@@ -152,7 +155,9 @@ class ManifestWriter:
 
     def write(self) -> None:
         """Write one manifest, split into as many records as it needs."""
-        config, node, now = self._loaded.config, self._loaded.node, self._clock.now().wall
+        config = self._loaded.config
+        node = self._loaded.node
+        now = self._clock.now().wall
         unsettled = (*self._list_unrecovered(), *self._advisers.undone.list_kept_names())
         kept = (name for job in unsettled for name in self._loaded.names.list_stored(job))
         names = sorted({*self._loaded.jobs, *kept})

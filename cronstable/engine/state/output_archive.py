@@ -41,7 +41,8 @@ class Archive(RunObserver):
         self._prepared.pop(key.run_id, None)
         if record is None or not (self._state.configured and job.options.archive_output):
             return
-        record, policy = choose_output(record, is_masked=job.options.redact_archived_secrets), self._state.policy
+        record = choose_output(record, is_masked=job.options.redact_archived_secrets)
+        policy = self._state.policy
         streams = (("stdout", record.stdout), ("stderr", record.stderr))
         texts = {name: keep_tail(text) for name, text in streams if text is not None}
         if texts and WITHHELD not in texts.values():
@@ -55,8 +56,10 @@ class Archive(RunObserver):
         if not lines or lines[-1].number == self._prepared[run_id]:
             return {}
         self._prepared[run_id] = lines[-1].number
-        streams = {line.stream for line in lines}
-        return {name: "".join(f"{line.text}\n" for line in lines if line.stream == name) for name in streams}
+        output = {}
+        for stream in {line.stream for line in lines}:
+            output[stream] = "".join(f"{line.text}\n" for line in lines if line.stream == stream)
+        return output
 
 
 class ArchivedRun(Struct, rename="camel"):
@@ -74,5 +77,6 @@ def keep_tail(text: str) -> str:
     kept = text[-MAX_ARCHIVED_BYTES:]
     # Records are ASCII JSON, in which a quote, an escape or an emoji takes up to twelve bytes.
     while (size := len(json.dumps(kept)) - 2) > MAX_ARCHIVED_BYTES:
-        kept = kept[-(len(kept) * MAX_ARCHIVED_BYTES // size * 99 // 100) :]
+        fitting = len(kept) * MAX_ARCHIVED_BYTES // size * 99 // 100  # an estimate, with a margin of 1 %
+        kept = kept[-fitting:]
     return text if len(kept) == len(text) else f"[.... {len(text) - len(kept)} characters discarded ...]\n{kept}"

@@ -113,10 +113,13 @@ class QueueWriter:
         return mark_if_late(write.stream, write.data, self._clock.now().wall)
 
     def _is_hopeless(self, stream: str) -> bool:
-        stored, since = self._refusals.get(stream, (self._stored, math.inf))
+        """Note a refused write. Return True if its stream has refused writes for too long, while others took them."""
+        stored_at_first_refusal, since = self._refusals.get(stream, (self._stored, math.inf))
         now = self._clock.now().boot
-        self._refusals[stream] = stored, since if stored == self._stored else min(since, now)
-        return now > since + (KEEP_TRYING if len(self._queue) < LIMIT // 2 else 0)
+        others_work = self._stored != stored_at_first_refusal
+        self._refusals[stream] = (stored_at_first_refusal, min(since, now) if others_work else since)
+        patience = KEEP_TRYING if len(self._queue) < LIMIT // 2 else 0
+        return now > since + patience
 
     async def _put_back_later(self, write: Write) -> None:
         try:
@@ -133,7 +136,10 @@ class QueueWriter:
                 continue
             batch = queue.take_batch(BATCH_STREAMS, BATCH_BYTES)
             is_everything = len(batch) == len(queue)
-            await (self._append_many(batch) if len(batch) > 1 else self._append(batch[0]))
+            if len(batch) > 1:
+                await self._append_many(batch)
+            else:
+                await self._append(batch[0])
             if is_everything:
                 await self._clock.sleep(BATCH_PAUSE)
 
@@ -176,12 +182,15 @@ class QueueWriter:
             while self._to_trim:
                 await self._connection.wait_writable(is_probe=False)
                 keep = {}
-                for write in map(self._to_trim.pop, tuple(islice(self._to_trim, BATCH_STREAMS))):
-                    if (count := write.keep if write.before_trim is None else await write.before_trim()) is not None:
-                        keep[write.stream] = count
+                for stream in tuple(islice(self._to_trim, BATCH_STREAMS)):
+                    write = self._to_trim.pop(stream)
+                    count = write.keep if write.before_trim is None else await write.before_trim()
+                    if count is not None:
+                        keep[stream] = count
                 done = set(await self._trim_many(keep))
-                for stream in (stream for stream in keep if stream not in done):
-                    await self._connection.trim(stream, keep[stream])
+                for stream, count in keep.items():
+                    if stream not in done:
+                        await self._connection.trim(stream, count)
 
     async def _trim_many(self, keep: Mapping[str, int]) -> Iterable[str]:
         if len(keep) > 1 and self._connection.takes_batches:

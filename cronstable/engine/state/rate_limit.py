@@ -12,7 +12,7 @@ BURST_WINDOW: Seconds = 1.0
 """How many seconds of unused rate may be spent at once."""
 
 
-class Operations:
+class OperationCounter:
     """Counts per operation since the start of the daemon."""
 
     def __init__(self) -> None:
@@ -29,7 +29,8 @@ class Operations:
         """Count the end of a call."""
         self.inflight -= 1
         before = self._totals.get(op) or OpCount(0, 0, 0.0)
-        self._totals[op] = OpCount(before.count + 1, before.errors + failed, before.seconds + seconds)
+        errors = before.errors + 1 if failed else before.errors
+        self._totals[op] = OpCount(before.count + 1, errors, before.seconds + seconds)
 
     def counts(self) -> Mapping[str, OpCount]:
         """Return the current counts by operation."""

@@ -97,7 +97,8 @@ class Reserve:
                 return True
 
             if content == self._content or await self._call(write, RESERVE_TIMEOUT):
-                self._content, self.saved = content, frozenset(chosen)
+                self._content = content
+                self.saved = frozenset(chosen)
 
     async def _read(self, timeout: Seconds) -> list[bytes] | None:
         if self._inherited is None and self._space is not None:
@@ -128,7 +129,8 @@ def _choose(streams: Iterable[list[Write]], room: int) -> list[Write]:
         ranked += [(age, KINDS.index(write.kind), write) for age, write in enumerate(reversed(wanted))]
     chosen = []
     for _, _, write in sorted(ranked, key=lambda each: each[:2]):
-        if (room := room - len(_format_line(write)) - 1) < 0:
+        room -= len(_format_line(write)) + 1
+        if room < 0:
             break
         chosen.append(write)
     return chosen[::-1]

@@ -42,7 +42,9 @@ class RowReader:
         ``with_results``: also return the older rows that were copied to ``results/<job>``.
         """
         names = self._names.list_stored(job, since)
-        depths = sorted({limit, max(limit, self.searched_rows)}) if len(names) > 1 else [limit]
+        depths = [limit]
+        if len(names) > 1 and self.searched_rows > limit:
+            depths.append(self.searched_rows)
         found: list[Sequence[RunRecord]] = []
         for name in names:
             for depth in depths:

@@ -114,7 +114,8 @@ class RunLists(RunObserver):
             self.add(replace(listed, cancelled_by=run.cancelled_by))
 
     def on_recorded(self, record: RunRecord) -> None:
-        run, job = self._runs.get(record.key.run_id), self._loaded.jobs.get(record.key.job)
+        run = self._runs.get(record.key.run_id)
+        job = self._loaded.jobs.get(record.key.job)
         if record.interrupted and run and not run.claimed and job and needs_repeat(job, run.key):
             self._to_rerun.append(replace(run, process=None, output={}))
         self.remove(record.key.run_id)
@@ -207,7 +208,9 @@ class RunLists(RunObserver):
                 if not isinstance(found, Stored | Absent):
                     return False
                 self._version = found.version if isinstance(found, Stored) else None
-            version, self._version, self._may_exist = self._version, None, True
+            version = self._version
+            self._version = None
+            self._may_exist = True
             if self._is_empty:
                 is_gone = version is None or isinstance(await self._state.delete(self._name, version), Absent)
                 self._may_exist = not is_gone
@@ -237,13 +240,17 @@ class RunLists(RunObserver):
             if output := self._archive.prepare_partial(run_id):
                 self._runs[run_id] = _with_output(self._runs[run_id], output, MAX_OUTPUT)
         for run_id in tuple(self._unidentified):
-            if (process := (run := self._runs[run_id]).process) is not None:
-                if (token := self._table.identify(process[0])) == "":
+            run = self._runs[run_id]
+            if run.process is not None:
+                pid, _ = run.process
+                token = self._table.identify(pid)
+                if token == "":
                     continue  # It cannot be read now, so the next list tries again.
-                self._runs[run_id] = replace(run, process=(process[0], token or ""))
+                self._runs[run_id] = replace(run, process=(pid, token or ""))
             self._unidentified.remove(run_id)
         runs = list(islice(self._runs.values(), MAX_RUNS))
-        share = MAX_OUTPUT // max(1, sum(bool(run.output) for run in runs))
+        runs_with_output = [run for run in runs if run.output]
+        share = MAX_OUTPUT // max(1, len(runs_with_output))
         listed = (_with_output(run, run.output, share) for run in runs)
         return RunList(
             self.me, tuple(listed), dict(self._outbox_entries), self._loaded.node if self._outbox_entries else None
@@ -259,7 +266,9 @@ class RunLists(RunObserver):
             found = None if name == self._name else await self._state.get(name)
             if isinstance(found, Stored) and (content := decode_as(RunList, found.data)) is not None:
                 runs = tuple(replace(run, daemon=content.daemon) for run in content.runs)
-                nodes = {run.node for run in runs} | ({content.node} if content.outbox else set())
+                nodes: set[str | None] = {run.node for run in runs}
+                if content.outbox:
+                    nodes.add(content.node)
                 is_inherited = any(self._has_exited_here(content.daemon, node) for node in nodes)
                 lists.append(StoredList(name, found.version, runs, content.outbox, is_inherited))
         if names is None or not self._state.is_open:

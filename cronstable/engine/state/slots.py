@@ -152,12 +152,17 @@ class SlotManager(RunObserver):
         """Acquire and release the slot of each former name under which another daemon lists a run."""
         if not (names := self._loaded.names.list_former(job.name)):
             return None
-        listed = {run.key.job for each in await self._other_lists.get() or () for run in each.runs}
+        listed = await self._read_jobs_running_elsewhere()
         for name in sorted(listed.intersection(names)):
             if refusal := await self._enter(restore_name(job, name), key):
                 return refusal
             self.leave(key.run_id, has_run=False)
         return None
+
+    async def _read_jobs_running_elsewhere(self) -> set[str]:
+        """Return the jobs in the run lists of other daemons. Return no job if the store does not answer."""
+        lists = await self._other_lists.get() or ()
+        return {run.key.job for each in lists for run in each.runs}
 
     async def _find_durable_run(self, job: Job, key: RunKey) -> Occupied | None:
         """Return the slot's holder if a durable run forbids a manual start. That run goes on if the holder has died.
@@ -169,7 +174,7 @@ class SlotManager(RunObserver):
             return None
         if not isinstance(found := await self._leases.observe(_get_lease_name(job.name)), Seen):
             return None
-        if not any(run.key.job == job.name for each in await self._other_lists.get() or () for run in each.runs):
+        if job.name not in await self._read_jobs_running_elsewhere():
             return None
         self._lists.request_scan()
         return Occupied(found.record.holder.name)
@@ -231,7 +236,8 @@ class SlotManager(RunObserver):
                 self._log_change(job.name, SlotLost(entry.holder))
 
     async def _acquire(self, job: Job, wait_policy: WhenOccupied) -> AcquireResult:
-        name, before = job.name, self._slots.get(job.name, Slot())
+        name = job.name
+        before = self._slots.get(job.name, Slot())
         now = self._clock.now()
         if before.refs and before.grant is not None and not before.lost and now.boot < before.until:
             self._slots[name] = add_run(before, None)
@@ -266,7 +272,8 @@ class SlotManager(RunObserver):
         return entry
 
     async def _execute(self, name: str, request: SlotRequest) -> SlotAnswer:
-        sent, listed = self._clock.now().boot, None
+        sent = self._clock.now().boot
+        listed = None
         observation: Observation | None = None
         match request:
             case AcquireSlot(over):
@@ -355,7 +362,8 @@ class SlotManager(RunObserver):
         pause = FIRST_RETRY_DELAY
         while not await self._try_release(name, grant, run_ids):
             await self._clock.sleep(pause)
-            pause, run_ids = min(2 * pause, MAX_RETRY_DELAY), ()
+            pause = min(2 * pause, MAX_RETRY_DELAY)
+            run_ids = ()
 
     async def _try_release(self, name: str, grant: Grant | None, run_ids: Sequence[str]) -> bool:
         """Return True if the slot is released, or no longer has to be."""
@@ -379,7 +387,10 @@ class SlotManager(RunObserver):
 
 def _find_version(lists: Sequence[StoredList], job: str, node: str) -> str | None:
     """Return a text that changes with each run list in which ``node`` has a run of the job. None means no such list."""
-    versions = [each.version for each in lists if any((run.key.job, run.node) == (job, node) for run in each.runs)]
+    versions = []
+    for stored in lists:
+        if any(run.key.job == job and run.node == node for run in stored.runs):
+            versions.append(stored.version)
     return " ".join(versions) or None
 
 

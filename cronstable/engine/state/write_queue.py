@@ -68,8 +68,11 @@ class WriteQueue:
         self._bytes += len(write.data)
         waiting = self._streams.setdefault(write.stream, deque())
         waiting.append(write)
-        if len(waiting) == 1 or (write.is_urgent and (write.stream in self._ordinary or write.stream in self._single)):
+        if len(waiting) == 1:
             self._offer(write.stream, first=write.is_urgent)
+        elif write.is_urgent and (write.stream in self._ordinary or write.stream in self._single):
+            # No write of the stream is taken, so the stream can move to the front.
+            self._offer(write.stream, first=True)
         return True
 
     def list_streams(self) -> Iterable[Sequence[Write]]:
@@ -78,7 +81,10 @@ class WriteQueue:
 
     def take(self) -> Write | None:
         """Return the next write that needs a call of its own, or None."""
-        return self._streams[self._single.popitem(last=False)[0]][0] if self._single else None
+        if not self._single:
+            return None
+        stream, _ = self._single.popitem(last=False)
+        return self._streams[stream][0]
 
     def take_batch(self, streams: int, size: int) -> list[Write]:
         """Return the next ordinary writes that fit into ``size`` bytes, but at least one."""

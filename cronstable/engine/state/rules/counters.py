@@ -61,7 +61,11 @@ def keep_gauges(counts: JobMetrics) -> JobMetrics:
 
 
 def _encode_job(metrics: JobMetrics) -> Json:
-    data = {key: value for key, default in _SCALAR_DEFAULTS if (value := getattr(metrics, key)) != default}
+    data = {}
+    for key, default in _SCALAR_DEFAULTS:
+        value = getattr(metrics, key)
+        if value != default:
+            data[key] = value
     if metrics.duration is not None and any(metrics.duration.counts):
         data["duration"] = [list(metrics.duration.bounds), list(metrics.duration.counts), metrics.duration.total]
     if metrics.breaches:

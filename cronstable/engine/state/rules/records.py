@@ -195,19 +195,20 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         return None
     used = run.resources
     resources = Resources(used.cpu_user, used.cpu_system, int(used.max_rss), taken=int(used.samples)) if used else None
+    key = RunKey(
+        run.run_id,
+        job,
+        None if run.scheduled_at is None else int(run.scheduled_at),
+        int(run.attempt),
+        run.trigger,
+        run.requested_for,
+        tuple(sorted(run.params.items())) if run.params else (),
+        run.started_by,
+        scheduled_date=run.date,
+        timezone=run.zone,
+    )
     return RunRecord(
-        RunKey(
-            run.run_id,
-            job,
-            None if run.scheduled_at is None else int(run.scheduled_at),
-            int(run.attempt),
-            run.trigger,
-            run.requested_for,
-            tuple(sorted(run.params.items())) if run.params else (),
-            run.started_by,
-            scheduled_date=run.date,
-            timezone=run.zone,
-        ),
+        key,
         run.outcome,
         None if run.exit_code is None else int(run.exit_code),
         run.started_at,
@@ -245,6 +246,13 @@ def _decode_once(job: str, row: Mapping[str, Json]) -> RunRecord | None:
 
 def decode_runs(job: str, rows: Iterable[Mapping[str, Json]], now: float) -> list[RunRecord]:
     """Parse the intact records of the stream ``runs/<job>``, given in stored order, and correct their ``order``."""
-    found = [(run, row) for row in rows if (run := _decode_once(job, row)) is not None]
-    marked = {index for index, (_, row) in enumerate(found) if row.get(IN_ORDER) is True}
-    return order_stored([run for run, _ in found], now, marked)
+    runs: list[RunRecord] = []
+    marked = set()
+    for row in rows:
+        run = _decode_once(job, row)
+        if run is None:
+            continue
+        if row.get(IN_ORDER) is True:
+            marked.add(len(runs))
+        runs.append(run)
+    return order_stored(runs, now, marked)

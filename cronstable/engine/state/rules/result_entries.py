@@ -36,6 +36,10 @@ _COLUMNS: Final[Mapping[str, Json]] = {
 }
 """The fields of a stored row that an entry lists without their names. Usual values at the end are left out."""
 _EVENTS: Final[Mapping[str, JobEvent]] = {"f": "onFailure", "p": "onPermanentFailure"}
+"""An entry lists each recipient as the letter of its event, followed by the reporter's name."""
+_LETTERS: Final = {event: letter for letter, event in _EVENTS.items()}
+_SUFFIXES: Final = ("~0", "~1", "")
+"""What follows the run's id in the name of a row, by ``rank_certainty``."""
 
 
 def identify(record: RunRecord) -> str:
@@ -43,7 +47,7 @@ def identify(record: RunRecord) -> str:
     key = record.key
     if not key.run_id:
         return "~" + _hash((key.job, key.scheduled_at, record.skip_reason, record.finished_at), 8)
-    return key.run_id + ("~0", "~1", "")[rank_certainty(record)]
+    return key.run_id + _SUFFIXES[rank_certainty(record)]
 
 
 def list_row_keys(run_id: str) -> tuple[str, ...]:
@@ -64,30 +68,37 @@ def pack(record: RunRecord, node: str, recipients: Collection[Recipient] = ()) -
         row |= {"startedAt": round(record.started_at, 6), "duration": round(record.duration, 6)}
     if record.fail_reason is not None:
         row["failReason"] = record.fail_reason[:MAX_TEXT]
-    columns, usual = [row.pop(name, None) for name in _COLUMNS], list(_COLUMNS.values())
+    columns = [row.pop(name, None) for name in _COLUMNS]
+    usual = list(_COLUMNS.values())
     while columns and columns[-1] == usual[len(columns) - 1]:
         columns.pop()
     value: dict[str, Json] = {"r": [record.key.job, *columns], **row}
     if recipients:
-        value["to"] = [
-            *sorted(f"{code}{name}" for code, e in _EVENTS.items() for event, name in recipients if e == event)
-        ]
+        value["to"] = [*sorted(_LETTERS[event] + name for event, name in recipients if event in _LETTERS)]
     return value
 
 
 def is_row_of(job: str, key: str, value: Mapping[str, Json]) -> bool:
     """Return True if an entry holds a row of ``job``. This is much faster than ``unpack``."""
-    return key.startswith(ROW) and isinstance(listed := value.get("r"), list) and listed[:1] == [job]
+    if not key.startswith(ROW):
+        return False
+    listed = value.get("r")
+    return isinstance(listed, list) and listed[:1] == [job]
 
 
 def unpack(key: str, value: Mapping[str, Json]) -> tuple[RunRecord, set[Recipient]] | None:
     """Return the row and the recipients of an entry, or None if it is damaged."""
-    listed, to = value.get("r"), decode_as(list[str], value.get("to", []))
+    listed = value.get("r")
+    to = decode_as(list[str], value.get("to", []))
     if not isinstance(listed, list) or not listed or not isinstance(listed[0], str) or to is None:
         return None
     row = {**value, **_COLUMNS, **dict(zip(_COLUMNS, listed[1:], strict=False))}
-    record = decode_run(listed[0], row | {"runId": key.split("/")[1].partition("~")[0]})
-    return None if record is None else (record, {(_EVENTS[t[0]], t[1:]) for t in to if t[:1] in _EVENTS})
+    run_id = key.split("/")[1].partition("~")[0]
+    record = decode_run(listed[0], row | {"runId": run_id})
+    if record is None:
+        return None
+    recipients = {(_EVENTS[text[0]], text[1:]) for text in to if text[:1] in _EVENTS}
+    return record, recipients
 
 
 def _hash(value: object, size: int) -> str:

@@ -77,8 +77,10 @@ class Retention(Struct, frozen=True):
     def from_manifests(cls, manifests: Iterable[Manifest], grace: Seconds, now: float) -> Retention:
         """Summarise the manifests of all nodes. A manifest dated in the future counts as recent."""
         found = list(manifests)
-        named = frozenset(name for manifest in found if manifest.at > now - grace for name in manifest.names)
-        return cls(grace, now, named, _is_covered(sorted(manifest.at for manifest in found), now - grace, now))
+        recent = [manifest for manifest in found if manifest.at > now - grace]
+        named = frozenset(name for manifest in recent for name in manifest.names)
+        times = sorted(manifest.at for manifest in found)
+        return cls(grace, now, named, covered=_is_covered(times, now - grace, now))
 
     def is_candidate(self, name: str) -> bool:
         """Return True if the stream ``name`` belongs to a job that no manifest listed during the whole grace period."""
@@ -108,7 +110,8 @@ class Retention(Struct, frozen=True):
         if rest.startswith("~"):
             return self.named
         parts = rest.split("/")
-        return [job for end in range(1, len(parts) + 1) if (job := "/".join(parts[:end])) in self.named]
+        prefixes = ("/".join(parts[:end]) for end in range(1, len(parts) + 1))  # A job's name may have slashes.
+        return [job for job in prefixes if job in self.named]
 
 
 def find_former_nodes(manifests: Sequence[Manifest], grace: Seconds, now: float) -> set[str]:
@@ -117,10 +120,13 @@ def find_former_nodes(manifests: Sequence[Manifest], grace: Seconds, now: float)
     The manifest at the start of that period always stays, so ``Retention.covered`` does not change.
     """
     remaining = grace + MANIFEST_INTERVAL  # a node runs for up to one interval after its last manifest
-    for later, at in pairwise(sorted((each.at for each in manifests if each.at <= now), reverse=True)):
-        remaining -= later - at if later - at <= MAX_MANIFEST_GAP else 0
+    newest_first = sorted((each.at for each in manifests if each.at <= now), reverse=True)
+    for later, at in pairwise(newest_first):
+        if later - at <= MAX_MANIFEST_GAP:
+            remaining -= later - at
         if remaining <= 0:
-            return {each.host for each in manifests} - {each.host for each in manifests if each.at >= at}
+            present = {each.host for each in manifests if each.at >= at}
+            return {each.host for each in manifests} - present
     return set()
 
 
@@ -136,7 +142,8 @@ def group_by_former_node(names: Iterable[str], former: set[str], manifests: Iter
         owners |= dict.fromkeys(common + _list_names(node, jobs[node]), node)
     groups: dict[str, list[str]] = {node: [] for node in sorted(former)}
     for name in names:
-        if found := former.intersection([owners[name]] if name in owners else _parse_nodes(name)):
+        possible_owners = [owners[name]] if name in owners else _parse_nodes(name)
+        if found := former.intersection(possible_owners):
             groups[min(found)].append(name)
     return groups
 
@@ -163,8 +170,8 @@ def _parse_nodes(name: str) -> list[str]:
 
 def find_latest_time(data: Mapping[str, Json]) -> float | None:
     """Return the latest wall time in a record, or None. Stored times are numbers or RFC 3339 text."""
-    times = [at for key in _TIME_KEYS if (at := _parse_time(data.get(key))) is not None]
-    return max(times, default=None)
+    times = (_parse_time(data.get(key)) for key in _TIME_KEYS)
+    return max((at for at in times if at is not None), default=None)
 
 
 def _parse_time(value: Json) -> float | None:
@@ -179,9 +186,10 @@ def _parse_time(value: Json) -> float | None:
 
 def _is_covered(times: list[float], start: float, end: float) -> bool:
     """Return True if the sorted ``times`` cover the period from ``start`` to ``end`` without a long gap."""
-    last: float | None = None
-    for at in times:
-        if last is not None and at > start and min(at, end) - max(last, start) > MAX_MANIFEST_GAP:
+    if not times or times[0] > start:
+        return False
+    for earlier, later in pairwise(times):
+        gap_within_period = min(later, end) - max(earlier, start)
+        if gap_within_period > MAX_MANIFEST_GAP:
             return False
-        last = at
-    return bool(times) and times[0] <= start and last is not None and end - max(last, start) <= MAX_MANIFEST_GAP
+    return end - max(times[-1], start) <= MAX_MANIFEST_GAP

@@ -29,16 +29,20 @@ def find_arrival(known: Arrival | None, loaded: Mapping[str, JobVersion], loaded
     # The hash is stored. A field that 2.6 lacks must not change it, or an upgrade would count as an edit.
     text = ascii(sorted(loaded.items())).replace(", repairs_paused=False)", ")")
     jobs = hashlib.blake2b(text.encode("ascii"), digest_size=8).hexdigest()
-    return known if known is not None and known.jobs == jobs else Arrival(jobs, loaded_at, known is not None)
+    if known is not None and known.jobs == jobs:
+        return known
+    return Arrival(jobs, loaded_at, is_edit=known is not None)
 
 
 def list_edited(before: Sequence[JobVersion], after: Sequence[JobVersion]) -> set[str]:
     """Return the jobs for which a version has begun or ended, except those that each node runs for itself."""
-    old, new = (
-        {(each.job, each.since) for each in versions if each.until is None and each.nodes is None}
-        for versions in (before, after)
-    )
-    return {job for job, _ in old ^ new}
+    return {job for job, _ in _identify_common(before) ^ _identify_common(after)}
+
+
+def _identify_common(versions: Sequence[JobVersion]) -> set[tuple[str, EpochSeconds]]:
+    """Return the job and the start of each version in force, except for ``EveryNode`` jobs."""
+    in_force = (each for each in versions if each.until is None)
+    return {(each.job, each.since) for each in in_force if each.nodes is None}
 
 
 def find_deadline(edited: Sequence[Job], since: EpochSeconds) -> EpochSeconds:
@@ -48,5 +52,10 @@ def find_deadline(edited: Sequence[Job], since: EpochSeconds) -> EpochSeconds:
     times, but the single time of a rare job is owed.
     """
     end = since + ROLLOUT_TIME
-    times = (job.schedule.prev_before(end + 1) or 0 for job in edited if job.options.enabled and job.schedule.timed)
-    return min((at for at in times if at > since), default=end)
+    deadline = end
+    for job in edited:
+        if job.options.enabled and job.schedule.timed:
+            last = job.schedule.prev_before(end + 1) or 0
+            if last > since:
+                deadline = min(deadline, last)
+    return deadline

@@ -137,7 +137,8 @@ def acquire_slot(
                 dead = over.record.holder if over is not None else None
                 return Acquired(grant, answer.sent + min(grant.ttl, ttl), dead), None
             case Vacant():
-                observed, patience = None, 2 * ttl
+                observed = None
+                patience = 2 * ttl
                 outcome: AcquireResult = SlotUnknown()
             case Seen(record) if record.nonce in own_nonces:
                 return (yield from _adopt(record, ttl)), None
@@ -151,7 +152,8 @@ def acquire_slot(
                     watched = yield from _watch_holder(observed, ttl)
                     if isinstance(watched, Occupied | HolderUnknown):
                         return watched, None
-                    observed, over = watched, None
+                    observed = watched
+                    over = None
                     continue
                 if when_occupied is WhenOccupied.CANCEL_HOLDER and cancelled_fence != record.fence:
                     cancelled_fence = record.fence
@@ -184,7 +186,8 @@ def _watch_holder(
     The signs are a renewal, a new version of a run list that has the job, and a release that names a run.
     Without a sign, return the record once its holder counts as dead, or None once the slot is vacant.
     """
-    record, holder = observed.record, observed.record.holder.name
+    record = observed.record
+    holder = observed.record.holder.name
     first: SlotAnswer | None = None
     silent_since: float | None = None
     while True:
@@ -200,7 +203,8 @@ def _watch_holder(
                     return Occupied(holder)
                 if silent_since is not None:
                     # The holder may have lost the store too, so its time to renew begins again.
-                    observed, silent_since = ObservedRecord(record, answer.now.boot), None
+                    observed = ObservedRecord(record, answer.now.boot)
+                    silent_since = None
                 if is_dead(observed, ttl, answer.now):
                     return observed
             case _:
@@ -281,7 +285,8 @@ def apply_renewal(
             return kept, Regained() if slot.lost else None
         case Seen(record) if grant is not None and not grant.owns(record):
             gone = replace(slot, grant=None, lost=True, holder=record.holder.name)
-            return gone, None if slot.lost and slot.holder == gone.holder else SlotLost(gone.holder)
+            is_known = slot.lost and slot.holder == gone.holder
+            return gone, None if is_known else SlotLost(gone.holder)
         case Vacant():
             return replace(slot, grant=None, lost=True), None if slot.lost else SlotLost(None)
         case Seen() | Unreadable() | None:

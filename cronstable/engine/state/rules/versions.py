@@ -161,13 +161,17 @@ def apply_edit(
     before = {each.job: each.work for each in known if each.until is None}
     gone = {job: work for job, work in before.items() if job not in names}
     renames = find_renames(gone, {job: each.work for job, each in loaded.items() if job not in before})
-    versions, added = [], dict(loaded)
+    versions = []
+    added = dict(loaded)
     for old in (_rename(each, renames) for each in known):
         if old.until is not None:
-            versions += [old] if old.until > at - KEPT_SECONDS else []
+            if old.until > at - KEPT_SECONDS:
+                versions.append(old)
         elif (new := loaded.get(old.job)) is None:
-            versions += [] if old.job in names else [replace(old, until=at)]
+            if old.job not in names:  # Otherwise the job is only beyond `MAX_JOBS`, and was not removed.
+                versions.append(replace(old, until=at))
         elif replace(new, since=old.since, work=old.work, rows_kept=old.rows_kept) == old:
+            # Only the command or the limit of rows can differ, and neither begins a new version.
             versions.append(replace(added.pop(old.job), since=old.since, rows_kept=min(old.rows_kept, new.rows_kept)))
         else:
             versions.append(replace(old, until=at))
@@ -179,8 +183,14 @@ def find_renames(gone: Mapping[str, Hashable], added: Mapping[str, Hashable]) ->
 
     Both arguments identify the work of each job, unless the value is empty.
     """
-    counts, by_work = Counter([*gone.values(), *added.values()]), {work: name for name, work in added.items()}
-    return {name: by_work[work] for name, work in gone.items() if work and work in by_work and counts[work] == 2}
+    counts = Counter([*gone.values(), *added.values()])
+    added_by_work = {work: name for name, work in added.items()}
+    renames = {}
+    for name, work in gone.items():
+        is_only_pair = work in added_by_work and counts[work] == 2
+        if work and is_only_pair:
+            renames[name] = added_by_work[work]
+    return renames
 
 
 def list_name_uses(versions: Sequence[JobVersion]) -> Iterator[NameUse]:
@@ -202,7 +212,8 @@ def list_name_uses(versions: Sequence[JobVersion]) -> Iterator[NameUse]:
 def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
     if not renames:
         return version
-    job, parents = renames.get(version.job, version.job), tuple(renames.get(name, name) for name in version.parents)
+    job = renames.get(version.job, version.job)
+    parents = tuple(renames.get(name, name) for name in version.parents)
     former_name = "" if version.stored_name == job else version.stored_name
     return replace(version, job=job, parents=parents, former_name=former_name)
 
@@ -210,13 +221,18 @@ def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
 def _shorten(versions: Sequence[JobVersion]) -> list[JobVersion]:
     """Return as many versions as fit into a record. Those of jobs that need each occurrence come first."""
     ranked = sorted(versions, key=lambda each: (not each.needs_each, each.until is not None, -(each.until or 0)))
-    kept, counts, room = [], Counter[str](), MAX_BYTES
+    kept = []
+    counts = Counter[str]()
+    room = MAX_BYTES
     for each in ranked:
         # Each new command in a line leaves a removed job, so those share one limit.
-        counts[name := each.job if each.line is None else each.line[0]] += each.until is not None
+        name = each.job if each.line is None else each.line[0]
+        if each.until is not None:
+            counts[name] += 1
         if counts[name] <= MAX_FORMER_VERSIONS:
             room -= len(json.dumps(to_builtins(each)))
-            kept += [each] if room >= 0 else []
+            if room >= 0:
+                kept.append(each)
     return kept
 
 
@@ -253,7 +269,7 @@ class VersionIndex:
         return self._present[job].since if job in self._present else None
 
     def get_repairs_paused_after(self, job: str) -> float:
-        """Return that property of the job's present version."""
+        """Return ``repairs_paused_after`` of the job's present version."""
         return self._present[job].repairs_paused_after if job in self._present else math.inf
 
     def find_untrimmed(self, job: str, rows: int) -> EpochSeconds | None:
@@ -270,8 +286,12 @@ class VersionIndex:
         if (present := self._present.get(job)) is None:
             return 0, 0
         versions = [*self.list_former(job), present]
-        steps = (each for each in versions if not each.is_disabled and (each.parents or not present.parents))
-        return versions[0].since, next(steps, present).since
+        added_at = versions[0].since
+        for version in versions:
+            lacks_parents = present.parents and not version.parents
+            if not (version.is_disabled or lacks_parents):
+                return added_at, version.since
+        return added_at, present.since
 
     def list_former(self, job: str) -> Sequence[JobVersion]:
         """Return a job's former versions, oldest first."""
