@@ -14,7 +14,7 @@ from cronstable.daemon.instance_lock import InstanceLock
 from cronstable.daemon.plugin_imports import PluginImporter
 from cronstable.daemon.services import MakeService
 from cronstable.election.manager import MakeElection
-from cronstable.engine.reporting.reports import MakeNotifier
+from cronstable.engine.reporting.delivery import MakeNotifier
 from cronstable.engine.state.client import MakeStore
 from cronstable.model.clock import Seconds
 from cronstable.plugin.manager import Plugins

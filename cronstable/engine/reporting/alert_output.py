@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Final
@@ -10,7 +11,7 @@ import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.output import shorten_output
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import Line, Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
 
 READ_TIMEOUT: Final[Seconds] = 40.0
@@ -27,8 +28,10 @@ async def add_output(host: Host, record: RunRecord) -> RunRecord:
         log = await logs.open(record.key.job, record.key.run_id, record.node)
         async with aclosing(log.read(max(0, log.total - LINES_READ), "")) as pages:
             lines = [line async for page in pages for line in page]
-        stdout, stderr = (
-            "".join(f"{each.text}\n" for each in lines if each.stream == name) for name in ("stdout", "stderr")
-        )
-        return shorten_output(replace(record, stdout=stdout or None, stderr=stderr or None))
+        return shorten_output(replace(record, stdout=_join_lines(lines, "stdout"), stderr=_join_lines(lines, "stderr")))
     return record
+
+
+def _join_lines(lines: Sequence[Line], stream: str) -> str | None:
+    text = "".join(f"{line.text}\n" for line in lines if line.stream == stream)
+    return text or None

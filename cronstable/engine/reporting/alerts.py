@@ -23,10 +23,11 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
-from cronstable.engine.reporting.alert_output import READ_TIMEOUT, add_output
+from cronstable.engine.reporting.alert_output import READ_TIMEOUT
+from cronstable.engine.reporting.alert_reports import PARENT_TIMEOUT, AlertComposer
 from cronstable.engine.reporting.groups import AlertGrouper
 from cronstable.engine.reporting.incidents import PREFIX, Change, IncidentStore
-from cronstable.engine.reporting.inherited_pages import InheritedPages
+from cronstable.engine.reporting.inherited_pages import InheritedPageCloser
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.alerts import (
     Incident,
@@ -46,20 +47,17 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
 from cronstable.model.account import Series, judge_row
 from cronstable.model.clock import Seconds, time_until_next_tick
-from cronstable.model.decision import ROLLED_BACK, STUCK, Reason
-from cronstable.model.health import judge_incident
-from cronstable.model.hooks import FAILURE_EVENTS, Alert
+from cronstable.model.decision import ROLLED_BACK, Reason
+from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.job_names import Moves
 from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, list_failed, select_deciding
 from cronstable.model.output import shorten_output
 from cronstable.model.policies import AlertPolicy
-from cronstable.model.repairs import Repair, RepairEntry
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Outcome, RowKind, RunRecord, merge_rows
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
-from cronstable.plugin.judging import make_judge
 from cronstable.system.delivery_queue import DeliveryQueue
 
 CHECK_INTERVAL: Final[Seconds] = 60.0
@@ -67,9 +65,6 @@ CHECK_INTERVAL: Final[Seconds] = 60.0
 CHECKS_PER_READ: Final = 5
 """Every so many checks, a node reads all incidents again, because other nodes change them too."""
 UPDATE_TIMEOUT: Final[Seconds] = 120.0
-PARENT_TIMEOUT: Final[Seconds] = 10.0
-"""How long after a child's skip its alert may wait for the rows of its ancestors."""
-PARENT_INTERVAL: Final[Seconds] = 0.5
 QUEUE_LIMIT: Final = 50_000
 """The most updates that wait for the store. One outage can fail every job, with a few updates each."""
 SEARCHED_ROWS: Final = (20, 1000)
@@ -107,9 +102,10 @@ class AlertSender(RunObserver):
             deadline=UPDATE_TIMEOUT,
             limit=QUEUE_LIMIT,
         )
-        self._pages = InheritedPages(
+        self._pages = InheritedPageCloser(
             loaded=self._loaded, state=self._state, reports=self._reports, queue=self._queue, host=self._host
         )
+        self._composer = AlertComposer(loaded=self._loaded, gate=self._gate, advisers=self._advisers, host=self._host)
         self._missed: dict[str, list[MissedRow]] = {}  # by incident: the rows of a queued update that has not begun
         self._dismissals: dict[str, Sequence[RunRecord]] = {}  # by job: those that were read, and still count
         self.open: dict[str, Mapping[str | None, Sequence[Series]]] = {}
@@ -128,9 +124,10 @@ class AlertSender(RunObserver):
 
     async def is_kept(self, job: Job) -> bool:
         """Wait for the job's queued updates. Return True if its alert would now survive the loss of this daemon."""
-        name, done = self._name_incident(job), anyio.Event()
+        name = self._name_incident(job)
+        done = anyio.Event()
         if name in self._incidents.unsaved and self._state.is_open:
-            self._submit(name, _if_present(lambda incident: incident))
+            self._reread(name)
 
         async def mark() -> None:
             done.set()
@@ -138,13 +135,19 @@ class AlertSender(RunObserver):
         self._queue.submit(name, mark)
         with anyio.move_on_after(UPDATE_TIMEOUT):
             await done.wait()
-        if not done.is_set() or (self._state.configured and name in self._incidents.unsaved):
+        if not done.is_set():
             return False
-        return self._state.shared or name not in self._incidents.known or not self._incidents.known[name].undelivered
+        if self._state.configured and name in self._incidents.unsaved:
+            return False
+        if self._state.shared:
+            return True  # Another node would find the incident, and send its message.
+        incident = self._incidents.known.get(name)
+        return incident is None or not incident.undelivered
 
     def on_report(self, report: Report) -> None:
         """Count the success or failure that a report is about."""
-        job, event = self._gate.jobs.get(report.job.name, report.job), report.event
+        job = self._gate.jobs.get(report.job.name, report.job)
+        event = report.event
         if event == "onSuccess":
             self._pages.note_success(report)
         policy = self._find_policy(job)
@@ -161,6 +164,7 @@ class AlertSender(RunObserver):
             if event == "onSuccess":
                 return incident and await self._add_success(job, incident, record, policy)
             incident = note_failed_time(await self._open(job, incident, record.finished_at), record)
+            # Without a shared store, the failures on other nodes are not in this node's incident.
             is_spread = policy.after_failures > 1 and not self._state.shared and not is_every_node(job)
             rows = self._gate.list_rows(job) if is_spread else ()
             earlier = [each for each in rows if each.finished_at <= record.finished_at]
@@ -176,11 +180,15 @@ class AlertSender(RunObserver):
     def on_recorded(self, record: RunRecord) -> None:
         """Alert when ``onlyIfLastSucceeded`` holds a job for a run that was not reported, such as a cancelled one."""
         is_skip = record.skip_reason == Reason.LAST_NOT_SUCCEEDED
-        job = self._gate.jobs.get(record.key.job) if is_skip or record.kind is RowKind.CANCELLED else None
+        if not is_skip and record.kind is not RowKind.CANCELLED:
+            return
+        job = self._gate.jobs.get(record.key.job)
         if job is None or (policy := self._find_policy(job)) is None:
             return
-        known = self._incidents.known.get(name := self._name_incident(job))
-        if is_skip and (self._active.list_runs(job.name) or (known is not None and known.is_failing)):
+        name = self._name_incident(job)
+        known = self._incidents.known.get(name)
+        is_failing = known is not None and known.is_failing
+        if is_skip and (self._active.list_runs(job.name) or is_failing):
             return
         # An interruption may only be presumed. It is reported once it is certain.
         if (held := self._find_hold(job)) is None or held.interrupted:
@@ -189,7 +197,8 @@ class AlertSender(RunObserver):
         async def change(incident: Incident | None) -> Incident | None:
             if self._find_hold(job) is None or (incident is not None and incident.is_failing):
                 return incident
-            row, opened = encode_run(held, self._loaded.node), await self._open(job, incident, held.finished_at)
+            row = encode_run(held, self._loaded.node)
+            opened = await self._open(job, incident, held.finished_at)
             return add_failure(opened, row, job.options, policy, self._now(), final=True)
 
         self._submit(name, change)
@@ -217,18 +226,20 @@ class AlertSender(RunObserver):
         return held if held is not None and self._is_own(job, held) else None
 
     def _needs_time(self, job: Job) -> bool:
+        """Return True if a run without a scheduled time cannot make up for a failed occurrence. See ``covers``."""
         return self._advisers.undone.is_counted(job.name) or bool(self._loaded.config.rules.list_blocked(job.name))
 
     def _is_overtaken(self, job: Job, failure: RunRecord) -> bool:
         """Return True if a later row has closed a failure. The end of its retries can become known after that."""
         rows = () if is_every_node(job) else self._gate.list_rows(job)
-        later = [row for row in rows if row.kind in CLOSING and failure.finished_at < row.finished_at <= self._now()]
+        closing = (row for row in rows if row.kind in CLOSING)
+        later = [row for row in closing if failure.finished_at < row.finished_at <= self._now()]
         if self._advisers.undone.is_counted(job.name) and failure.key.scheduled_at is not None:
             later = [row for row in later if row.key.nominal_time == failure.key.scheduled_at]
         return bool(later) and judge_job([failure, *later], needs_time=self._needs_time(job)).failure is None
 
     async def _add_success(self, job: Job, incident: Incident, success: RunRecord, policy: AlertPolicy) -> Incident:
-        """End the streak if the success does. Only that reads the history, and not each success."""
+        """End the streak if the success covers the failed time. The history is read only in that case."""
         is_covered = covers(success, incident.failed_time, needs_time=self._needs_time(job))
         if not (incident.is_failing and is_covered) or self._find_hold(job) is not None:
             return incident
@@ -282,7 +293,10 @@ class AlertSender(RunObserver):
     def _find_dismissal(self, job: Job, incident: Incident) -> RunRecord | None:
         """Return the latest dismissal that ends the incident's streak."""
         dismissals = self._dismissals.get(job.name, ())
-        if not (dismissals and incident.is_failing) or (failure := decode_run(job.name, incident.run)) is None:
+        if not dismissals or not incident.is_failing:
+            return None
+        failure = decode_run(job.name, incident.run)
+        if failure is None:
             return None
         later = (row for row in reversed(dismissals) if row.finished_at >= failure.finished_at)
         return next((row for row in later if covers(row, incident.failed_time)), None)
@@ -297,7 +311,8 @@ class AlertSender(RunObserver):
         policy = self._find_policy(job)
         if policy is None or not policy.on_missed or not new:
             return
-        name, row = self._name_incident(job), MissedRow(record, encode_run(record, self._loaded.node), new)
+        name = self._name_incident(job)
+        row = MissedRow(record, encode_run(record, self._loaded.node), new)
         if (waiting := self._missed.get(name)) is not None:
             # One outage often has several rows, with different reasons.
             waiting.append(row)
@@ -393,11 +408,12 @@ class AlertSender(RunObserver):
     async def read_incidents(self) -> None:
         """Queue a read of all incidents."""
         for name in sorted(await self._incidents.list_outdated() | self._incidents.known.keys()):
-            self._submit(name, _if_present(lambda incident: incident))
+            self._reread(name)
 
     async def resend_lost(self, may_resend: Callable[[Job], bool]) -> None:
         """Resend the messages of these jobs that have waited for a group on another daemon, and are overdue."""
-        now, known = self._now(), self._incidents.known
+        now = self._now()
+        known = self._incidents.known
         self._grouped = {name: sent for name, sent in self._grouped.items() if name in known}
         for name, incident in known.items():
             job = self._gate.jobs.get(incident.job)
@@ -413,18 +429,27 @@ class AlertSender(RunObserver):
         policy = self._find_policy(job)
         if job is None or policy is None:
             grace = self._state.policy.gc_grace if self._state.policy is not None else 0.0
-            return None if grace is not None and abs(self._now() - incident.changed_at) > grace else incident
+            is_expired = grace is not None and abs(self._now() - incident.changed_at) > grace
+            return None if is_expired else incident
         runs_here = name == self._name_incident(job) and self._gate.may_start(job)
         return send_if_due(incident, policy, self._now()) if runs_here else incident
 
+    def _reread(self, name: str) -> None:
+        """Queue an update without a change. It reads the incident, and stores it if it is unsaved."""
+        self._submit(name, _if_present(lambda incident: incident))
+
     def _submit(self, name: str, change: Change, record: RunRecord | None = None, job: Job | None = None) -> None:
+        """Queue a change of the incident ``name``, and send the message that the change causes, if any."""
+
         async def change_own(incident: Incident | None) -> Incident | None:
             return await change(incident and await self._follow_renames(incident))
 
         async def update() -> None:
             before, after = await self._incidents.update(name, change_own)
             self._update_open(name, after)
-            if after is not None and after.messages and (before is None or before.transmission != after.transmission):
+            if after is None or not after.messages:
+                return
+            if before is None or before.transmission != after.transmission:
                 # A reload may have removed the job while it ran.
                 await self._send(name, after, record, self._gate.jobs.get(after.job, job))
 
@@ -435,7 +460,7 @@ class AlertSender(RunObserver):
     def _review_names(self, moves: Moves) -> None:
         for name, incident in self._incidents.known.items():
             if incident.job in moves:
-                self._submit(name, _if_present(lambda incident: incident))
+                self._reread(name)
 
     def _update_open(self, name: str, incident: Incident | None) -> None:
         """Keep ``open`` in step with an incident. Snapshots share its values, so those are replaced."""
@@ -445,7 +470,8 @@ class AlertSender(RunObserver):
                 self.open[place.job] = others
         if incident is None or incident.kind is None or not incident.is_failing:
             return
-        job, row = self._gate.configured.get(incident.job), decode_run(incident.job, incident.run)
+        job = self._gate.configured.get(incident.job)
+        row = decode_run(incident.job, incident.run)
         if job is None or row is None:
             return
         node = (_find_only_node(job) or row.node) if name.startswith(f"{PREFIX}/node") else None
@@ -456,36 +482,13 @@ class AlertSender(RunObserver):
 
     async def _send(self, name: str, incident: Incident, latest: RunRecord | None, job: Job | None) -> None:
         """Send the incident's present message. ``latest`` is the run that has just caused it, with its output."""
-        policy, record = self._find_policy(job), latest or decode_run(incident.job, incident.run)
-        if job is None or policy is None or record is None or incident.kind is None:
+        policy = self._find_policy(job)
+        record = latest or decode_run(incident.job, incident.run)
+        if job is None or policy is None or record is None:
             return
-        listed = await self._list_to_repair(job, incident, latest)
-        if incident.waits_for_repair and not listed:
-            return  # The incident is about to be closed, or this node has not read the history yet.
-        self._host.log.info("job %s: alert: %s (failures in a row: %d)", job.name, incident.kind, incident.occurrences)
-        undone = listed if incident.waits_for_repair else ()
-        if undone:
-            record = _choose_row(listed, record, takes_first=True)
-        elif record.skip_reason != STUCK and (latest is None or latest.outcome is not Outcome.FAILURE):
-            record = _choose_row([each for each in listed if each.job == job.name], record, takes_first=False)
-        if not incident.is_open:
-            record = self._find_given_up(job, incident) or record
-        elif record is not latest:
-            record = await add_output(self._host, record)
-        alert = Alert(
-            incident.kind,
-            incident.streak,
-            incident.since,
-            incident.last_success_at,
-            undone,
-            to_repair=self._advise(listed),
-            repair=await self._advise_row(job, record) if incident.is_failing else None,
-            retries=incident.retries,
-            missed=incident.missed,
-        )
-        # Receivers close a paging incident at a success, so an open incident sends none.
-        report = Report("onFailure" if incident.is_open else "onSuccess", job, record, alert=alert)
-        self._pass_on(name, incident, report, policy)
+        report = await self._composer.compose(job, incident, record, latest, self._dismissals)
+        if report is not None:
+            self._pass_on(name, incident, report, policy)
 
     def _pass_on(self, name: str, sent: Incident, report: Report, policy: AlertPolicy) -> None:
         """Give a message to its reporters, and store its waits and its deliveries."""
@@ -500,62 +503,6 @@ class AlertSender(RunObserver):
             self._grouped[name] = sent.transmission
             self._submit(name, _if_present(lambda latest: note_waits(latest, sent, waits)))
 
-    async def _list_to_repair(self, job: Job, incident: Incident, latest: RunRecord | None) -> tuple[Series, ...]:
-        """Return the occurrences that a message lists. The list in memory may lack a run that has just failed."""
-        undone = self._advisers.undone
-        if not (incident.waits_for_repair or incident.kind == "reminder"):
-            return ()
-        if incident.is_failing and latest is not None and undone.is_tracked(job.name):
-            return await undone.read_for_alert(job.name, latest.key.nominal_time or int(latest.finished_at))
-        return undone.list_for_alert(job.name)
-
-    def _advise(self, listed: Sequence[Series]) -> tuple[RepairEntry, ...]:
-        if not listed:
-            return ()
-        judge, jobs = make_judge(self._host.snapshot()), self._gate.configured
-        known = ((jobs[each.job], each) for each in listed if each.job in jobs)
-        return tuple(judge.advise(job, self._loaded.node if is_every_node(job) else None, each) for job, each in known)
-
-    async def _advise_row(self, job: Job, row: RunRecord) -> Repair | None:
-        """Return the repair of a row, if the row alone does not show it."""
-        if row.outcome is not Outcome.FAILURE:
-            return await self._advise_skip(job, row)
-        # After a restore, the failure's retry may have run.
-        unknown = (each for each in self._gate.list_rows(job) if each.skip_reason == Reason.FATE_UNKNOWN)
-        retry = (row.key.scheduled_at, row.key.attempt + 1)
-        series = [judge_row(each) for each in unknown if (each.key.scheduled_at, each.key.attempt) == retry]
-        return next((each.repair for each in self._advise(series)), None)
-
-    async def _advise_skip(self, job: Job, row: RunRecord) -> Repair | None:
-        """Return the repair of times that have not started. It may be that of an ancestor."""
-        undone = self._advisers.undone
-        if row.outcome is not Outcome.SKIPPED or row.skip_reason == STUCK or (newest := judge_incident(row)) is None:
-            return None
-        series = judge_row(row) if undone.is_counted(job.name) else newest
-        if ancestors := self._loaded.config.rules.list_required([job.name]):
-            await self._wait_for_rows(ancestors, series.first, row.finished_at)
-            await undone.read(ancestors, series.first)
-        return next((each.repair for each in self._advise([series])), None)
-
-    async def _wait_for_rows(self, names: Sequence[str], at: int, since: float) -> None:
-        """Wait until these jobs have rows up to the time ``at``. The gaps of one outage are recorded in any order."""
-        with anyio.move_on_after(PARENT_TIMEOUT - abs(self._now() - since)):
-            for job in filter(None, map(self._gate.jobs.get, names)):
-                due = job.schedule.prev_before(at + 1) or 0
-                while not self._loaded.stopping and self._find_newest_time(job) < due:
-                    await self._host.clock.sleep(PARENT_INTERVAL)
-
-    def _find_newest_time(self, job: Job) -> int:
-        return max((judge_row(row).last for row in self._gate.list_rows(job)), default=0)
-
-    def _find_given_up(self, job: Job, incident: Incident) -> RunRecord | None:
-        """Return the latest dismissal of work that an incident has waited for."""
-        if not self._advisers.undone.is_tracked(job.name):
-            return None
-        names = (job.name, *self._loaded.config.rules.list_blocked(job.name))
-        rows = (row for name in names for row in self._dismissals.get(name, ()) if row.finished_at >= incident.since)
-        return max(rows, key=lambda row: (row.key.job == job.name, row.finished_at), default=None)
-
     async def _read_to_success(self, job: Job, before: float) -> list[RunRecord]:
         """Return the latest rows that count on this node, oldest first. They reach a success, if there is one."""
         for limit in SEARCHED_ROWS:
@@ -568,7 +515,7 @@ class AlertSender(RunObserver):
         return rows
 
     def _find_policy(self, job: Job | None) -> AlertPolicy | None:
-        """A job in a chain with ``run-all`` alerts at its first failure, whatever its ``afterFailures``."""
+        """Return the job's ``alert``. In a chain with ``run-all``, it alerts at once, whatever ``afterFailures`` is."""
         if job is None or (policy := get_alert_policy(job.options)) is None:
             return None
         return dataclasses.replace(policy, after_failures=1) if self._advisers.undone.is_tracked(job.name) else policy
@@ -589,20 +536,11 @@ def _find_last_success(rows: Sequence[RunRecord], before: float) -> float | None
     return next((at for at in ends if at <= before), None)
 
 
-def _choose_row(listed: Sequence[Series], own: RunRecord, *, takes_first: bool) -> RunRecord:
-    """Return the row that a message is about. The incident's ``own`` may have been repaired or dismissed.
-
-    A failure comes before other rows, because it has the error.
-    """
-    rows = [each.row for each in listed if each.row is not None]
-    rows = [row for row in rows if row.outcome is Outcome.FAILURE] or rows
-    return rows[0] if rows and (takes_first or all(row.key != own.key for row in rows)) else own
-
-
 def _find_only_node(job: Job) -> str | None:
     """Return the one name in ``onNodes``. Other nodes then use that node's incident, which its success ends."""
     first, *others = job.options.on_nodes or ("*",)
-    return None if others or any(char in first for char in "*?[") else first
+    is_pattern = any(char in first for char in "*?[")
+    return None if others or is_pattern else first
 
 
 def _if_present(rule: Callable[[Incident], Incident | None]) -> Change:

@@ -76,14 +76,16 @@ class ClusterEvents:
         is_quorate = view is not None and view.quorate
         is_led = view is not None and is_quorate and (view.leader is not None or view.distribution == SPREAD)
         # A node that does not elect has only its quorum to get back.
-        is_sound = is_led or (not self._cluster.elects and (view is None or is_quorate))
+        lacks_quorum = view is not None and not is_quorate
+        is_sound = is_led if self._cluster.elects else not lacks_quorum
         now = self._host.clock.now()
         self.is_failing = view is not None and (not is_quorate or view.store_error is not None)
-        if self._outage.is_open and view is not None and not is_quorate:
+        if self._outage.is_open and lacks_quorum:
             self.lost_at = now.boot
         self._check_outage(view, is_sound=is_sound)
         if is_led or not self._cluster.elects:
-            self._checks, self._is_noted = 0, False
+            self._checks = 0
+            self._is_noted = False
             return
         self._checks += 1
         if self._checks * CHECK_INTERVAL > LEADERLESS_AFTER and not self._is_noted:
@@ -100,7 +102,8 @@ class ClusterEvents:
 
     def _check_outage(self, view: ClusterView | None, *, is_sound: bool) -> None:
         """Announce a held loss that has lasted, and the end of an announced one."""
-        loaded, now = self._loaded, self._host.clock.now()
+        loaded = self._loaded
+        now = self._host.clock.now()
         if is_sound:
             self._is_held = False
         if not (self._is_held or self._outage.is_open):
@@ -116,7 +119,8 @@ class ClusterEvents:
 
     def _describe_loss(self, view: ClusterView | None, known_cause: str) -> QuorumLoss:
         """Say why nobody leads, or why this node has no quorum. ``known_cause`` applies only to the latter."""
-        loaded, wall = self._loaded, self._host.clock.now().wall
+        loaded = self._loaded
+        wall = self._host.clock.now().wall
         if view is not None and view.quorate:
             cause = "it is drained" if self._cluster.is_drained else ""
             return QuorumLoss(loaded.node, wall, cause, loaded.hostname, quorate=True)

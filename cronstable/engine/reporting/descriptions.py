@@ -28,12 +28,14 @@ def describe_message(message: Message) -> str:
     """Return the subject of a message for a log line."""
     if isinstance(message, Report) and message.group is not None:
         return f"jobs {format_names(list_jobs(message), 1)}: alert"
-    return f"{f'job {message.job.name}' if isinstance(message, Report) else 'notify'}: {name_event(message)}"
+    subject = f"job {message.job.name}" if isinstance(message, Report) else "notify"
+    return f"{subject}: {name_event(message)}"
 
 
 def name_page(report: Report) -> str:
     """Return the dashboard's page for the report's run or skip, or else for its job."""
-    key, job = report.record.key, f"jobs/job/{quote(report.job.name, safe='')}"
+    key = report.record.key
+    job = f"jobs/job/{quote(report.job.name, safe='')}"
     has_undone = report.alert is not None and report.alert.undone
     if has_undone or report.group is not None:
         return "incidents"

@@ -90,7 +90,8 @@ class Window(Struct):
     def take(self, now: float) -> list[WaitingAlert]:
         """Remove and return the waiting alerts. A failure among them begins the next interval."""
         taken = list(self.waiting.values())
-        self.waiting, self.due_at = {}, math.inf
+        self.waiting = {}
+        self.due_at = math.inf
         if any(is_new_failure(alert.reports[0]) for alert in taken):
             self.quiet_at = now + self.interval
         return taken
@@ -98,7 +99,8 @@ class Window(Struct):
 
 def _merge(older: WaitingAlert, newer: WaitingAlert) -> WaitingAlert:
     """The newer alert replaces the older one, but a failure that has not been told is kept."""
-    first, latest = older.reports[0], newer.reports[-1]
+    first = older.reports[0]
+    latest = newer.reports[-1]
     if not is_new_failure(first) or is_new_failure(latest):
         return newer
     return replace(newer, reports=(first, latest) if is_recovery(latest) else older.reports)

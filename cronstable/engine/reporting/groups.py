@@ -88,7 +88,8 @@ class AlertGrouper:
         is_resent: bool,
     ) -> dict[str, float]:
         """Send an alert or let it wait. Return the wall time at which each wait ends, by reporter."""
-        now, ends = self._clock.now(), {}
+        now = self._clock.now()
+        ends = {}
         for reporter in reporters:
             section = policy.reporters.get(reporter)
             if not (policy.group_interval and self._reports.takes_groups(reporter, section)):
@@ -174,7 +175,8 @@ class AlertGrouper:
         """Return where the present configuration sends an alert that has waited for ``destination``."""
         former = alert.reports[-1].job
         job = self._loaded.find_job(former.name) or former
-        before, policy = get_alert_policy(former.options), get_alert_policy(job.options)
+        before = get_alert_policy(former.options)
+        policy = get_alert_policy(job.options)
         if before is None or policy is None:
             return []
         if destination.reporter in policy.reporters:
@@ -194,7 +196,8 @@ class AlertGrouper:
 
     def _list_recent_failures(self, jobs: Collection[str], interval: Seconds) -> list[str]:
         """Return those of the ``jobs`` that have an open and recent alert about a failed occurrence."""
-        since, found = self._clock.now().wall - interval - SAME_OUTAGE, set()
+        since = self._clock.now().wall - interval - SAME_OUTAGE
+        found = set()
         for incident in self._incidents.known.values():
             is_recent = incident.is_failing and incident.sent_at >= since
             row = decode_run(incident.job, incident.run) if is_recent and incident.job in jobs else None

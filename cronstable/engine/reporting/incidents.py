@@ -59,7 +59,8 @@ class IncidentStore:
     def _pick_newer(self, name: str, stored: Incident | None) -> Incident | None:
         if name not in self.unsaved:
             return stored
-        own, now = self.known[name], self._clock.now().wall
+        own = self.known[name]
+        now = self._clock.now().wall
         if stored is None or stored.changed_at == self._stored_at.get(name):
             return own
         # A change that is dated in the future was made before a wrong clock was corrected.
@@ -78,7 +79,8 @@ class IncidentStore:
         elif name in self.known and name not in self.unsaved:
             self._stored_at[name] = self.known[name].changed_at
         self.unsaved.discard(name)
-        if incident is None or (incident.closed and (saved or not self._state.configured)):
+        needs_write = not saved and self._state.configured  # A closed incident stays until the store has deleted it.
+        if incident is None or (incident.closed and not needs_write):
             self.known.pop(name, None)
             self._stored_at.pop(name, None)
             return

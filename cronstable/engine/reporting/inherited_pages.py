@@ -26,7 +26,7 @@ SEARCHED_ROWS: Final = (3, 20, 1000)
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class InheritedPages:
+class InheritedPageCloser:
     """Learns of failures and successes from the history. It reads nothing for a job without a paging reporter."""
 
     _loaded: LoadedConfig
@@ -67,7 +67,8 @@ class InheritedPages:
         job = report.job
         for limit in SEARCHED_ROWS:
             rows = await self._host.runs(job.name, limit)
-            if (is_ended := ends_failure(report.record, self._select(job, rows))) is not None or len(rows) < limit:
+            is_ended = ends_failure(report.record, self._select(job, rows))
+            if is_ended is not None or len(rows) < limit:
                 break
         if is_ended:
             self._reports.pages.close(report.record)
@@ -75,4 +76,6 @@ class InheritedPages:
 
     def _select(self, job: Job, rows: Iterable[RunRecord]) -> list[RunRecord]:
         """Return the rows that concern this node's incident. An ``EveryNode`` job has one for each node."""
-        return [row for row in rows if not is_every_node(job) or row.node in (None, self._loaded.node)]
+        if not is_every_node(job):
+            return list(rows)
+        return [row for row in rows if row.node in (None, self._loaded.node)]

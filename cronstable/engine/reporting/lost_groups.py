@@ -25,7 +25,7 @@ CHECK_INTERVAL: Final[Seconds] = 5.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LostGroupFinder:
-    """Reads them from the stored incidents. Gossip without a shared store has only a silent peer's last rows."""
+    """Finds lost alerts in the stored incidents. With gossip and no shared store, it uses a silent peer's last rows."""
 
     _alerts: AlertSender
     _gate: Gate
@@ -61,7 +61,7 @@ class LostGroupFinder:
             self._check_peers()
 
     def _may_resend(self, job: Job) -> bool:
-        """No other node sees the incidents in a local store."""
+        """Return True if this node resends the job's alert. No other node sees the incidents in a local store."""
         return not self._state.shared or self._is_owned(job)
 
     def _is_owned(self, job: Job) -> bool:

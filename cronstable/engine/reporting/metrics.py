@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
-from cronstable.engine.reporting.reports import NotifierCounts
+from cronstable.engine.reporting.delivery import NotifierCounts
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import DecisionRecord, Verdict
 from cronstable.model.job import Job, Json
@@ -111,7 +111,8 @@ class MetricsCollector(RunObserver):
 
         Changing the buckets resets the duration histograms.
         """
-        jobs, bounds = self._loaded.jobs, parse_duration_bounds(self._loaded.config.sections.get("web"))
+        jobs = self._loaded.jobs
+        bounds = parse_duration_bounds(self._loaded.config.sections.get("web"))
         if bounds != self._bounds:
             self._bounds = bounds
             for job in self._jobs.values():
@@ -125,7 +126,8 @@ class MetricsCollector(RunObserver):
 
     def on_decided(self, record: DecisionRecord) -> None:
         self._version += 1
-        decision, final = record.decision, not record.provisional
+        decision = record.decision
+        final = not record.provisional
         key = (decision.verdict.value, decision.reason.value, final)
         self._decisions[key] = self._decisions.get(key, 0) + 1
         if decision.verdict is Verdict.SKIP and final:
@@ -176,7 +178,8 @@ class MetricsCollector(RunObserver):
         """Sample the event loop's lag until cancelled."""
         now = self._clock.now()
         while True:
-            before, pause = now, time_until_next_tick(LAG_SAMPLE_INTERVAL, now)
+            before = now
+            pause = time_until_next_tick(LAG_SAMPLE_INTERVAL, now)
             await self._clock.sleep(pause)
             now = self._clock.now()
             self._lags.append(max(0.0, now.boot - before.boot - pause))
@@ -252,6 +255,10 @@ def parse_duration_bounds(web: object) -> tuple[Seconds, ...]:
     """Return ``web.metrics.durationBuckets``, or the default buckets if it is missing or invalid."""
     metrics: object = web.get("metrics") if isinstance(web, Mapping) else None
     buckets: Json | object = metrics.get("durationBuckets") if isinstance(metrics, Mapping) else None
-    found = tuple(float(b) for b in buckets if isinstance(b, int | float)) if isinstance(buckets, list) else ()
-    rising = found == tuple(sorted(set(found))) and all(math.isfinite(b) and b > 0 for b in found)
-    return found if found and rising else DURATION_BOUNDS
+    if not isinstance(buckets, list):
+        return DURATION_BOUNDS
+    bounds = tuple(float(bucket) for bucket in buckets if isinstance(bucket, int | float))
+    if not bounds or not all(0 < bound < math.inf for bound in bounds):
+        return DURATION_BOUNDS
+    is_rising = bounds == tuple(sorted(set(bounds)))
+    return bounds if is_rising else DURATION_BOUNDS

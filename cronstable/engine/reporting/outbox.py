@@ -40,6 +40,8 @@ MAX_BATCHING: Final[Seconds] = 5.0
 TICK: Final[Seconds] = 0.05
 IDLE_TICK: Final[Seconds] = 1.0
 MAX_PENDING: Final = 100_000
+AT_ONCE: Final = -math.inf
+"""The ``due_at`` of a result whose entries are saved without a delay."""
 
 
 class _PendingResult(Struct, eq=False):
@@ -81,12 +83,18 @@ class Outbox(RunObserver):
 
     def add_row(self, record: RunRecord) -> None:
         """Queue a row for the state store, and keep it until the store has it."""
-        if (write := self._history.store(record)) is not None and (result := self._open(record)) is not None:
+        write = self._history.store(record)
+        if write is None:
+            return
+        result = self._open(record)
+        if result is not None:
             self._await_row(result, write)
             self._update(result)
 
     def _await_row(self, result: _PendingResult, write: Write) -> None:
-        result.awaits_row, write.on_over = True, partial(self._handle_write, result)
+        """Have ``WriteQueue.settle`` call ``_handle_write`` when the row is stored or dropped."""
+        result.awaits_row = True
+        write.on_over = partial(self._handle_write, result)
 
     def _handle_write(self, result: _PendingResult, is_stored: bool) -> None:
         result.awaits_row = False
@@ -182,7 +190,7 @@ class Outbox(RunObserver):
             self._log.warning("state: %s was left by another daemon, and cannot be used", key)
             self._store.remove(key)
             return None
-        result.due_at = -math.inf
+        result.due_at = AT_ONCE
         if key not in result.entries:
             self._add_entry(result, key, entry)
         return result, found[1]
@@ -190,13 +198,16 @@ class Outbox(RunObserver):
     # -- entries ------------------------------------------------------------------------------------------------------
 
     def _open(self, record: RunRecord) -> _PendingResult | None:
+        """Return the pending result of a row, and add it if it is new. Return None if the outbox is full."""
         name = entries.identify(record)
-        if (result := self._pending.get(name)) is not None or len(self._pending) >= MAX_PENDING:
-            return result
+        if name in self._pending:
+            return self._pending[name]
+        if len(self._pending) >= MAX_PENDING:
+            return None
         if record.stdout or record.stderr:
             record = replace(record, stdout=None, stderr=None, raw_output=())
         is_due = self._loaded.stopping or (self._state.configured and not self._state.is_open)
-        due_at = -math.inf if is_due else self._clock.now().boot + SAVE_DELAY
+        due_at = AT_ONCE if is_due else self._clock.now().boot + SAVE_DELAY
         result = self._pending[name] = _PendingResult(name, record, due_at, len(self._recent))
         return result
 
@@ -206,8 +217,8 @@ class Outbox(RunObserver):
         is_claimed = self._run_claims.is_claimed(result.record.key.run_id)
         # Without an open claim, nothing else would make another daemon look at the run.
         if (result.recipients or result.record.interrupted) and not is_claimed:
-            result.due_at = -math.inf
-        if is_pending and result.due_at > -math.inf:
+            result.due_at = AT_ONCE
+        if is_pending and result.due_at > AT_ONCE:
             self._recent[result] = None
             self._added.set()
             return
@@ -222,8 +233,9 @@ class Outbox(RunObserver):
             self._added.set()
         if not is_pending:
             self._pending.pop(result.name, None)
-        if result.holds_claim and not result.is_failure and self._recent and not is_pending:
-            self._stored.append(result)
+        is_stored_success = not is_pending and not result.is_failure
+        if result.holds_claim and is_stored_success and self._recent:
+            self._stored.append(result)  # Its end is logged together with the others of its burst.
         elif is_saved or not result.is_failure:
             # The claim of a failure without entries stays open, so that the next leader reports it.
             self._release(result)
@@ -244,13 +256,15 @@ class Outbox(RunObserver):
             self._store.remove(key)
         for key in [key for key in wanted if key not in result.entries]:
             value = entries.pack(result.record, self._loaded.node, wanted[key])
-            if (had_reports and wanted[key]) or self._store.can_take(key, value, is_failure=result.is_failure):
+            replaces_report = had_reports and wanted[key]  # It takes the room of the entry that was just removed.
+            if replaces_report or self._store.can_take(key, value, is_failure=result.is_failure):
                 self._add_entry(result, key, value)
         return len(result.entries) == len(wanted)
 
     def _add_entry(self, result: _PendingResult, key: str, value: Mapping[str, Json]) -> None:
         result.entries.add(key)
-        run, job = result.record.key, self._loaded.jobs.get(result.record.key.job)
+        run = result.record.key
+        job = self._loaded.jobs.get(result.record.key.job)
         has_no_claim = job is not None and (run.trigger is Trigger.MANUAL or not self._claims.needs_claim(job))
         self._store.put(key, value, is_unclaimed=has_no_claim and result.is_failure)
 
@@ -276,6 +290,7 @@ class Outbox(RunObserver):
         self._save_more()
 
     def _make_due(self, now: float) -> None:
+        """Save the results that have waited long enough as entries, failures first."""
         others = len(self._recent) - 1
 
         def is_due(result: _PendingResult) -> bool:
@@ -289,10 +304,11 @@ class Outbox(RunObserver):
         until = now - min(SAVE_DELAY_PER_ROW * others, MAX_SAVE_DELAY) + TICK
         candidates = [result for result in self._recent if result.due_at <= until or result.is_failure]
         for result in sorted(filter(is_due, candidates), key=lambda result: not result.is_failure):
-            result.due_at = -math.inf
+            result.due_at = AT_ONCE
             self._update(result)
 
     def _save_more(self) -> None:
+        """Try again to save the results that had no room, failures first, until one does not fit."""
         for result in sorted(self._unsaved, key=lambda result: not result.is_failure):
             self._update(result)
             if result in self._unsaved:

@@ -1,158 +1,41 @@
-"""Sends reports about runs and leadership, and resends a failure report that its receiver did not take.
+"""Chooses the reporters for each message about a run or a node. ``delivery.py`` then delivers the message.
 
-Each distinct reporter section is a *target* with its own bounded queue and task, so a hung endpoint delays no other.
-A notifier with several receivers has one more target for each, and the section's own target only copies to them.
-Messages from one job to one kind of notifier are delivered in order, even across targets. A failure report that
-the receiver did not take moves to the target's backlog, where it delays no other message. So does any message that met
-a limit of this machine. ``rules/resending.py`` times its next try. ``result_reporter.py`` resends the reports of a lost
-daemon, and ``alerts.py`` resends alerts.
+``result_reporter.py`` resends the reports of a lost daemon, and ``alerts.py`` resends alerts.
 """
 
 from __future__ import annotations
 
-import json
-import math
-from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import cast
 
-import anyio
 from anyio.abc import TaskGroup
 from attrs import define
-from msgspec import Struct, field, structs
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.config.report_sections import ADDRESS_KEYS, owns_mask_key, parse_notifier_settings
+from cronstable.config.report_sections import owns_mask_key
 from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.audiences import Audience
-from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event, name_page
-from cronstable.engine.reporting.group_window import takes_groups
+from cronstable.engine.reporting.delivery import Chain, MakeNotifier, MessageDeliverer, QueuedMessage
+from cronstable.engine.reporting.descriptions import name_event, name_page
 from cronstable.engine.reporting.rules.pages import OpenPages
-from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
-from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered
-from cronstable.model.clock import Seconds
+from cronstable.engine.reporting.sections import SectionParser, get_sections
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
 from cronstable.model.job import MASK_KEY, Job, Json
-from cronstable.model.output import choose_output, discard_output, fit_into_queue, shorten_output
+from cronstable.model.output import choose_output, discard_output
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.notifier import (
-    ClosesIncidents,
-    HasReceivers,
-    HasSendTimeout,
-    HealthChange,
-    LeaderChange,
-    Message,
-    Notifier,
-    QuorumLoss,
-    Report,
-)
+from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
 from cronstable.plugin.descriptors import NotifierBackend
-from cronstable.plugin.errors import FactoryError, InvalidSettings, NotDelivered
 from cronstable.plugin.group_text import list_jobs
 from cronstable.plugin.manager import Provided
 from cronstable.plugin.report_text import is_silent
-from cronstable.plugin.secret import SecretSource
-from cronstable.system.resource_limits import is_out_of_files, is_resource_limit
-
-QUEUE_LIMIT: int = 1000
-"""The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""
-SEND_TIMEOUT: Seconds = 60.0
-"""The timeout of one send, for a notifier that declares no timeout of its own."""
-TIMEOUT_MARGIN: Seconds = 5.0
-"""The margin that is added to a notifier's own timeout."""
-CREATE_TIMEOUT: Seconds = 30.0
-ATTEMPTS: int = 3
-RETRY_DELAY: Seconds = 1.0
-"""The delay before the second try. The delay before the third is four times as long."""
-MAX_RETRY_DELAY: Seconds = 30.0
-"""The longest delay between tries, even if the receiver asks for more."""
-SHUTDOWN_GRACE: Seconds = 5.0
-"""How long a stopping daemon keeps delivering queued messages."""
-MAX_SHOWN_ERROR: int = 300
-"""The characters of a reporter's error that the API shows. The log has all of it."""
-
-MakeNotifier = Callable[[Provided[NotifierBackend], object, Host], Notifier]
-Chain = tuple[str, str, str | None]
-"""A job, a reporter and one of its receivers."""
-
-
-class NotifierCounts(Struct):
-    """One notifier's delivery counts since the daemon started. A ``dropped`` message was never tried."""
-
-    sent: int = 0
-    failed: int = 0
-    dropped: int = 0
-
-
-class _Copies(Struct):
-    """The ``receivers`` that have been given a message, and the number of its entries that have not ended."""
-
-    receivers: set[str | None] = field(default_factory=set)
-    count: int = 1
-
-
-class _QueuedMessage(Struct, eq=False):
-    """A queued message. Messages with the same ``chain`` are delivered in order."""
-
-    message: Message
-    chain: Chain
-    on_delivered: Callable[[], None]
-    queued_at: float
-    is_delivered: bool = False  # to some recipients at least
-    may_overtake: bool = False  # the job's oldest report in the backlog was tried first, in vain
-    met_local_fault: bool = False  # a try has failed at an import, or at a limit of processes, threads, files or memory
-    is_closing: bool = False  # it only closes the job's incident in a paging service
-    rest: Notifier | None = None  # sends it to only the recipients who still lack it
-    copies: _Copies = field(default_factory=_Copies)
-    audience: Audience = Audience.ALL
-
-    @property
-    def is_alert(self) -> bool:
-        return isinstance(self.message, Report) and self.message.alert is not None
-
-    @property
-    def is_kept(self) -> bool:
-        """Whether it moves to the backlog after a temporary error."""
-        if self.audience is Audience.PAGERS:
-            return True  # The delivery of its group would count for it too.
-        # ``AlertSender`` resends an alert only until its first receiver has it.
-        is_owed = self.is_closing or self.rest is not None or (self.chain[2] is not None and self.is_alert)
-        return is_owed or self.met_local_fault or _as_failure_report(self.message) is not None
-
-    @property
-    def backlog_key(self) -> str:
-        if self.audience is Audience.PAGERS and self.chain[2] is None:
-            return f"page {self.chain[0]}"  # The same alert for the section's chats must not replace it.
-        return f"{'alert' if self.is_alert else 'report'} {self.chain[0]}"
-
-
-class _Target(Struct, eq=False):
-    """One reporter section and its queue. ``settings`` is the error if the section cannot be parsed."""
-
-    key: tuple[str, str]
-    provided: Provided[NotifierBackend]
-    settings: object
-    address: SecretSource | None
-    section: Mapping[str, Json]
-    receiver: str | None
-    queue: deque[_QueuedMessage] = field(default_factory=deque)
-    backlog: Backlog[_QueuedMessage] = field(default_factory=Backlog)
-    wake: anyio.Event = field(default_factory=anyio.Event)
-    notifier: Notifier | None = None
-
-    @property
-    def name(self) -> str:
-        return self.key[0]
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ReportSender(RunObserver):
-    """Queues and delivers reports. Submitting a report neither blocks nor raises."""
+    """Queues each report for its reporters. Submitting a report neither blocks nor raises."""
 
     _tasks: TaskGroup
     _loaded: LoadedConfig
@@ -165,61 +48,62 @@ class ReportSender(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self._clock = self._host.clock
-        self._rng = self._host.rng
-        self._log = self._host.log
         self._hostname = self._loaded.hostname
-        self._targets: dict[tuple[str, str], _Target] = {}
-        self._chains: dict[Chain, deque[_QueuedMessage]] = {}
-        self._settings: dict[tuple[str, str], object] = {}
-        self._takes_groups: dict[tuple[str, str], bool] = {}
-        self._idle = anyio.Event()
-        self._is_finishing = False
-        self._undelivered = Undelivered()
+        self._sections = SectionParser(self._notifiers)
+        self._deliverer = MessageDeliverer(
+            tasks=self._tasks,
+            loaded=self._loaded,
+            notifiers=self._notifiers,
+            sections=self._sections,
+            make=self._make,
+            mask=self._mask,
+            host=self._host,
+            observers=self._observers,
+        )
         self.pages = OpenPages()
-        self.counts: dict[str, NotifierCounts] = {name: NotifierCounts() for name in self._notifiers}
+        self.counts = self._deliverer.counts
 
     def load(self) -> None:
         """Forget the parsed reporter sections, after a reload."""
-        self._settings.clear()
-        self._takes_groups.clear()
+        self._sections.clear()
         self.pages.forget(self._loaded.jobs)
 
     @property
     def undelivered(self) -> tuple[UndeliveredReport, ...]:
         """The messages that have failed lately or are still being tried, latest first."""
-        return self._undelivered.list_current(self._clock.now().boot)
-
-    # -- submitting ---------------------------------------------------------------------------------------------------
+        return self._deliverer.undelivered
 
     def on_report(self, report: Report) -> None:
         """Queue a report for the reporters that the job configures for its event."""
-        if (sections := _get_sections(report.job, report.event)) and not is_silent(report):
+        if (sections := get_sections(report.job, report.event)) and not is_silent(report):
             self.send_to(report, sections)
         if report.event == "onSuccess":
             self.close_incidents(report, self.pages.close(report.record))
 
     def has_pager(self, job: Job, events: Sequence[JobEvent] = (*FAILURE_EVENTS, "onLate")) -> bool:
         """Return True if one of these hooks has a reporter that closes incidents."""
-        return bool(self._list_pagers(job, events))
+        return bool(self._sections.list_pagers(job, events))
 
     def close_incidents(self, success: Report, events: Sequence[JobEvent]) -> None:
         """Queue the closing of the incidents that these hooks may have opened, unless an occurrence is undone."""
         if not events or self._advisers.undone.list_for_alert(success.job.name):
             return
-        for key, section in self._list_pagers(success.job, events).items():
+        for key, section in self._sections.list_pagers(success.job, events).items():
             # The message of `onSuccess` closes the incident too.
-            if is_silent(success) or key not in self._list_pagers(success.job, ["onSuccess"]):
-                report, now = replace(success, record=discard_output(success.record)), self._clock.now().boot
-                entry = _QueuedMessage(report, (success.job.name, key[0], None), lambda: None, now, is_closing=True)
-                self._enqueue(self._open_target(key[0], section), entry)
+            if is_silent(success) or key not in self._sections.list_pagers(success.job, ["onSuccess"]):
+                reporter, _ = key
+                report = replace(success, record=discard_output(success.record))
+                chain = Chain(success.job.name, reporter)
+                entry = QueuedMessage(report, chain, lambda: None, self._clock.now().boot, is_closing=True)
+                self._deliverer.add(entry, section)
 
     def list_reporters(self, report: Report) -> list[str]:
         """Return the names of the reporters that a report goes to."""
-        return list(self._select(_get_sections(report.job, report.event)))
+        return list(self._sections.select(get_sections(report.job, report.event)))
 
     def send_to(self, report: Report, reporters: Collection[str]) -> None:
         """Queue a report for some of its reporters."""
-        sections = _get_sections(report.job, report.event)
+        sections = get_sections(report.job, report.event)
         self._submit(report, {name: sections.get(name) for name in reporters}, report.job.name)
         if report.event != "onSuccess" and self.has_pager(report.job, [report.event]):
             self.pages.open(report.record, [report.event], is_own=True)
@@ -233,12 +117,7 @@ class ReportSender(RunObserver):
 
     def takes_groups(self, reporter: str, section: Json) -> bool:
         """Return True if the section is on, and its messages can show several alerts."""
-        if not isinstance(section, Mapping) or reporter not in self._notifiers:
-            return False
-        key = _identify_section(reporter, section)
-        if key not in self._takes_groups:
-            self._takes_groups[key] = takes_groups(self._notifiers[reporter].descriptor, self._parse(reporter, section))
-        return self._takes_groups[key]
+        return self._sections.takes_groups(reporter, section)
 
     def announce(self, message: LeaderChange | QuorumLoss | HealthChange) -> None:
         """Queue a node's event for the reporters in the ``notify`` section, if it selects the event."""
@@ -251,28 +130,8 @@ class ReportSender(RunObserver):
         return event in (events if isinstance(events, list) else ("leader_change", "quorum_loss"))
 
     async def finish(self) -> None:
-        """Deliver queued messages for at most ``SHUTDOWN_GRACE`` at shutdown, then drop the rest."""
-        # Let the bus subscriber queue the last events first.
-        await anyio.lowlevel.checkpoint()
-        self._is_finishing = True
-        for target in self._targets.values():
-            target.backlog.hurry(self._clock.now().boot)
-            target.wake.set()
-        with anyio.move_on_after(SHUTDOWN_GRACE):
-            while self._targets:
-                self._idle = anyio.Event()
-                await self._idle.wait()
-        for target in tuple(self._targets.values()):
-            for entry in tuple(target.queue):
-                self._drop(target, entry, "the daemon is stopping")
-        for (_, name, _), chain in self._chains.items():
-            for entry in chain:
-                self.counts[name].failed += 1
-                self._log.warning(
-                    "%s: %s may not have been notified: the daemon is stopping", describe_message(entry.message), name
-                )
-
-    # -- queues -------------------------------------------------------------------------------------------------------
+        """Deliver the queued messages for a short time at shutdown, then drop the rest."""
+        await self._deliverer.finish()
 
     def _submit(
         self,
@@ -282,34 +141,27 @@ class ReportSender(RunObserver):
         on_delivered: Callable[[str], None] = lambda name: None,
         audience: Audience = Audience.ALL,
     ) -> None:
+        """Queue a message for each section that is on. A section that is off counts as delivered at once."""
         if not isinstance(sections, Mapping):
             return
-        selected = self._select(sections)
-        message = self.add_advice(message) if selected and isinstance(message, Report) else message
+        selected = self._sections.select(sections)
+        if selected and isinstance(message, Report):
+            message = self.add_advice(message)
         for name, section in sections.items():
             if audience is Audience.PAGERS and not self._notifiers[name].descriptor.closes_incidents:
                 continue
             if name in selected:
                 own = self._choose_output(message, name, selected[name])
-                entry = _QueuedMessage(own, (subject, name, None), partial(on_delivered, name), self._clock.now().boot)
-                entry.audience = audience
-                self._enqueue(self._open_target(name, selected[name]), entry)
+                confirm = partial(on_delivered, name)
+                entry = QueuedMessage(own, Chain(subject, name), confirm, self._clock.now().boot, audience=audience)
+                self._deliverer.add(entry, selected[name])
             elif isinstance(section, Mapping) and name in self._notifiers:
                 on_delivered(name)
 
-    def _list_pagers(self, job: Job, events: Sequence[JobEvent]) -> dict[tuple[str, str], Mapping[str, Json]]:
-        """Return the distinct sections of these hooks whose notifiers close incidents."""
-        return {
-            _identify_section(name, section): section
-            for event in events
-            for name, section in _get_sections(job, event).items()
-            if name in self._notifiers and self._notifiers[name].descriptor.closes_incidents
-            if isinstance(section, Mapping) and self._parse(name, section) is not None
-        }
-
     def add_advice(self, report: Report) -> Report:
         """Return the report with its page, the jobs that it blocks, and this node."""
-        config, name = self._loaded.config, report.job.name
+        config = self._loaded.config
+        name = report.job.name
         base = config.sections.get("web", {}).get("publicUrl")
         url = f"{base.rstrip('/')}/#/{name_page(report)}" if isinstance(base, str) and base else None
         is_final = report.event == "onPermanentFailure" or (report.alert is not None and report.event == "onFailure")
@@ -322,313 +174,3 @@ class ReportSender(RunObserver):
         if isinstance(message, Report) and message.record.raw_output:
             return replace(message, record=choose_output(message.record, is_masked=is_masked))
         return message
-
-    def _select(self, sections: Mapping[str, Json]) -> dict[str, Mapping[str, Json]]:
-        """Return the sections of the reporters that are on, by name."""
-        return {
-            name: section
-            for name, section in sections.items()
-            if isinstance(section, Mapping) and name in self._notifiers and self._parse(name, section) is not None
-        }
-
-    def _parse(self, name: str, section: Mapping[str, Json]) -> object:
-        key = _identify_section(name, section)
-        if key not in self._settings:
-            try:
-                self._settings[key] = parse_notifier_settings(self._notifiers[name].descriptor, section)
-            except Exception as error:  # noqa: BLE001 - the parse function comes from a plugin
-                # The error is logged at delivery, unless the address turns out to be empty.
-                if is_resource_limit(error):
-                    return error
-                self._settings[key] = error
-        return self._settings[key]
-
-    def _open_target(self, name: str, section: Mapping[str, Json], receiver: str | None = None) -> _Target:
-        """Return the target of a section or of one of its receivers, and start it if needed."""
-        key = name, _identify_section(name, section)[1] + (receiver or "")
-        if key not in self._targets:
-            secrets = (section[word] for word in ADDRESS_KEYS if isinstance(section.get(word), Mapping))
-            address = next((SecretSource.of(secret) for secret in secrets), None)
-            self._targets[key] = _Target(
-                key, self._notifiers[name], self._parse(name, section), address, section, receiver
-            )
-            self._tasks.start_soon(self._work, self._targets[key])
-        return self._targets[key]
-
-    def _enqueue(self, target: _Target, entry: _QueuedMessage) -> None:
-        if len(target.queue) >= QUEUE_LIMIT:
-            self._end(target.queue[0])
-            self._drop(target, target.queue[0], f"{QUEUE_LIMIT} others are queued")
-        if isinstance(report := entry.message, Report):
-            waiting = (other.message.record for other in target.queue if isinstance(other.message, Report))
-            entry.message = replace(report, record=fit_into_queue(report.record, waiting))
-        entry.chain = (entry.chain[0], target.name, target.receiver)
-        target.queue.append(entry)
-        self._chains.setdefault(entry.chain, deque()).append(entry)
-        target.wake.set()
-
-    def _drop(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
-        target.queue.remove(entry)
-        self._mark_done(entry)
-        counts, subject = self.counts[target.name], describe_message(entry.message)
-        counts.dropped += 1
-        self._show_failure(target, entry, f"it was dropped, because {why}", is_retrying=False)
-        self._log.warning("%s: %s was not notified, %s (%d dropped)", subject, target.name, why, counts.dropped)
-
-    def _mark_done(self, entry: _QueuedMessage) -> None:
-        chain = self._chains[entry.chain]
-        chain.remove(entry)
-        if not chain:
-            del self._chains[entry.chain]
-        for target in self._targets.values():
-            target.wake.set()
-
-    # -- deliveries ---------------------------------------------------------------------------------------------------
-
-    async def _work(self, target: _Target) -> None:
-        """Deliver a target's queue, then discard the target. A reload therefore has no notifier to replace."""
-        try:
-            while True:
-                entry = next((queued for queued in target.queue if self._chains[queued.chain][0] is queued), None)
-                if entry is not None:
-                    await self._send_next(target, entry)
-                    continue
-                (due, late), now = target.backlog.find_next(), self._clock.now().boot
-                if late is not None and due <= now:
-                    await self._send_again(target, late)
-                elif target.queue or (late is not None and not self._is_finishing):
-                    with anyio.move_on_after(due - now):
-                        await target.wake.wait()
-                    target.wake = anyio.Event()
-                else:
-                    return
-        finally:
-            del self._targets[target.key]
-            self._idle.set()
-
-    async def _send_next(self, target: _Target, entry: _QueuedMessage) -> None:
-        """Deliver a queued message. The job's backlog is tried first, which keeps the order if the receiver is back."""
-        key = entry.backlog_key
-        for replaced in _list_replaced(target.backlog, entry):
-            target.backlog.remove_oldest(replaced, self._clock.now().boot)
-        if not entry.may_overtake and (older := target.backlog.get_oldest(key)) is not None:
-            entry.may_overtake = not await self._send_again(target, older)
-            return
-        target.queue.remove(entry)
-        # An incident opens and closes only in order.
-        waiting = target.backlog.list_waiting(key)
-        is_held = bool(waiting) and any(each.is_closing for each in (entry, *waiting))
-        try:
-            reason, is_temporary = (None, True) if is_held else await self._deliver(target, entry, ATTEMPTS)
-        finally:
-            self._mark_done(entry)
-        report, is_retrying = entry.message, is_held or (is_temporary and entry.is_kept)
-        if reason is not None:
-            self.counts[target.name].failed += 1
-            self._log.error("%s: %s could not be told: %s", describe_message(entry.message), target.name, reason)
-            self._show_failure(target, entry, reason, is_retrying=is_retrying)
-        if is_retrying:
-            self._log.info("%s: %s is tried for %g h", describe_message(report), target.name, KEEP_TRYING / 3600)
-            if isinstance(report, Report):
-                entry.message = replace(report, record=shorten_output(report.record))
-            if (evicted := target.backlog.add(key, entry, self._clock.now().boot)) is not None:
-                self._give_up(target, evicted, f"{LIMIT} others wait for the receiver")
-        else:
-            self._end(entry)
-
-    async def _send_again(self, target: _Target, entry: _QueuedMessage) -> bool:
-        """Resend a report from the backlog once. Return True if it has left the backlog."""
-        job = entry.backlog_key
-        if not entry.is_delivered and await self._reroute(target, entry):
-            target.backlog.remove_oldest(job, self._clock.now().boot)
-            return True
-        reason, is_temporary = await self._deliver(target, entry, 1)
-        now = self._clock.now().boot
-        if is_temporary and now < entry.queued_at + KEEP_TRYING:
-            target.backlog.postpone(job, now)
-            self._show_failure(target, entry, str(reason), is_retrying=True)
-            return False
-        target.backlog.remove_oldest(job, now)
-        if reason is None:
-            self._log.info("%s: %s was told after all", describe_message(entry.message), target.name)
-            self._end(entry)
-        else:
-            self._give_up(target, entry, reason)
-        return True
-
-    async def _reroute(self, target: _Target, entry: _QueuedMessage) -> bool:
-        """Queue a message anew, if a reload has changed its section or its receiver is gone. Return True if so."""
-        section, report = target.section, _as_failure_report(entry.message)
-        if report is not None and (job := self._loaded.jobs.get(report.job.name)) is not None:
-            section = self._select(_get_sections(job, report.event)).get(target.name, section)
-            if target.section.get(MASK_KEY) is False and section.get(MASK_KEY) is not False:
-                entry.message = replace(report, record=discard_output(report.record))
-        if section == target.section and not await self._is_gone(target):
-            return False
-        entry.copies.receivers.discard(target.receiver)
-        entry.rest = None
-        self._undelivered.clear(_find_route(entry), target.key)
-        self._enqueue(self._open_target(target.name, section), entry)
-        return True
-
-    async def _is_gone(self, target: _Target) -> bool:
-        notifier, is_gone = target.notifier, False
-        if target.receiver is not None and isinstance(notifier, HasReceivers):
-            # The delivery reports a failure of the notifier.
-            with suppress(Exception), anyio.move_on_after(SEND_TIMEOUT):
-                is_gone = target.receiver not in await notifier.list_receivers()
-        return is_gone
-
-    def _give_up(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
-        self._log.error("%s: %s is not tried again: %s", describe_message(entry.message), target.name, why)
-        self._show_failure(target, entry, why, is_retrying=False)
-        self._end(entry)
-
-    def _show_failure(self, target: _Target, entry: _QueuedMessage, why: str, *, is_retrying: bool) -> None:
-        error, now = why[:MAX_SHOWN_ERROR], self._clock.now().boot
-        self._undelivered.add(_find_route(entry), target.key, error, now, is_retrying=is_retrying)
-
-    def _end(self, entry: _QueuedMessage) -> None:
-        entry.copies.count -= 1
-        if not entry.copies.count and (report := _as_failure_report(entry.message)) is not None:
-            self._observers.notify(RunObserver.on_delivery_ended, report, entry.chain[1])
-
-    async def _is_off(self, target: _Target) -> bool:
-        """Return True if the target's address is empty. The notifier reports an address that cannot be read."""
-        with suppress(InvalidSettings):
-            return target.address is not None and await target.address.reveal_optional(self._host) is None
-        return False
-
-    async def _deliver(self, target: _Target, entry: _QueuedMessage, attempts: int) -> tuple[str | None, bool]:
-        """Send a message. Return the error (None on success), and whether a later try may succeed."""
-        if await self._is_off(target):
-            entry.on_delivered()
-            self._undelivered.clear(_find_route(entry), target.key)
-            return None, False
-        try:
-            notifier = await self._create_notifier(target)
-            deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
-        except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
-            is_temporary = isinstance(error, FactoryError | ImportError | TimeoutError) or is_resource_limit(error)
-            entry.met_local_fault |= is_temporary
-            return await self._mask(entry.message, describe_error(error)), is_temporary
-        attempt, is_copied = 1, isinstance(notifier, HasReceivers) and target.receiver is None
-        while True:
-            reason, pause = await self._send_once(
-                partial(self._send, target, notifier, entry), entry, deadline, attempt
-            )
-            if reason is None:
-                self.counts[target.name].sent += not (is_copied or entry.is_closing)
-                self._undelivered.clear(_find_route(entry), target.key)
-            if pause is None or pause == math.inf or attempt == attempts:
-                return reason, pause is not None and (entry.rest is not None or not entry.is_delivered)
-            subject = describe_message(entry.message)
-            self._log.info("%s: %s: %s; retrying in %.1f s", subject, target.name, reason, pause)
-            self._show_failure(target, entry, str(reason), is_retrying=True)
-            await self._clock.sleep(pause)
-            attempt += 1
-
-    async def _create_notifier(self, target: _Target) -> Notifier:
-        """Return the target's notifier, and create it at first use."""
-        if isinstance(target.settings, Exception) and is_resource_limit(target.settings):
-            target.settings = self._parse(target.name, target.section)
-        if isinstance(target.settings, Exception):
-            raise target.settings.with_traceback(None)
-        if target.notifier is None:
-            # A notifier is created in a thread, because its imports could block the event loop.
-            make = partial(self._make, target.provided, target.settings, self._host)
-            target.notifier = await self._host.threads.run(make, timeout=CREATE_TIMEOUT, lane="notify")
-        return target.notifier
-
-    async def _send(self, target: _Target, notifier: Notifier, entry: _QueuedMessage) -> None:
-        if entry.rest is not None or not isinstance(notifier, HasReceivers):
-            await (entry.rest or notifier).send(entry.message)
-        elif target.receiver is not None and entry.is_closing:
-            await cast(ClosesIncidents, notifier).close_incident(target.receiver, entry.message)
-        elif target.receiver is not None:
-            await notifier.send_to(target.receiver, entry.message)
-        else:
-            await self._copy_to_receivers(target, notifier, entry)
-            return
-        entry.on_delivered()
-
-    async def _copy_to_receivers(self, target: _Target, notifier: HasReceivers, entry: _QueuedMessage) -> None:
-        receivers, copies = await notifier.list_receivers(), entry.copies
-        chosen = [each for each in receivers if await entry.audience.includes(notifier, each)]
-        if entry.audience is Audience.PAGERS and len(chosen) < len(receivers):
-            entry.on_delivered = lambda: None  # The alert stays undelivered until a chat has its group.
-        for receiver in chosen:
-            if receiver not in copies.receivers:
-                copies.receivers.add(receiver)
-                copies.count += 1
-                own = self._open_target(target.name, target.section, receiver)
-                own.notifier = own.notifier or notifier
-                self._enqueue(own, structs.replace(entry, may_overtake=False))
-
-    async def _send_once(
-        self, send: Callable[[], Awaitable[None]], entry: _QueuedMessage, deadline: Seconds, attempt: int
-    ) -> tuple[str | None, Seconds | None]:
-        """Send once. Return the error (None on success) and the delay before a retry (None for no retry).
-
-        The delay after a timeout is infinite: only the backlog tries again, so that the queue is not held up.
-        """
-        backoff = RETRY_DELAY * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
-        with anyio.move_on_after(deadline) as limit:
-            try:
-                await send()
-                return None, None
-            except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
-                pause = self._note_failure(entry, error, backoff)
-                return await self._mask(entry.message, describe_error(error)), pause
-        assert limit.cancelled_caught
-        return f"timed out after {deadline:g} s", math.inf
-
-    def _note_failure(self, entry: _QueuedMessage, error: Exception, backoff: Seconds) -> Seconds | None:
-        """Record what a failed try has shown. Return the delay before the next one, or None if there is none."""
-        refusal = error if isinstance(error, NotDelivered) else NotDelivered("", retry=isinstance(error, OSError))
-        is_limit = is_resource_limit(error) or (refusal.retry and is_out_of_files(self._host.fs))
-        entry.met_local_fault |= is_limit
-        entry.rest = refusal.rest or entry.rest
-        if refusal.partial:
-            entry.is_delivered = True
-            entry.on_delivered()
-        if refusal.retry or (is_limit and not refusal.partial):
-            return backoff if refusal.after is None else min(max(refusal.after, backoff), MAX_RETRY_DELAY)
-        return None
-
-
-def _get_sections(job: Job, event: str) -> Mapping[str, Json]:
-    if (hook := job.options.raw.get(event)) is None:
-        return {}
-    sections = hook.get("report") if isinstance(hook, Mapping) else None
-    return sections if isinstance(sections, Mapping) else {}
-
-
-def _identify_section(name: str, section: Mapping[str, Json]) -> tuple[str, str]:
-    return name, json.dumps(section, sort_keys=True, default=str)
-
-
-def _as_failure_report(message: Message) -> Report | None:
-    """Return the message if it is for a failure hook. ``AlertSender`` resends alerts itself."""
-    if isinstance(message, Report) and message.alert is None and message.event in FAILURE_EVENTS:
-        return message
-    return None
-
-
-def _list_replaced(backlog: Backlog[_QueuedMessage], entry: _QueuedMessage) -> list[str]:
-    """Return the keys of the alerts in a backlog that a newer alert replaces, because it has all their jobs."""
-    if not isinstance(newer := entry.message, Report) or newer.alert is None:
-        return []
-    if newer.group is None:
-        return [entry.backlog_key] if backlog.list_waiting(entry.backlog_key) else []
-    jobs, keys = set(list_jobs(newer)), []
-    for older in backlog:
-        is_for_chat = older.is_alert and older.audience is not Audience.PAGERS
-        if is_for_chat and jobs.issuperset(list_jobs(cast(Report, older.message))):
-            keys.append(older.backlog_key)
-    return keys
-
-
-def _find_route(entry: _QueuedMessage) -> ReportRoute:
-    message = entry.message
-    return ReportRoute(message.job.name if isinstance(message, Report) else None, name_event(message), entry.chain[1])

@@ -10,6 +10,7 @@ from typing import Final
 import anyio
 from anyio.abc import TaskGroup
 from attrs import define
+from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.claims.client import ClaimLogClient
@@ -30,6 +31,7 @@ from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
 from cronstable.model.job import Job, Json, get_alert_policy
 from cronstable.model.log_fields import about_run
 from cronstable.model.open_run import is_repeated_from_memory, needs_repeat
+from cronstable.model.rows import make_unknown_end_row
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.bounded_dict import BoundedDict
@@ -49,6 +51,25 @@ PENDING_PER_ALERT: Final = 20
 NAMES_KEPT: Final = 10_000
 GIVEN_UP: Final = "given-up/"
 """In ``_taken``, marks another daemon's run whose retry was given up here while its claim was still open."""
+
+
+class _Doubt(Struct, frozen=True):
+    """Another leader may have reported the run as interrupted. ``fence``: this node's term, if it has the claim."""
+
+    fence: int | None
+    since: float  # boot time
+
+
+class _Turn(Struct, frozen=True):
+    """A place in the order of a job's delayed events. ``previous`` is set when the events before it are published."""
+
+    job: str
+    previous: anyio.Event | None
+    done: anyio.Event
+
+    async def wait(self) -> None:
+        if self.previous is not None:
+            await self.previous.wait()
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -85,7 +106,8 @@ class ResultReporter(RunObserver):
         if record.interrupted and needs_repeat(job, record.key):
             will_retry = self._run_claims.is_claimed(record.key.run_id) or self._state.is_lasting
             will_retry |= is_repeated_from_memory(job, has_state=self._state.configured, stopping=self._loaded.stopping)
-        if record.outcome is not Outcome.UNKNOWN or record.key.run_id not in self._taken:
+        is_reported = record.outcome is Outcome.UNKNOWN and record.key.run_id in self._taken
+        if not is_reported:
             self._publish(job, record, select_hooks(record.outcome, will_retry=will_retry), has_just_ended=True)
 
     def report_for_lost_daemon(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
@@ -99,8 +121,9 @@ class ResultReporter(RunObserver):
                 record.node,
                 extra=about_run(record.key),
             )
-            is_final = not (will_retry or GIVEN_UP + run_id in self._taken)
-            self._publish(job, record, select_hooks(record.outcome, will_retry=not is_final))
+            # If the retry was given up here, `report_given_up` has already sent `onPermanentFailure`.
+            was_given_up = GIVEN_UP + run_id in self._taken
+            self._publish(job, record, select_hooks(record.outcome, will_retry=will_retry or was_given_up))
 
     def report_given_up(self, job: Job, record: RunRecord) -> None:
         """Report a failure as permanent, because its planned retry will not happen."""
@@ -115,8 +138,8 @@ class ResultReporter(RunObserver):
     def on_stuck(self, job: Job, run: LiveRun) -> None:
         """Report the run as a failure, unless ``alert.onMissed`` covers it. It may never have a result to report."""
         if (policy := get_alert_policy(job.options)) is None or not policy.on_missed:
-            started, now, reason = run.started_at, self._clock.now().wall, f"stuck: {describe_unended(run)}"
-            record = RunRecord(run.key, Outcome.UNKNOWN, None, started, now, now - started, reason)
+            reason = f"stuck: {describe_unended(run)}"
+            record = make_unknown_end_row(run.key, started_at=run.started_at, at=self._clock.now().wall, reason=reason)
             self.report_error(job, record)
             # The alert must not wait for the retries, because none can start.
             self._alerts.on_report(Report("onPermanentFailure", job, record, self._loaded.hostname))
@@ -127,12 +150,14 @@ class ResultReporter(RunObserver):
 
     def take(self, name: str) -> bool:
         """Remember that this daemon reports the run ``name``. Return True the first time."""
-        is_new, self._taken[name] = name not in self._taken, None
+        is_new = name not in self._taken
+        self._taken[name] = None
         return is_new
 
     def _publish(
         self, job: Job, record: RunRecord, events: Sequence[JobEvent], *, has_just_ended: bool = False
     ) -> None:
+        """Pass a report for each event to the observers. The reports wait during a doubt, or behind earlier ones."""
         if job.name not in self._loaded.jobs:  # After a rename, commands know only the present name.
             job = self._loaded.find_job(job.name) or job
         reports = [Report(event, job, record, self._loaded.hostname) for event in events]
@@ -142,17 +167,27 @@ class ResultReporter(RunObserver):
             self._outbox.add_reports(record, recipients)
             is_in_doubt = has_just_ended and self._run_claims.owns_claim(record.key.run_id) and self._may_be_shared
         if is_in_doubt or (reports and job.name in self._turns):
-            turn, before = anyio.Event(), self._turns.get(job.name)
-            self._turns[job.name] = turn
-            doubt = (self._get_fence(record), self._clock.now().boot) if is_in_doubt else None
-            self._tasks.start_soon(self._publish_later, reports, recipients, doubt, before, turn)
+            turn = self._take_turn(job.name)
+            doubt = _Doubt(self._get_fence(record), self._clock.now().boot) if is_in_doubt else None
+            self._tasks.start_soon(self._publish_later, reports, recipients, doubt, turn)
         else:
             self._notify(reports, recipients)
+
+    def _take_turn(self, job: str) -> _Turn:
+        turn = _Turn(job, previous=self._turns.get(job), done=anyio.Event())
+        self._turns[job] = turn.done
+        return turn
+
+    def _end_turn(self, turn: _Turn) -> None:
+        turn.done.set()
+        if self._turns[turn.job] is turn.done:
+            del self._turns[turn.job]
 
     def _list_recipients(self, report: Report) -> list[str]:
         if report.event not in FAILURE_EVENTS:
             return []
-        return [*self._reports.list_reporters(report), *([ALERT] if report.job.options.has_alert else ())]
+        reporters = self._reports.list_reporters(report)
+        return [*reporters, ALERT] if report.job.options.has_alert else reporters
 
     def _notify(self, reports: Sequence[Report], recipients: Collection[Recipient]) -> None:
         for report in reports:
@@ -173,17 +208,11 @@ class ResultReporter(RunObserver):
         return log.lease_fence if log is not None and is_open else None
 
     async def _publish_later(
-        self,
-        reports: Sequence[Report],
-        recipients: set[Recipient],
-        doubt: tuple[int | None, float] | None,
-        before: anyio.Event | None,
-        turn: anyio.Event,
+        self, reports: Sequence[Report], recipients: set[Recipient], doubt: _Doubt | None, turn: _Turn
     ) -> None:
         job, record = reports[0].job, reports[0].record
-        is_reported = doubt is not None and await self._is_reported_as_interrupted(record, *doubt)
-        if before is not None:
-            await before.wait()
+        is_reported = doubt is not None and await self._is_reported_as_interrupted(record, doubt)
+        await turn.wait()
         if is_reported:
             self._log.info(
                 "job %s: run %s was already reported as interrupted",
@@ -194,18 +223,18 @@ class ResultReporter(RunObserver):
             self._outbox.acknowledge(record, recipients)
         else:
             self._notify(reports, recipients)
-        turn.set()
-        if self._turns[job.name] is turn:
-            del self._turns[job.name]
+        self._end_turn(turn)
 
-    async def _is_reported_as_interrupted(self, record: RunRecord, fence: int | None, since: float) -> bool:
+    async def _is_reported_as_interrupted(self, record: RunRecord, doubt: _Doubt) -> bool:
         """Wait until no leader can report the run as interrupted any more. Return True if one has already."""
-        pause, deadline = FIRST_POLL, since + MAX_DOUBT
+        pause = FIRST_POLL
+        deadline = doubt.since + MAX_DOUBT
         while (now := self._clock.now().boot) < deadline:
             if self._loaded.stopping:
                 deadline = min(deadline, now + READ_TIMEOUT)
             is_stored = self._outbox.is_stored(record)
-            if fence is not None and fence == self._get_fence():
+            still_leads = doubt.fence is not None and doubt.fence == self._get_fence()
+            if still_leads:
                 if is_stored or self._outbox.is_handed_on(record):
                     return False
             elif is_stored and (keys := await self._read_once_keys()) is not None:
@@ -239,8 +268,12 @@ class ResultReporter(RunObserver):
 
     async def _mark_unlogged(self, reported: list[tuple[str, str]]) -> None:
         """Note in the state store the deliveries that the claim log has not taken, so that no leader repeats them."""
-        whole = (run for run, _ in reported if run in self._taken or GIVEN_UP + run not in self._taken)
-        keys = [make_reported_key(run_id) for run_id in whole if self._run_claims.is_open(run_id)]
+        keys = []
+        for run_id, _ in reported:
+            # Of such a run, this daemon has sent only `onPermanentFailure`. Its `onFailure` may still be owed.
+            is_partly_reported = GIVEN_UP + run_id in self._taken and run_id not in self._taken
+            if not is_partly_reported and self._run_claims.is_open(run_id):
+                keys.append(make_reported_key(run_id))
         keys += self._outbox.list_unlogged_deliveries(name for _, name in reported)
         if keys:
             await self._deduplicator.win_all(keys)
@@ -282,21 +315,21 @@ class ResultReporter(RunObserver):
         if key.startswith(REPORT) and (found := self._outbox.inherit_reports(key, entry)) is not None:
             record, recipients = found
             self.take(record.key.run_id)
-            turn, before = anyio.Event(), self._turns.get(record.key.job)
-            self._turns[record.key.job] = turn
-            self._tasks.start_soon(self._send_inherited, key, record, recipients, before, turn)
+            turn = self._take_turn(record.key.job)
+            self._tasks.start_soon(self._send_inherited, key, record, recipients, turn)
 
-    async def _send_inherited(
-        self, key: str, record: RunRecord, recipients: set[Recipient], before: anyio.Event | None, turn: anyio.Event
-    ) -> None:
-        name, rows = record.key.job, None
-        keys = (await self._read_once_keys() if self._state.shared else None) or ()
+    async def _send_inherited(self, key: str, record: RunRecord, recipients: set[Recipient], turn: _Turn) -> None:
+        """Send the reports of an inherited entry, unless the state store shows that they have gone out."""
+        name = record.key.job
+        rows = None
+        keys: Collection[str] = ()
+        if self._state.shared:
+            keys = await self._read_once_keys() or ()
         is_reported = key in keys or (record.key.run_id in keys and not record.interrupted)
         if any(reporter == ALERT for _, reporter in recipients):
             with anyio.move_on_after(READ_TIMEOUT):
                 rows = await self._history.read_latest(name)
-        if before is not None:
-            await before.wait()
+        await turn.wait()
         job = self._loaded.find_job(name)
         if job is None and not is_reported:
             self._log.warning(
@@ -305,11 +338,11 @@ class ResultReporter(RunObserver):
                 record.key.run_id,
                 extra=about_run(record.key),
             )
-        sent = set() if job is None or is_reported else self._resend(job, record, recipients, rows or ())
+        sent: set[Recipient] = set()
+        if job is not None and not is_reported:
+            sent = self._resend(job, record, recipients, rows or ())
         self._outbox.acknowledge(record, recipients - sent)
-        turn.set()
-        if self._turns[name] is turn:
-            del self._turns[name]
+        self._end_turn(turn)
 
     def _resend(
         self, job: Job, record: RunRecord, recipients: set[Recipient], rows: Sequence[RunRecord]

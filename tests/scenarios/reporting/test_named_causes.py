@@ -5,7 +5,7 @@ import pytest
 
 from cronstable.api import NotDelivered, QuorumLoss, StoreUnavailable, template_variables
 from cronstable.election.quorum_loss import explain_quorum_loss
-from cronstable.engine.reporting.rules.undelivered import LIMIT, SHOWN_FOR, ReportRoute, Undelivered
+from cronstable.engine.reporting.rules.undelivered import LIMIT, SHOWN_FOR, FailedDeliveryLog, ReportRoute
 from cronstable.model.cluster_view import ClusterView, PeerStatus, PeerView
 from cronstable.model.runs import explain_failure
 from cronstable_builtin.web.documents.conditions import describe_conditions
@@ -166,7 +166,7 @@ async def test_a_refused_report_shows_until_the_same_receiver_takes_another(comm
 
 
 def test_failures_are_bounded_and_forgotten_after_a_day():
-    undelivered = Undelivered()
+    undelivered = FailedDeliveryLog()
     for number in range(LIMIT + 1):
         undelivered.add(ReportRoute(str(number), "onFailure", "mail"), "section", "refused", number, is_retrying=False)
     assert len(undelivered.list_current(LIMIT)) == LIMIT

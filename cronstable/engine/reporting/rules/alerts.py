@@ -95,12 +95,16 @@ def add_failure(
     ``known``: the failed occurrences in the history. Without a shared store, another node has counted some of them.
     """
     if any(run.get(key) != incident.run.get(key) for key in ("runId", "scheduledAt")):
-        retries = incident.retries + bool(incident.streak and run.get("attempt"))
+        retries = incident.retries
+        if incident.streak and run.get("attempt"):  # The first run of a streak always counts as an occurrence.
+            retries += 1
         incident = replace(incident, run=run, streak=max(incident.streak + 1, known + retries), retries=retries)
-    ended, runs = incident.occurrences, 0
+    ended = incident.occurrences
+    runs = 0
     if not final:
         # The pending retry also stands for the manual runs that have failed meanwhile.
-        ended, runs = min(ended, policy.after_failures) - 1, incident.streak
+        ended = min(ended, policy.after_failures) - 1
+        runs = incident.streak
     if incident.kind is None and not is_tolerated(options, ended, runs, policy.after_failures):
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
@@ -123,12 +127,16 @@ def add_missed(
         gap = (record.key.scheduled_at, record.skip_reason)
         counted = max((count for *known, count in incident.gaps if tuple(known) == gap), default=0)
         incident = note_failed_time(incident, record)
-        if (new := min(row.new, record.occurrences - counted)) > 0:
-            gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
-            is_retry = record.missed and record.key.trigger is Trigger.RETRY and incident.streak > 0
-            streak, retries = incident.streak + new, incident.retries + is_retry
-            missed = incident.missed if is_retry else incident.missed + new
-            incident = replace(incident, run=row.stored, streak=streak, retries=retries, gaps=gaps, missed=missed)
+        new = min(row.new, record.occurrences - counted)
+        if new <= 0:
+            continue
+        is_retry = record.missed and record.key.trigger is Trigger.RETRY and incident.streak > 0
+        if is_retry:
+            incident = replace(incident, retries=incident.retries + 1)
+        else:
+            incident = replace(incident, missed=incident.missed + new)
+        gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
+        incident = replace(incident, run=row.stored, streak=incident.streak + new, gaps=gaps)
     # A stuck run has one row, however many occurrences it holds back.
     is_stuck = not all(row.record.missed for row in rows)
     if incident.kind is None and (

@@ -39,7 +39,9 @@ class Outage(Struct):
             if self.failures >= FAILED_CHECKS and self.failed_for >= min_duration:
                 self.begin(now)
         elif self.is_open and now >= self.failed_at + self.calm:
-            self.is_open, self.failures, self.ended_at = False, 0, now
+            self.is_open = False
+            self.failures = 0
+            self.ended_at = now
         return self.is_open != was_open
 
     def skip_check(self, now: float) -> None:
@@ -52,7 +54,8 @@ class Outage(Struct):
             self.failures += 1
             self.failed_for += min(now - self.failed_at, CHECK_INTERVAL)
         else:
-            self.failures, self.failed_for = 1, 0.0
+            self.failures = 1
+            self.failed_for = 0.0
         self.failed_at = now
 
     def _has_recent_failure(self, now: float) -> bool:
@@ -62,4 +65,5 @@ class Outage(Struct):
         """Begin the outage at once, or prolong it."""
         if not self.is_open:
             self.calm = min(CALM_FACTOR * self.calm, MAX_CALM) if now < self.ended_at + MAX_CALM else FIRST_CALM
-        self.is_open, self.failed_at = True, now
+        self.is_open = True
+        self.failed_at = now

@@ -45,7 +45,8 @@ class OpenPages:
         """Note that hooks have fired for a run."""
         page = self._pages.setdefault(record.key.job, _Page(None))
         page.failed_time = add_failed_time(page.failed_time, record)
-        page.at, page.events = max(page.at, record.finished_at), tuple(dict.fromkeys((*page.events, *events)))
+        page.at = max(page.at, record.finished_at)
+        page.events = tuple(dict.fromkeys((*page.events, *events)))
         page.is_own |= is_own
 
     def close(self, success: RunRecord) -> tuple[JobEvent, ...]:
@@ -61,7 +62,8 @@ class OpenPages:
         The node of a success may not have known of the failure, so the node that has reported it closes it too.
         """
         page = self._pages.get(last.run.key.job)
-        if (failure := judge_job([*filter(None, (last.judged, last.run))]).failure) is not None:
+        failure = judge_job([row for row in (last.judged, last.run) if row is not None]).failure
+        if failure is not None:
             self.open(failure, FAILURE_EVENTS, is_own=failure.node in (None, node))
         elif page is not None and last.judged is not None and last.judged.finished_at > page.at:
             events = self.close(last.judged)
@@ -74,7 +76,8 @@ def ends_failure(success: RunRecord, rows: Sequence[RunRecord]) -> bool | None:
 
     Return None if the rows have no result from before the success.
     """
-    others = sorted((row for row in rows if row.key.run_id not in ("", success.key.run_id)), key=lambda row: row.order)
+    others = [row for row in rows if row.key.run_id not in ("", success.key.run_id)]  # A skip has no run id.
+    others.sort(key=lambda row: row.order)
     if judge_job([row for row in others if row.finished_at > success.finished_at]).failure is not None:
         return False
     before = [row for row in others if row.finished_at <= success.finished_at]

@@ -1,4 +1,4 @@
-"""Decides when to resend a failure report that its receiver did not take. ``reports.py`` sends it."""
+"""Decides when to resend a failure report that its receiver did not take. ``delivery.py`` sends it."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ class _FailedDelivery(Struct, frozen=True):
     until: float
 
 
-class Undelivered:
+class FailedDeliveryLog:
     """The latest failure of each route. A ``section`` identifies one reporter's settings. Times are boot times."""
 
     def __init__(self) -> None:
@@ -45,12 +45,9 @@ class Undelivered:
     def clear(self, route: ReportRoute, section: object) -> None:
         """Record a delivery. It also ends the section's other failures, unless their reports are still being tried."""
         self._failures.pop(route, None)
-        if any(failure.section == section for failure in self._failures.values()):
-            self._failures = {
-                other: failure
-                for other, failure in self._failures.items()
-                if failure.section != section or failure.report.is_retrying
-            }
+        for other, failure in list(self._failures.items()):
+            if failure.section == section and not failure.report.is_retrying:
+                del self._failures[other]
 
     def list_current(self, now: float) -> tuple[UndeliveredReport, ...]:
         """Return the failures to show, latest first."""

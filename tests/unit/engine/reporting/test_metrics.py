@@ -11,13 +11,13 @@ import pytest
 from cronstable.api import Metrics
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.reporting.delivery import NotifierCounts
 from cronstable.engine.reporting.metrics import (
     LAG_SAMPLE_INTERVAL,
     LAG_SAMPLES,
     MetricsCollector,
     parse_duration_bounds,
 )
-from cronstable.engine.reporting.reports import NotifierCounts
 from cronstable.model.clock import Instant
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.hooks import JobEvent, Lateness

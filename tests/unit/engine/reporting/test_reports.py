@@ -19,15 +19,16 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.reporting.cluster_events import ClusterEvents
-from cronstable.engine.reporting.reports import (
+from cronstable.engine.reporting.delivery import (
     ATTEMPTS,
     QUEUE_LIMIT,
     SEND_TIMEOUT,
     SHUTDOWN_GRACE,
     NotifierCounts,
-    ReportSender,
 )
+from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules import resending as backlog
+from cronstable.engine.reporting.sections import SectionParser
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.finding import Problem
 from cronstable.model.hooks import Alert
@@ -397,8 +398,8 @@ def test_an_idle_target_is_discarded() -> None:
             over(world, job(onFailure=to(f"someone {i}")), str(i))
         await world.delivered(50)
         await anyio.sleep(1)
-        assert vars(world.reports)["_targets"] == {}
-        assert vars(world.reports)["_chains"] == {}
+        assert vars(world.reports._deliverer)["_targets"] == {}
+        assert vars(world.reports._deliverer)["_chains"] == {}
 
     assert world(body).reports.counts["post"].sent == 50
 
@@ -407,9 +408,9 @@ def test_a_reload_clears_cached_sections() -> None:
     async def body(world: World) -> None:
         over(world, job(onFailure=to("someone")))
         await world.delivered(1)
-        assert len(vars(world.reports)["_settings"]) == 1
+        assert len(vars(world.reports._sections)["_settings"]) == 1
         world.reload(None)
-        assert vars(world.reports)["_settings"] == {}
+        assert vars(world.reports._sections)["_settings"] == {}
 
     assert world(body).reported == [("someone", "job onFailure 1")]
 
@@ -481,7 +482,7 @@ def test_a_failure_report_is_given_up_after_a_day_or_a_refusal() -> None:
         assert world.logged("not tried again") == ["job two: onFailure: post is not tried again: 404"]
         await anyio.sleep(60)
         assert len(world.logged("not tried again")) == 2
-        assert vars(world.reports)["_targets"] == {}
+        assert vars(world.reports._deliverer)["_targets"] == {}
 
     assert world(body).reported == []
 
@@ -637,7 +638,7 @@ def test_a_message_outlives_a_limit_of_the_machine(step: str, kind: str, error: 
         world.reload({"report": to("ops")})
         with pytest.MonkeyPatch.context() as patch:
             if step == "parse_notifier_settings":
-                patch.setattr(f"{ReportSender.__module__}.{step}", fail)
+                patch.setattr(f"{SectionParser.__module__}.{step}", fail)
             else:
                 patch.setattr(FakeNotifier, "__init__" if step == "create" else "send", fail)
             MESSAGES[kind](world)
@@ -713,7 +714,7 @@ class SeveralReceivers:
 
     def __init__(self, world, *names):
         self.world, self.names = world, list(names)
-        world.reports._make = lambda *_: self
+        world.reports._deliverer._make = lambda *_: self
 
     async def send(self, message):
         raise AssertionError("each receiver gets its own call")
