@@ -121,7 +121,8 @@ class Daemon:
     def _load_jobs(self) -> None:
         for load in self._phases.on_load:
             load()
-        self._parts.recent_runs.forget({*self._loaded.jobs, *(job.name for job in self._active.get_jobs().values())})
+        running = (job.name for job in self._active.get_jobs().values())
+        self._parts.recent_runs.forget(keep={*self._loaded.jobs, *running})
 
     def _announce(self, phase: Phase) -> None:
         if self._deps.supervisor is not None:
@@ -173,9 +174,11 @@ class Daemon:
         end = float("inf") if grace is None else self._stop_asked_at + grace
         while self._active.count:
             forced = self._forced
-            timeout = (
-                FORCED_DRAIN_TIMEOUT if forced else min(DRAIN_LOG_INTERVAL, max(0.0, end - self._clock.now().boot))
-            )
+            if forced:
+                timeout = FORCED_DRAIN_TIMEOUT
+            else:
+                time_left = max(0.0, end - self._clock.now().boot)
+                timeout = min(DRAIN_LOG_INTERVAL, time_left)
             with anyio.move_on_after(timeout) as self._drain_wait:
                 await self._active.wait_idle()
             if not self._active.count:
@@ -305,10 +308,13 @@ class Daemon:
     def snapshot(self) -> HostSnapshot:
         """Return the current state of the daemon."""
         try:
-            view, error = self._cluster.view(), self._cluster.error
+            view = self._cluster.view()
+            error = self._cluster.error
         except Exception as failure:  # noqa: BLE001 - a plugin's view must not take the API down
-            view, error = None, f"the view failed: {type(failure).__name__}"
-        parts, recent = self._parts, self._parts.recent_runs
+            view = None
+            error = f"the view failed: {type(failure).__name__}"
+        parts = self._parts
+        recent = self._parts.recent_runs
         transitions = (self._cluster.leader_transitions, self._cluster.quorum_transitions)
         # A stopping node has left its waiting attempts and its pools to the next leader.
         has_left = self._loaded.stopping and self._loaded.config.cluster is not None

@@ -104,8 +104,11 @@ class Features:
         joined: dict[str, list[Any]] = {name: [] for name in Phases.__struct_fields__}
         for phases in self._hook.list_phases():
             for name, calls in joined.items():
-                at = len(calls) if name == "flush_steps" else 0
-                calls[at:at] = getattr(phases, name)
+                # The hook answers for the last feature first.
+                if name == "flush_steps":
+                    calls.extend(phases.flush_steps)
+                else:
+                    calls[:0] = getattr(phases, name)
         return Phases(**joined)
 
     def fill_snapshot(self, fields: SnapshotFields) -> SnapshotFields:

@@ -99,7 +99,8 @@ class DaemonHost:
 
     def decisions(self, job: str, limit: int = 100) -> Sequence[DecisionRecord]:
         daemon = self._daemon()
-        wall, window = self.clock.now().wall, daemon.catch_up_window(job)
+        wall = self.clock.now().wall
+        window = daemon.catch_up_window(job)
         return tuple(
             finalise_old_skip(record, wall, window) for record in islice(daemon.decisions.iter_job(job), max(0, limit))
         )

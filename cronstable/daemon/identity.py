@@ -73,8 +73,13 @@ def _describe_surroundings(jobs: Iterable[Job]) -> list[str]:
 
 def _drop_secrets(variables: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Return the variables that are no secrets. A URL stays without its login, because it may name a database."""
-    public = ((name, redact_urls(value)) for name, value in variables)
-    return {name: value for name, value in public if "***@" in value or not is_secret_variable(name, value)}
+    public = {}
+    for name, value in variables:
+        redacted = redact_urls(value)
+        had_login = "***@" in redacted
+        if had_login or not is_secret_variable(name, redacted):
+            public[name] = redacted
+    return public
 
 
 def _locate_store(state: StateConfig | None) -> dict[str, Json] | None:

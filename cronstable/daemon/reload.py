@@ -44,7 +44,8 @@ class Reloader:
 
     def __attrs_post_init__(self) -> None:
         assert self._first.config is not None, "a daemon starts only with a valid configuration"
-        self._config, self._watched = self._first.config, self._first.watched
+        self._config = self._first.config
+        self._watched = self._first.watched
         self._seen: FileSnapshot = {}  # at the last check
         self._applied: FileSnapshot = {}  # when the configuration in force was loaded
         self._must_load = bool(self._first.unanswered)  # even if no file has changed
@@ -100,6 +101,7 @@ class Reloader:
                 await self._clock.sleep(seconds)
 
     def _compute_delay(self) -> Seconds:
+        """Return the time until the next check, shortly before a full minute. It is never 0."""
         wall = self._clock.now().wall
         return (60.0 - CHECK_LEAD_TIME - wall % 60.0) % 60.0 or 60.0
 
@@ -111,9 +113,15 @@ class Reloader:
 
     async def _check_on_request(self) -> LoadResult | None:
         """Accept the files as they are. A request or an edit that arrives during the load causes another load."""
-        self._is_requested, self._is_unsettled, self._must_load = False, False, True
+        self._is_requested = False
+        self._is_unsettled = False
+        self._must_load = True
         seen = self._seen = await self._look() or {}
-        if (result := await self._read()) is None or (config := self._unpack(result)) is None:
+        result = await self._read()
+        if result is None:
+            return None
+        config = self._unpack(result)
+        if config is None:
             return None
         if not seen.keys() >= set(result.watched):
             self._seen = {**(await self._look() or {}), **seen}
@@ -123,7 +131,8 @@ class Reloader:
         """Accept changed files once they have settled, unless the change looks like an accident."""
         if (seen := await self._look()) is None:
             return None
-        before, is_old = self._seen, self._clock.now().boot >= self._refresh_at
+        before = self._seen
+        is_old = self._clock.now().boot >= self._refresh_at
         if not (is_old or self._must_load or rules.list_changed(before, seen)):
             return None
         if (result := await self._read_settled(seen)) is None:
@@ -134,9 +143,10 @@ class Reloader:
         if (config := self._unpack(result)) is None:
             return None
         loss = rules.explain_loss(self._config, config, self._seen)
-        if (why := loss or rules.explain_emptied(self._applied, before, self._seen)) is None:
+        why = loss or rules.explain_emptied(self._applied, before, self._seen)
+        if why is None:
             return self._accept(result, config)
-        self._must_load = loss is None
+        self._must_load = loss is None  # An emptied file applies at the next check. A lost section needs a signal.
         self._refuse(why)
         return None
 
@@ -144,7 +154,8 @@ class Reloader:
         """Load until the files are the same before a load and some seconds later. Return None if that fails."""
         deadline = self._clock.now().boot + SETTLE_DEADLINE
         while True:
-            began, result = self._clock.now().boot, await self._read()
+            began = self._clock.now().boot
+            result = await self._read()
             if result is None:
                 self._must_load = True
                 return None
@@ -155,12 +166,15 @@ class Reloader:
             if self._is_requested or (after := await self._look()) is None:
                 return None
             changed = [path for path in rules.list_changed(seen, after) if path in seen]
-            self._is_unsettled |= bool(changed)
+            if changed:
+                self._is_unsettled = True
             if is_covered and not changed:
-                self._seen, self._is_unsettled = after, False
+                self._seen = after
+                self._is_unsettled = False
                 return result
             if changed and self._clock.now().boot >= deadline:
-                self._seen, self._must_load = after, True
+                self._seen = after
+                self._must_load = True
                 self._refuse(f"the files keep changing ({rules.join_names(changed)}); SIGHUP applies them as they are")
                 return None
             seen = after
@@ -168,7 +182,8 @@ class Reloader:
     def _choose_quiet(self, result: LoadResult) -> Seconds:
         """Return how long the files must stay the same. A half-written file looks like the removal of a section."""
         lost = rules.list_lost_keys(self._config, result.config) if result.config is not None else ()
-        return LONG_QUIET if self._is_unsettled or any(key != "jobs" for key in lost) else SHORT_QUIET
+        has_lost_section = any(key != "jobs" for key in lost)
+        return LONG_QUIET if self._is_unsettled or has_lost_section else SHORT_QUIET
 
     async def _read(self) -> LoadResult | None:
         """Load the configuration and watch its files too. Record a failure if the load has no result."""
@@ -187,8 +202,11 @@ class Reloader:
     def _accept(self, result: LoadResult, config: Config) -> LoadResult:
         now = self._clock.now()
         jobs, switch_times = rules.keep_old_zones(self._config.jobs, config.jobs, int(now.wall))
-        self._config, self._watched, self._applied = replace(config, jobs=jobs), result.watched, self._seen
-        self._must_load, self._refresh_at = bool(result.unanswered), self._plan_refresh(config)
+        self._config = replace(config, jobs=jobs)
+        self._watched = result.watched
+        self._applied = self._seen
+        self._must_load = bool(result.unanswered)
+        self._refresh_at = self._plan_refresh(config)
         if switch_times:
             self._refresh_at = min(self._refresh_at, now.boot + min(switch_times.values()) - now.wall)
             text = "new time zone rules would skip or repeat a run of %s; the old rules apply until that run is past"
@@ -228,10 +246,12 @@ class Reloader:
         except OSError as error:
             why = f"the configuration files could not be checked: {error.strerror}"
         else:
-            if new := [path for path in unanswered if path not in self._unanswered]:
+            new = [path for path in unanswered if path not in self._unanswered]
+            if new:
                 self._log.warning("no answer from the mount of %s", rules.join_names(new))
             self._unanswered = set(unanswered)
-            if not (needed := [path for path in unanswered if path in self._config.file_keys]):
+            needed = [path for path in unanswered if path in self._config.file_keys]
+            if not needed:
                 return seen
             why = f"no answer from the mount of {rules.join_names(needed)}"
         self._must_load = True

@@ -30,8 +30,12 @@ def list_changed(before: FileSnapshot, now: FileSnapshot) -> list[str]:
 
 def list_lost_keys(old: Config, new: Config) -> list[str]:
     """Return those of ``cluster``, ``state``, ``web`` and ``jobs`` that only the old configuration has."""
-    had, has = ({key for keys in config.file_keys.values() for key in keys} for config in (old, new))
-    return [key for key in _LOSSES if key in had and key not in has]
+    lost = _collect_keys(old) - _collect_keys(new)
+    return [key for key in _LOSSES if key in lost]
+
+
+def _collect_keys(config: Config) -> set[str]:
+    return {key for keys in config.file_keys.values() for key in keys}
 
 
 def explain_loss(old: Config, new: Config, files: FileSnapshot) -> str | None:
@@ -39,7 +43,8 @@ def explain_loss(old: Config, new: Config, files: FileSnapshot) -> str | None:
     fates = {path: "gone" for path, state in files.items() if state.is_gone} | dict.fromkeys(new.empty_files, "empty")
     lines = []
     for key in list_lost_keys(old, new):
-        causes = [f"{path} is {fates[path]}" for path, keys in old.file_keys.items() if key in keys and path in fates]
+        sources = (path for path, keys in old.file_keys.items() if key in keys)
+        causes = [f"{path} is {fates[path]}" for path in sources if path in fates]
         if causes:
             lines.append(f"{join_names(causes)}, so this node would {_LOSSES[key]}")
     remedy = "restore the files; if the change is meant, send SIGHUP or restart the daemon"
@@ -48,8 +53,11 @@ def explain_loss(old: Config, new: Config, files: FileSnapshot) -> str | None:
 
 def explain_emptied(applied: FileSnapshot, before: FileSnapshot, now: FileSnapshot) -> str | None:
     """Return why a reload waits for the next check, or None if no file has been emptied since the check ``before``."""
-    blank = (path for path in list_changed(before, now) if now[path].is_blank)
-    paths = [path for path in blank if path in applied and not (applied[path].is_blank or applied[path].is_gone)]
+    paths = []
+    for path in list_changed(before, now):
+        had_content = path in applied and not (applied[path].is_blank or applied[path].is_gone)
+        if had_content and now[path].is_blank:
+            paths.append(path)
     if not paths:
         return None
     causes = join_names([f"{path} is empty" for path in paths])
@@ -70,9 +78,11 @@ def keep_old_zones(
     """
     schedules = {job.name: job.schedule for job in old}
     known: dict[Hashable, EpochSeconds] = {}
-    jobs, switch_times = [], {}
+    jobs = []
+    switch_times = {}
     for job in new:
-        before, after = schedules.get(job.name), job.schedule
+        before = schedules.get(job.name)
+        after = job.schedule
         if before is not None and job.options.enabled and has_new_rules(before, after):
             key = (before.resolved, before.day_match, before.zone, before.terms)
             if key not in known:

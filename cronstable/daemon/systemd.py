@@ -60,12 +60,14 @@ class SystemdNotifier:
                 self._log.warning("systemd cannot be notified through NOTIFY_SOCKET: %s", error)
             self._failing = True
         else:
-            self._pending, self._failing = [], False
+            self._pending = []
+            self._failing = False
 
 
 def take_settings(environ: MutableMapping[str, str], pid: int) -> tuple[str, Seconds | None]:
     """Return the socket address and the watchdog timeout. Remove their variables, so that no job inherits them."""
-    address, micros = environ.pop("NOTIFY_SOCKET"), environ.pop("WATCHDOG_USEC", "")
+    address = environ.pop("NOTIFY_SOCKET")
+    micros = environ.pop("WATCHDOG_USEC", "")
     watched = environ.pop("WATCHDOG_PID", str(pid)) == str(pid) and micros.isdecimal() and int(micros) > 0
     return address, int(micros) / 1e6 if watched else None
 
