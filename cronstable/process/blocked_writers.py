@@ -18,8 +18,13 @@ _OTHER_WAITS: Final = (*_PIPE_WAITS, "sock_alloc_send", "sk_stream_wait_memory",
 def find_blocked_sessions(fd: int) -> set[int]:
     """Return the sessions of the processes that may be blocked, and of their ancestors. Raise OSError without /proc."""
     stream = os.readlink(f"/proc/self/fd/{fd}")
-    processes = {pid: fields for pid in list_pids() if (fields := read_stat(pid)) and fields[0] != b"Z"}
+    processes = {}
+    for pid in list_pids():
+        fields = read_stat(pid)  # state, parent, group, session, ...
+        if fields and fields[0] != b"Z":
+            processes[pid] = fields
     sessions = set[int]()
+    # A hidden process gives None, and may be blocked too.
     for pid in [pid for pid in processes if _list_blocked_threads(pid, stream) != []]:
         # A step under su or setsid has a session of its own.
         while fields := processes.pop(pid, []):
@@ -31,12 +36,18 @@ def find_blocked_sessions(fd: int) -> set[int]:
 def count_wakeups(fd: int) -> dict[Path, bytes]:
     """Return a counter for each blocked thread, which changes when it wakes up. Raise OSError without /proc."""
     stream = os.readlink(f"/proc/self/fd/{fd}")
-    return {thread: _read_counter(thread) for pid in list_pids() for thread in _list_blocked_threads(pid, stream) or ()}
+    counters = {}
+    for pid in list_pids():
+        for thread in _list_blocked_threads(pid, stream) or ():
+            counters[thread] = _read_counter(thread)
+    return counters
 
 
 def have_all_woken(before: Mapping[Path, bytes]) -> bool:
     """Return True if some threads of a ``count_wakeups`` still exist, and all of those have woken up since."""
-    return {counter != old for thread, old in before.items() if (counter := _read_counter(thread))} == {True}
+    counters = {thread: _read_counter(thread) for thread in before}
+    existing = [thread for thread, counter in counters.items() if counter]
+    return bool(existing) and all(counters[thread] != before[thread] for thread in existing)
 
 
 def _read_counter(thread: Path) -> bytes:

@@ -43,7 +43,8 @@ class PlanFile:
             return HELPER
         what, cwd = ("working directory", None) if path == self._cwd else ("program", self._cwd)
         with suppress(OSError):
-            if (unsafe := ExecPaths().find_unsafe(to_os_text(path), cwd)) not in (None, to_os_text(path)):
+            unsafe = ExecPaths().find_unsafe(to_os_text(path), cwd)
+            if unsafe not in (None, to_os_text(path)):
                 return f"{unsafe!r}, which the {what} {path!r} needs"
         return f"the {what} {path!r}"
 

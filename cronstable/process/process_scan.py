@@ -154,7 +154,8 @@ class ProcessList:
         self.detached: list[ProcessInfo] = []
         self.is_complete = False
         # The kernel gives an orphan of the daemon's runs to init, to the daemon or to one of its ancestors.
-        reapers, ancestor = {1}, processes.get(own_pid)
+        reapers = {1}
+        ancestor = processes.get(own_pid)
         own_session = ancestor.session if ancestor else 0
         while ancestor is not None and ancestor.pid not in reapers:
             reapers.add(ancestor.pid)
@@ -193,7 +194,9 @@ class ProcessScanner:
         async with self._lock:
             if self._begun == before:
                 await self._clock.sleep(max(0.0, self._rest_until - self._clock.now().boot))
-                self._begun, self._last, began = before + 1, None, self._clock.now().boot
+                self._begun = before + 1
+                self._last = None
+                began = self._clock.now().boot
                 # Other tasks wait for this scan. Its only long wait has a timeout.
                 with anyio.CancelScope(shield=True), suppress(OSError):
                     found = ProcessList(await self._read_processes(), os.getpid())
@@ -225,7 +228,8 @@ class ProcessScanner:
             if process.start != UNKNOWN_START
         }
         marks = self._marks = {key: self._marks[key] for key in sessions if key in self._marks}
-        if new := [key for key in sessions if key not in marks]:
+        new = [key for key in sessions if key not in marks]
+        if new:
             read = partial(self._read_marks, new, marks)
             try:
                 await self._threads.run(read, timeout=MARKS_TIMEOUT, lane="marks")

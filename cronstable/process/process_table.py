@@ -74,7 +74,8 @@ class ProcTable:
         for pid in list_pids(self._root):
             with suppress(OSError):
                 variables = self._read_orphan_variables(pid, node)
-                if (run_id := variables.get("CRONSTABLE_RUN_ID")) and (token := self.identify(pid)):
+                run_id = variables.get("CRONSTABLE_RUN_ID")
+                if run_id and (token := self.identify(pid)):
                     orphans.setdefault(run_id, Orphan(variables.get("CRONSTABLE_JOB_NAME", ""), (pid, token)))
         return orphans
 

@@ -102,12 +102,14 @@ class SessionTree:
 
     def _find_marked_sessions(self, found: ProcessList) -> set[int]:
         """Return the sessions with a mark, except those that are older than the command."""
-        start, marked = self._start, {session for mark in self._marks for session in found.marked.get(mark, ())}
-        return {
-            session
-            for session in marked
-            if start is not None and all(process.start >= start for process in found.sessions[session])
-        }
+        if self._start is None:
+            return set()
+        marked = {session for mark in self._marks for session in found.marked.get(mark, ())}
+        sessions = set()
+        for session in marked:
+            if all(process.start >= self._start for process in found.sessions[session]):
+                sessions.add(session)
+        return sessions
 
     def send(self, *signals: int) -> None:
         groups = [self._pid] if self._is_child else []

@@ -67,7 +67,8 @@ def _list_programs(name: str, env: Mapping[str, str]) -> list[str]:
     """Return the files that ``name`` may stand for. Return none unless the kernel can execute all of them."""
     paths = [name] if "/" in name else [os.path.join(folder, name) for folder in env.get("PATH", "").split(os.pathsep)]
     # In dash, a percent sign in PATH begins an option.
-    if name.startswith("-") or not all(os.path.isabs(path) and "%" not in path for path in paths):
+    are_plain = all(os.path.isabs(path) and "%" not in path for path in paths)
+    if name.startswith("-") or not are_plain:
         return []
     found = [path for path in paths if os.path.lexists(path)]
     return found if all(map(is_program, found)) else []

@@ -169,7 +169,8 @@ class PosixSpawner:
         """Choose the cheapest way that is safe. The exec helper can do any start, and explains a user's failure."""
         if self.may_hang(spec):
             return _start_helper(spec, start)
-        argv, user = tuple(map(to_os_text, spec.argv)), spec.identity
+        argv = tuple(map(to_os_text, spec.argv))
+        user = spec.identity
         if user is None:
             return start(argv, env=spec.env, cwd=spec.cwd), None
         with contextlib.suppress(OSError, ValueError):
@@ -193,7 +194,8 @@ class PosixSpawner:
         now = asyncio.get_running_loop().time()
         try:
             if self._paths is None or now >= self._paths_read_at + PATHS_MAX_AGE:
-                self._paths, self._paths_read_at = ExecPaths(), now
+                self._paths = ExecPaths()
+                self._paths_read_at = now
             return self._paths.may_hang(to_os_text(spec.argv[0]), spec.env, spec.cwd)
         except (OSError, ValueError):
             return True
@@ -323,7 +325,8 @@ class PosixProcess:
     def _check_exit(self) -> bool:
         """If the process has exited, record that and return True."""
         code, reaped = _peek_exit_code(self.pid, os.WNOHANG)
-        if has_exited := code is not None or reaped:
+        has_exited = code is not None or reaped
+        if has_exited:
             self._on_exit(code, reaped)
         return has_exited
 
@@ -368,8 +371,12 @@ class PosixProcess:
             self._start.close()
         if self._exited.is_set():
             self._reap()
-        has_writers = [self._drain.take(fd) for pipe in self._pipes.values() if (fd := pipe.detach()) is not None]
-        return any(has_writers)
+        has_writers = False
+        for pipe in self._pipes.values():
+            fd = pipe.detach()
+            if fd is not None and self._drain.take(fd):
+                has_writers = True
+        return has_writers
 
     @property
     def direct(self) -> bool:

@@ -93,7 +93,8 @@ class PosixStream:
         self._is_known_open = False
 
     async def check(self, *, has_runs: bool) -> str | None:
-        is_used, self._was_inherited = has_runs or self._was_inherited, False
+        is_used = has_runs or self._was_inherited
+        self._was_inherited = False
         fault = self._find_error()
         if fault is None and not self._poll.poll(0):
             fault = self._find_error() if await self._is_read() else STALLED
@@ -123,7 +124,8 @@ class PosixStream:
         return bool(counters and await self._search(partial(have_all_woken, counters)))
 
     async def _wait_writable(self, timeout: Seconds) -> bool:
-        loop, writable = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        writable = asyncio.Event()
         loop.add_writer(self._writer.fd, writable.set)
         try:
             with anyio.move_on_after(timeout):

@@ -28,7 +28,8 @@ class ProcessUser(Struct, frozen=True):
 
     def is_current(self) -> bool:
         """Return True if this process already has exactly these ids and groups."""
-        uids, gids = {os.getuid(), os.geteuid()}, {os.getgid(), os.getegid()}
+        uids = {os.getuid(), os.geteuid()}
+        gids = {os.getgid(), os.getegid()}
         has_groups = {self.gid, *os.getgroups()} == {self.gid, *self.groups}
         return (self.uid is None or uids == {self.uid}) and gids == {self.gid} and has_groups
 
@@ -42,7 +43,8 @@ def resolve_process_user(
     """
     is_root = effective_uid == 0
     try:
-        gid = _resolve_group(group) if group is not None else None if is_root else effective_gid
+        default_gid = None if is_root else effective_gid
+        gid = default_gid if group is None else _resolve_group(group)
         if user is not None:
             wanted = _resolve_user(user, gid)
         elif gid is not None:
