@@ -134,7 +134,8 @@ class Console:
     def _drain(self) -> None:
         while True:
             with self._ready:
-                self._ready.wait_for(lambda: self._chunks or self._closed, RETRY_INTERVAL if self._error else None)
+                timeout = RETRY_INTERVAL if self._error else None
+                self._ready.wait_for(lambda: self._chunks or self._closed, timeout)
                 if self._closed and not self._chunks:
                     return
                 if not self._closed:

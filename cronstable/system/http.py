@@ -127,7 +127,8 @@ class HttpxClient:
 
     async def close(self) -> None:
         """Close all connections."""
-        clients, self._clients = list(self._clients.values()), {}
+        clients = list(self._clients.values())
+        self._clients = {}
         for client in clients:
             await client.aclose()
 
@@ -156,7 +157,8 @@ class ProxyClient:
         import anyio
 
         headers = {"user-agent": "cronstable", "accept": "*/*"} | {key.lower(): each for key, each in headers.items()}
-        connection, deadline = self.create_connection(), anyio.current_time() + timeout
+        connection = self.create_connection()
+        deadline = anyio.current_time() + timeout
         stream = connection.stream(method, url, headers=headers, content=content, timeout=timeout, tls=tls)
         try:
             async with stream as answer:
@@ -225,7 +227,8 @@ class SingleConnection:
             await self.close()
             self._route = tls, proxy
         if self._transport is None:
-            limits, via = httpx.Limits(max_connections=1, keepalive_expiry=MAX_IDLE), None
+            limits = httpx.Limits(max_connections=1, keepalive_expiry=MAX_IDLE)
+            via = None
             if proxy is not None:
                 is_encrypted = proxy.url.lower().startswith("https:")
                 via = httpx.Proxy(
@@ -303,7 +306,8 @@ async def _open_stream(
         response = await send()
     except (httpx.HTTPError, httpx.InvalidURL) as error:
         raise _to_os_error(error) from error
-    lines, pieces = _read_lines(response), _read_pieces(response)
+    lines = _read_lines(response)
+    pieces = _read_pieces(response)
     try:
         yield HttpByteStream(response.status_code, dict(response.headers.items()), lines, pieces)
     finally:
@@ -405,7 +409,10 @@ class _Inflater:
             is_bare = self._encoding == "deflate" and piece[0] & 0x0F != zlib.DEFLATED
             self._stream = zlib.decompressobj(-zlib.MAX_WBITS if is_bare else zlib.MAX_WBITS + 32)
         try:
-            while not (self._damaged or self._stream.eof) and (part := self._stream.decompress(piece, LARGEST_PIECE)):
+            while not (self._damaged or self._stream.eof):
+                part = self._stream.decompress(piece, LARGEST_PIECE)
+                if not part:
+                    break
                 yield part
                 piece = self._stream.unconsumed_tail
         except zlib.error:

@@ -89,7 +89,8 @@ class NodeLockFile:
             file = os.fstat(fd)
             on_failure.pop_all()
         # An overlay and its upper layer can show one inode with separate locks. Their directories' devices differ.
-        self._fd, self._identity = fd, f"{boot_id}:{parent.st_dev}:{file.st_dev}:{file.st_ino}"
+        self._fd = fd
+        self._identity = f"{boot_id}:{parent.st_dev}:{file.st_dev}:{file.st_ino}"
         return fd
 
     def _find_file_system(self, fd: int) -> str | None:

@@ -13,9 +13,11 @@ _ERRNOS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.ENOM
 
 def is_resource_limit(error: BaseException) -> bool:
     """Return True if a limit caused the error, or an error that led to it. ``raise ... from None`` hides nothing."""
-    waiting, seen = [error], set[int]()
+    waiting = [error]
+    seen = set[int]()
     while waiting:
-        if id(error := waiting.pop()) in seen:
+        error = waiting.pop()
+        if id(error) in seen:
             continue
         if _is_limit(error):
             return True

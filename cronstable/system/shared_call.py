@@ -68,7 +68,8 @@ class SharedCall:
         while self._requested:
             if self.age < MIN_INTERVAL:
                 await self._clock.sleep(MIN_INTERVAL - self.age)
-            self._requested, self._started = False, self._clock.now().boot
+            self._requested = False
+            self._started = self._clock.now().boot
             self._working = True
             try:
                 await self._work()

@@ -91,7 +91,12 @@ class _Lane:
         """Stop counting one hung thread, if the limits allow it. Return True if a new thread may replace it."""
         hung = next((call for call in self._running if call.run is None), None)
         count = len(self._replaced)
-        pause = FILE_PAUSE * count**2 if self._is_file else count if count >= PROMPT_REPLACEMENTS else 0
+        if self._is_file:
+            pause = FILE_PAUSE * count**2
+        elif count >= PROMPT_REPLACEMENTS:
+            pause = count
+        else:
+            pause = 0
         too_soon = pause > 0 and now < self._replaced_at + pause
         if hung is None or too_soon or count >= self._max_replaced:
             return False
@@ -131,11 +136,11 @@ class _Lane:
 
 def _make_lane(name: str) -> _Lane:
     if FILE_LANE in name:
-        return _Lane(WORKERS_PER_LANE, 0.0, MAX_REPLACEMENTS, is_file=True)
+        return _Lane(workers=WORKERS_PER_LANE, linger=0.0, max_replaced=MAX_REPLACEMENTS, is_file=True)
     return _Lane(
-        1 if name in SINGLE_WORKER_LANES else WORKERS_PER_LANE,
-        0.0 if name in RARELY_USED_LANES else IDLE_EXIT,
-        0 if name in FIXED_LANES else MAX_REPLACEMENTS,
+        workers=1 if name in SINGLE_WORKER_LANES else WORKERS_PER_LANE,
+        linger=0.0 if name in RARELY_USED_LANES else IDLE_EXIT,
+        max_replaced=0 if name in FIXED_LANES else MAX_REPLACEMENTS,
     )
 
 
