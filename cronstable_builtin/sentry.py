@@ -181,7 +181,7 @@ class Sentry:
 
         try:
             request = await self._host.threads.run(lambda: self._pack(dsn, event), timeout=PACK_TIMEOUT, lane="sentry")
-            return await with_proxy(self._host.http).request(
+            return await with_proxy(self._host.http, use_http_proxy_for_https=True).request(
                 "POST", request.url, headers=request.headers, content=request.content, timeout=SEND_TIMEOUT
             )
         except TimeoutError:

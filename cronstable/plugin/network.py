@@ -17,15 +17,18 @@ class ProxyFault(OSError):
 
 @runtime_checkable
 class _HasProxy(Protocol):
-    def with_proxy(self) -> Http: ...
+    def with_proxy(self, *, use_http_proxy_for_https: bool) -> Http: ...
 
 
-def with_proxy(http: Http) -> Http:
+def with_proxy(http: Http, *, use_http_proxy_for_https: bool = False) -> Http:
     """Return a client that follows ``HTTPS_PROXY``, ``HTTP_PROXY``, ``ALL_PROXY`` and ``NO_PROXY``, in either case.
 
     For the daemon's client, the result also implements ``HttpConnections``. A fake client is returned unchanged.
+    With ``use_http_proxy_for_https``, ``HTTP_PROXY`` stands in for an unset ``HTTPS_PROXY``, as in Sentry's SDK.
     """
-    return http.with_proxy() if isinstance(http, _HasProxy) else http
+    if not isinstance(http, _HasProxy):
+        return http
+    return http.with_proxy(use_http_proxy_for_https=use_http_proxy_for_https)
 
 
 def explain_connection_error(error: BaseException, ca_setting: str = "SSL_CERT_FILE") -> str:

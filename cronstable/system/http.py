@@ -16,7 +16,7 @@ from cronstable.plugin.contract.system import HttpByteStream, HttpResponse, Http
 from cronstable.plugin.keepalive import PROBES, list_keepalive_options
 from cronstable.plugin.network import explain_connection_error
 from cronstable.plugin.trust import load_system_cas
-from cronstable.system.proxies import Proxy, find_proxy
+from cronstable.system.proxies import Proxy, fall_back_on_http_proxy, find_proxy
 
 if TYPE_CHECKING:
     import httpx
@@ -121,9 +121,10 @@ class HttpxClient:
         """Return a connection outside the pools."""
         return SingleConnection(self._choose_context, {})
 
-    def with_proxy(self) -> ProxyClient:
+    def with_proxy(self, *, use_http_proxy_for_https: bool) -> ProxyClient:
         """Implement ``cronstable.api.with_proxy``."""
-        return ProxyClient(self._choose_context, os.environ)
+        environ = fall_back_on_http_proxy(os.environ) if use_http_proxy_for_https else os.environ
+        return ProxyClient(self._choose_context, environ)
 
     async def close(self) -> None:
         """Close all connections."""

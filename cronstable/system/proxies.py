@@ -44,6 +44,14 @@ def find_proxy(scheme: str, host: str, port: int, environ: Mapping[str, str]) ->
     return proxy
 
 
+def fall_back_on_http_proxy(environ: Mapping[str, str]) -> Mapping[str, str]:
+    """Return variables in which an unset ``HTTPS_PROXY`` has the value of ``HTTP_PROXY``."""
+    http_variable = _find_variable(environ, "http_proxy")
+    if not http_variable or _find_variable(environ, "https_proxy"):
+        return environ
+    return {**environ, "HTTPS_PROXY": environ[http_variable]}
+
+
 def _find_variable(environ: Mapping[str, str], name: str) -> str:
     """Return the spelling of ``name`` that has a value, or an empty string. Lower case wins, as in curl."""
     return next((each for each in (name, name.upper()) if environ.get(each, "").strip()), "")

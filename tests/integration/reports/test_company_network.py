@@ -116,12 +116,15 @@ def test_sentry_trusts_a_folder_of_cas(daemon, endpoint, encrypt, authority, tmp
     endpoint.arrived(1, "/api/1/envelope")
 
 
-@pytest.mark.parametrize(("exempt", "tunnels"), [("example.org", 1), ("127.0.0.0/8", 0)])
-def test_sentry_follows_the_same_proxy_rules(daemon, endpoint, encrypt, authority, proxy, exempt, tunnels):
+@pytest.mark.parametrize(
+    ("variable", "exempt", "tunnels"),
+    [("ALL_PROXY", "example.org", 1), ("ALL_PROXY", "127.0.0.0/8", 0), ("HTTP_PROXY", "example.org", 1)],
+)
+def test_sentry_follows_the_same_proxy_rules(daemon, endpoint, encrypt, authority, proxy, variable, exempt, tunnels):
     dsn = encrypt(authority[0].issue_cert("127.0.0.1")).replace("//", "//key@") + "/1"
     job = {"name": "a", "command": "false", "schedule": "@reboot"}
     job["onFailure"] = {"report": {"sentry": {"dsn": {"value": dsn}}}}
-    daemon(json.dumps({"jobs": [job]}), REQUESTS_CA_BUNDLE=authority[1], ALL_PROXY=proxy.url, NO_PROXY=exempt)
+    daemon(json.dumps({"jobs": [job]}), REQUESTS_CA_BUNDLE=authority[1], NO_PROXY=exempt, **{variable: proxy.url})
     endpoint.arrived(1, "/api/1/envelope")
     assert proxy.count() == tunnels
 

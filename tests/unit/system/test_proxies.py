@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.plugin.network import ProxyFault
-from cronstable.system.proxies import find_proxy
+from cronstable.system.proxies import fall_back_on_http_proxy, find_proxy
 
 
 @pytest.mark.parametrize(
@@ -19,6 +19,20 @@ from cronstable.system.proxies import find_proxy
 )
 def test_the_most_specific_variable_wins(environ, url):
     assert getattr(find_proxy("https", "example.org", 443, environ), "url", None) == url
+
+
+@pytest.mark.parametrize(
+    ("environ", "url"),
+    [
+        ({"http_proxy": "http://a", "ALL_PROXY": "socks5://b"}, "http://a"),
+        ({"http_proxy": "http://a", "HTTPS_PROXY": "http://b"}, "http://b"),
+        ({"HTTP_PROXY": "http://a", "NO_PROXY": "example.org"}, None),
+        ({"ALL_PROXY": "http://b"}, "http://b"),
+    ],
+)
+def test_http_proxy_can_stand_in_for_https_proxy(environ, url):
+    proxy = find_proxy("https", "example.org", 443, fall_back_on_http_proxy(environ))
+    assert getattr(proxy, "url", None) == url
 
 
 @pytest.mark.parametrize(
