@@ -75,8 +75,10 @@ def find_successors(
     yaml_jobs = (job for job in jobs if not job.options.from_crontab)
     added = [job for job in yaml_jobs if job.name not in before]
     _follow_work(found, gone, added, key)
+    if not added:
+        return found
     edited = [job for job in changed if job.name not in lines]
-    if added and edited:
+    if edited:
         # Follow the former work of the edited jobs as if those jobs were gone.
         moves = Successors()
         _follow_work(moves, {job.name: before[job.name] for job in edited}, [*added, *edited], key)
@@ -153,12 +155,20 @@ def _follow_work(
 
 
 def _describe_work(keys: Mapping[str, Json], names: Iterable[str], folders: Sequence[str]) -> str:
-    """Return the visible values of these keys. Paths lose the ``folders``, because ``diff`` may read a copy."""
+    """Return the visible values of the keys ``names`` as a text that is equal for jobs with the same work."""
+    work = {name: _strip_folders(name, keys.get(name), folders) for name in names}
+    # The daemon compares only the defaults of the parameters, which are the values that a scheduled run gets.
+    params = to_mapping(keys.get("params"))
+    work["params"] = {name: to_mapping(param).get("default", "") for name, param in params.items()}
+    return dump_canonical(work)
 
-    def shorten(name: str, value: Json) -> Json:
-        if isinstance(value, str) and is_file_key(name):
-            return value.removeprefix(next(filter(value.startswith, folders), ""))
-        return {each: shorten(each, below) for each, below in value.items()} if isinstance(value, dict) else value
 
-    defaults = {name: to_mapping(each).get("default", "") for name, each in to_mapping(keys.get("params")).items()}
-    return dump_canonical({name: shorten(name, keys.get(name)) for name in names} | {"params": defaults})
+def _strip_folders(name: str, value: Json, folders: Sequence[str]) -> Json:
+    """Remove the first matching folder from each path in a key's value, because ``diff`` may read a copy elsewhere."""
+    if isinstance(value, dict):
+        return {key: _strip_folders(key, nested, folders) for key, nested in value.items()}
+    if isinstance(value, str) and is_file_key(name):
+        for folder in folders:
+            if value.startswith(folder):
+                return value.removeprefix(folder)
+    return value

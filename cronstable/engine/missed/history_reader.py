@@ -114,12 +114,14 @@ class HistoryReader:
             if self.may_be_cut(rows, limit) and any(has_occurrence(job.schedule, hole) for hole in holes):
                 # An occurrence has no row. It may be among the older ones, after a slow clock or a store outage.
                 continue
-            # Rows from after the gap can push the last rows before a crash out of a short read. The last start is
-            # therefore trusted only if most rows are from before the end of the gap.
-            earlier_rows = [row for row in rows if row.finished_at < gap.until + 1]
-            has_tail = frontier > gap.after and 2 * len(earlier_rows) > len(rows)
-            if past.complete_after <= gap.after or (is_tail_enough and has_tail):
+            if past.complete_after <= gap.after:
                 break
+            if is_tail_enough and frontier > gap.after:
+                # Rows from after the gap can push the last rows before a crash out of a short read. The last start is
+                # therefore trusted only if most rows are from before the end of the gap.
+                earlier_rows = [row for row in rows if row.finished_at < gap.until + 1]
+                if 2 * len(earlier_rows) > len(rows):
+                    break
         return past
 
     async def read_rows(self, job: Job, limit: int) -> list[RunRecord] | None:

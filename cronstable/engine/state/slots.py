@@ -174,7 +174,8 @@ class SlotManager(RunObserver):
             return None
         if not isinstance(found := await self._leases.observe(_get_lease_name(job.name)), Seen):
             return None
-        if job.name not in await self._read_jobs_running_elsewhere():
+        other_lists = await self._other_lists.get() or ()
+        if not any(run.key.job == job.name for each in other_lists for run in each.runs):
             return None
         self._lists.request_scan()
         return Occupied(found.record.holder.name)

@@ -281,8 +281,10 @@ class Replica:
             if update.stopped:
                 continue
             for run in update.running:
+                if run.key.job not in names or run.key.run_id in ended:
+                    continue
                 has_moved = places.get(run.key.run_id, node) != node
-                if run.key.job in names and run.key.run_id not in ended and not has_moved:
+                if not has_moved:
                     nodes.add(node)
         return nodes
 
