@@ -357,7 +357,7 @@ class ClusterHistories:
             repairs_paused_after=self._versions.index.get_repairs_paused_after(job.name),
             paused_after=paused_after,
             lost_until=self._roster.lost_until if node is None else 0,
-            may_begin_unknown=not (self._roster.is_in_use or self._own_history.get_beginning(job)),
+            may_begin_unknown=not (self._roster.is_in_use or self._own_history.get_cluster_beginning(job)),
         )
 
     def _add_versions(self, history: JobHistory, share: NodeShare, reading: _Reading, links: list[_Link]) -> JobHistory:
@@ -378,19 +378,28 @@ class ClusterHistories:
         return _link(history, former, [*dict.fromkeys(each for scope in scopes for each in scope.required)], links)
 
     def _make_former(self, history: JobHistory, version: JobVersion, share: NodeShare) -> JobHistory:
+        """Return ``history`` with the same rows, as a former ``version`` of its job judges them.
+
+        ``share`` says from when and until when the history's node has had the job.
+        """
         job = self._versions.make_job(version)
-        until = version.until or 0
+        until = version.until or 0  # Only the present version has None.
         # A job that ran on one node at a time was due on none of them in particular.
         is_its_node = history.node is None or (is_every_node(job) and job.options.runs_on(history.node))
-        is_due = job.options.enabled and is_its_node
+        if job.options.enabled and is_its_node:
+            # An elected job was not due before its cluster began.
+            due_after = max(version.since, share.after, self._own_history.get_cluster_beginning(job))
+        else:
+            due_after = math.inf  # never due
         return replace_fields(
             history,
             job=job,
-            due_after=max(version.since, share.after, self._own_history.get_beginning(job)) if is_due else math.inf,
+            due_after=due_after,
             due_until=min(until, share.until),
             in_force_until=until,
             needs_each=version.needs_each,
             repairs_paused_after=version.repairs_paused_after,
+            # A restart that has lost the rows has lost those of each version.
             origin="restart" if history.origin == "restart" else _name_origin(job, first=None),
         )
 
@@ -458,6 +467,10 @@ def _get_due_after(history: ReachedRows) -> EpochSeconds:
 
 
 def _name_origin(job: Job, first: ReachedRows | None) -> Literal["new", "restart", "disabled"]:
+    """Return why nothing is known of the job's schedule up to ``due_after``.
+
+    ``first`` is the node that has had the schedule for longest. ``restart`` says that it has lost its older rows.
+    """
     if not job.options.enabled:
         return "disabled"
     return "restart" if first is not None and first.is_volatile else "new"

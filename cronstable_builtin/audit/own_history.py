@@ -123,8 +123,8 @@ class OwnHistory:
         is_volatile = self._due.is_original(job.name)
         return ReachedRows(rows, max(oldest, self._due.since), due_after, is_volatile, edited_at=edited_at)
 
-    def get_beginning(self, job: Job) -> EpochSeconds:
-        """Return the time up to which the job was not due because its cluster was new, or 0."""
+    def get_cluster_beginning(self, job: Job) -> EpochSeconds:
+        """Return the time up to which an elected job was not due because its cluster was new. Other jobs get 0."""
         return self._beginning.at if self._scopes.is_elected(job) else 0
 
     def _drop_early_refusals(self, rows: Sequence[RunRecord]) -> list[RunRecord]:
@@ -248,7 +248,7 @@ class OwnHistory:
         """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
         changes = self._loaded.names.lines.history.get(job.name, ())[1:]
         own = max([self._snapshots.find_start(job), *(int(at) for at, _ in changes)])
-        return max(self._versions.correct_start(job, own), self.get_beginning(job))
+        return max(self._versions.correct_start(job, own), self.get_cluster_beginning(job))
 
     async def answer(self, request: AskHistory) -> HistoryPage:
         """Return the rows of the first jobs that a peer asks for, as many as fit into a message."""

@@ -61,7 +61,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """The watched jobs whose whole history has not been read yet."""
         self.counted_until: Mapping[str, float] = {}
         """As in ``JobVersions``. Each of these jobs is watched for the times before."""
-        self.incomplete: dict[str, float] = {}
+        self.incomplete_read_at: dict[str, float] = {}
         """The boot time of each job's last read, if a store or a peer did not answer."""
         self.rechecks = RecheckPlan()
         self._overdue: set[str] = set()  # the jobs that are being read because they lack a row
@@ -94,7 +94,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         # What is known of a job stays valid only if the job owes its occurrences for the same period as before.
         kept = {name for name in self.watched if before.get(name) == self.get_owed_until(name)}
         self.unread = self.watched.keys() - (kept - self.unread)
-        self.incomplete = {name: at for name, at in self.incomplete.items() if name in kept}
+        self.incomplete_read_at = {name: at for name, at in self.incomplete_read_at.items() if name in kept}
         self.rechecks.load({name: job for name, job in jobs.items() if name in kept}, int(self._clock.now().wall))
         self._blocking = set(rules.list_required(counted))
         self._found = {name: found for name, found in self._found.items() if name in kept}
@@ -128,7 +128,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """Return the value of ``HostSnapshot.unread_jobs``."""
         if not self._versions.is_read:
             return frozenset(self._loaded.jobs)
-        return frozenset().union(self.unread, self.incomplete, self._overdue)
+        return frozenset().union(self.unread, self.incomplete_read_at, self._overdue)
 
     def get_owed_until(self, job: str) -> float:
         """Return the last time up to which the job needs each occurrence, or 0."""
@@ -273,7 +273,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
             await self.wait_until_current()
             return
         self._request_rechecks()
-        doubtful = {*self._found, *self._requests, *self.unread, *self.incomplete}
+        doubtful = {*self._found, *self._requests, *self.unread, *self.incomplete_read_at}
         for name in jobs:
             if self.get_owed_until(name):
                 self._request_first(name, 0)
@@ -291,11 +291,11 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
         """Request the reads that only a reader of the list needs."""
         now = self._clock.now()
         for name in self.rechecks.list_due(int(now.wall)):
-            if name not in self.incomplete and name not in self._overdue:
+            if name not in self.incomplete_read_at and name not in self._overdue:
                 self._overdue.add(name)
                 self._request_first(name, int(now.wall))
-        if len(self.incomplete) <= MAX_AWAITED_JOBS:
-            for name, read_at in self.incomplete.items():
+        if len(self.incomplete_read_at) <= MAX_AWAITED_JOBS:
+            for name, read_at in self.incomplete_read_at.items():
                 if name != self._reading and now.boot >= read_at + RETRY_INTERVAL:
                     self.request(name, int(now.wall))
 

@@ -51,7 +51,7 @@ class UndoneWatch:
 
     def __attrs_post_init__(self) -> None:
         self._read_until: dict[str, EpochSeconds] = {}  # by job: the rows up to this time have been judged
-        self._pauses: dict[str, Seconds] = {}  # by job, if its last read was incomplete
+        self._retry_pauses: dict[str, Seconds] = {}  # by job, if its last read was incomplete
         self._due: dict[str, float] = {}  # by job: the boot time of its next read
         self._warned: dict[str, EpochSeconds] = {}  # by job: the last time whose loss was logged
         self._planned = EventWakeup()
@@ -160,16 +160,16 @@ class UndoneWatch:
     def _plan_next(self, job: Job, read_until: EpochSeconds, *, is_complete: bool) -> None:
         """Plan the job's next read: soon after an incomplete read, and periodically while work is undone."""
         name = job.name
-        pause = self._pauses.pop(name, None)
+        pause = self._retry_pauses.pop(name, None)
         if name not in self._undone.watched:
             return
         self._read_until[name] = read_until
         now = self._clock.now().boot
-        self._undone.incomplete.pop(name, None)
+        self._undone.incomplete_read_at.pop(name, None)
         if not is_complete:
-            self._undone.incomplete[name] = now
-            self._pauses[name] = FIRST_PAUSE if pause is None else min(MAX_PAUSE, 2 * pause)
-            self._due[name] = now + self._pauses[name]
+            self._undone.incomplete_read_at[name] = now
+            self._retry_pauses[name] = FIRST_PAUSE if pause is None else min(MAX_PAUSE, 2 * pause)
+            self._due[name] = now + self._retry_pauses[name]
         elif self._undone.get(name):
             self._due.setdefault(name, now + MAX_PAUSE)
         if name in self._due:

@@ -66,8 +66,8 @@ def _format_plan(
         yield f"the plan confirms {format_count(len(planned), 'occurrence')} that may have run, parents first:"
     else:
         yield "these jobs have nothing to confirm in that period"
-    steps = ["  " + sanitize(f"{name_span(each, zone)} ({each['text']})") for each in planned]
-    yield from format_plan(plan, steps, zone, is_whole=True)
+    lines = ["  " + sanitize(f"{name_span(each, zone)} ({each['text']})") for each in planned]
+    yield from format_plan(plan, lines, zone, is_whole=True)
     if planned:
         yield "blocked children in a run-all chain then start, unless they may have run"
 
@@ -114,19 +114,20 @@ class _ConfirmationSender:
 
     def _follow_queue(self, queue: Sequence[PlannedConfirmationJson]) -> None:
         try:
-            for step in queue:
-                self._confirm(step)
+            for occurrence in queue:
+                self._confirm(occurrence)
         except ErrorResponse as error:
             if error.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
                 raise
             click.echo(f"cronstable: {error.message}; the rest of that job or chain is left out", err=True)
 
-    def _confirm(self, step: PlannedConfirmationJson) -> None:
-        body: dict[str, Json] = {"scheduledAt": step["first"], "node": step["node"], "reason": self._reason}
+    def _confirm(self, occurrence: PlannedConfirmationJson) -> None:
+        """Dismiss one occurrence as succeeded. The plan describes it as a span whose only time is ``first``."""
+        body: dict[str, Json] = {"scheduledAt": occurrence["first"], "node": occurrence["node"], "reason": self._reason}
         body |= {"succeeded": True, "onlyUnknown": True}  # A rerun may have failed since the plan was made.
-        answer = self._node.post(DismissedJson, build_job_path(step["job"], "/dismiss"), body)
+        answer = self._node.post(DismissedJson, build_job_path(occurrence["job"], "/dismiss"), body)
         self.answers.append(answer)
-        line = f"[{len(self.answers):,}/{self._total:,}] {name_span(step, self._zone)}: confirmed"
+        line = f"[{len(self.answers):,}/{self._total:,}] {name_span(occurrence, self._zone)}: confirmed"
         if started := _list_started(answer):
             line += f"; starting {', '.join(started)}"
         click.echo(sanitize(line), err=self._as_json)
