@@ -33,7 +33,13 @@ class _WatchedSession(Session):
         handover = Handover(token, world.timings[node].ttl)
         setup = world.setup
         super().__init__(
-            node.name, token, handover, window=world.window, mode=setup.mode, limit=setup.limit, runs=claims.runs
+            node.name,
+            token,
+            handover,
+            window=world.window,
+            mode=setup.mode,
+            late_starts_at_once=setup.limit,
+            runs=claims.runs,
         )
         self._world = world
         self._node = node
@@ -187,7 +193,7 @@ class SimClaims:
     @property
     def next_due(self) -> EpochSeconds | None:
         """The time of the next occurrence to claim, or None on a follower."""
-        return self._session.horizon.next_at if self._session.term is not None else None
+        return self._session.due.next_at if self._session.term is not None else None
 
     def skip_polls(self, boot: float) -> None:
         """Apply only the last poll of an idle leader before ``boot``. The earlier ones would find the same data."""
@@ -197,9 +203,9 @@ class SimClaims:
             return
         handover = self._session.handover
         wall = self._session.correct(now).wall + last - now.boot
-        horizon = self._session.horizon
-        horizon.advance(wall)
-        self._session.gaps.end_sweep(wall, None, horizon.next_at)
+        due = self._session.due
+        due.advance(wall)
+        self._session.gaps.end_sweep(wall, None, due.next_at)
         if handover.is_read_due(last):
             to_cancel = handover.record_notes(self._peek_notes(), last, last)
             assert to_cancel is None, "an idle leader wants to write its handover note"
@@ -213,7 +219,7 @@ class SimClaims:
         now = self._process.now()
         state = session.state
         left = session.left
-        ahead = session.horizon.next_at
+        ahead = session.due.next_at
         if (
             session.closing
             or self._is_in_round

@@ -132,7 +132,10 @@ class ClaimLogClient:
         return should_start_unclaimed(job, quorate=not self.has_lost_store)
 
     def offer(self, attempt: Attempt) -> bool:
-        """Queue an admitted attempt to be claimed and launched. Return False if it starts without a claim.
+        """Wake the writer to claim and launch an attempt that the gate allows. Return False if it needs no claim.
+
+        Only a retry or a missed occurrence is queued. The attempt of a due occurrence is dropped: the sweep finds that
+        occurrence in the schedule, and ``PendingClaims.prepare_launch`` builds a new attempt from its claim.
 
         A PreferLeader job starts without a claim while the store is unreachable. So does the repeat of such a run.
         """
@@ -310,7 +313,7 @@ class ClaimLogClient:
     @property
     def window(self) -> Seconds:
         """How far back the sweep catches up, or 0 without a claim log."""
-        return self.session.horizon.window if self.session is not None else 0.0
+        return self.session.due.window if self.session is not None else 0.0
 
     def get_window(self, name: str) -> Seconds:
         """Return how long an occurrence of the job can be caught up. There is no limit until the log is open."""

@@ -142,7 +142,7 @@ class ClaimsDriver:
         """Notify the observers if the gaps or the backlog have changed, or a reload has left occurrences undecided."""
         before = self._gaps
         self._gaps = (self._open_gaps.ready, self._open_gaps.backlog)
-        has_leftovers = self._writer is not None and bool(self._writer.session.withdrawn.leftovers)
+        has_leftovers = self._writer is not None and bool(self._writer.session.withdrawn_jobs.leftovers)
         if self._gaps != before or has_leftovers:
             self._observers.notify(RunObserver.on_gap)
 
@@ -181,7 +181,7 @@ class ClaimsDriver:
             Handover(token, claims.ttl, self._tokens, self._loaded.names),
             window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
             mode=CatchUpMode(str(settings.get("mode", "all"))),
-            limit=limit if isinstance(limit, int) else 100,
+            late_starts_at_once=limit if isinstance(limit, int) else 100,
             wait_bytes=get_wait_bytes(capabilities),
             runs=self._claims.runs,
         )

@@ -55,7 +55,7 @@ class HandoverNotes:
     async def read_if_due(self) -> bool:
         """Read the notes as leader if a read is due. Return False until they have been read in this term."""
         now = self._session.correct(self._clock.now())
-        next_at = self._session.horizon.next_at
+        next_at = self._session.due.next_at
         boot = now.boot
         if not self._handover.is_read_due(boot, has_due_jobs=next_at is not None and next_at <= now.wall):
             return True

@@ -29,7 +29,7 @@ class JobGate(Protocol):
 
 
 class RunStarter(Protocol):
-    """The part of ``Launcher`` that a launch needs."""
+    """Starts the run of an attempt. In the daemon, this is an ``AdmittingLauncher``, which wraps the ``Launcher``."""
 
     def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision: ...
 

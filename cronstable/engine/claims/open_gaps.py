@@ -60,8 +60,8 @@ class OpenGaps:
         """Return, once, the undecided times of the jobs that a reload has removed, disabled or rescheduled."""
         if (session := self._claims.session) is None:
             return []
-        found = session.withdrawn.leftovers
-        session.withdrawn.leftovers = []
+        found = session.withdrawn_jobs.leftovers
+        session.withdrawn_jobs.leftovers = []
         unclaimed = self._claims.pending.list_unclaimed
         return [replace(each, ranges=subtract(each.ranges, unclaimed(each.job.name))) for each in found]
 

@@ -104,7 +104,7 @@ class ClaimWriter:
         """Do the work that is due. Return True if more may be ready at once."""
         session = self.session
         self._follow_term()
-        self._pending.forget_old(session.correct(self._clock.now()).wall - 2 * session.horizon.window)
+        self._pending.forget_old(session.correct(self._clock.now()).wall - 2 * session.due.window)
         if self._claims.may_work(session):
             return await self._lead()
         session.health.stop_leading()
@@ -191,7 +191,7 @@ class ClaimWriter:
         self._warn_blocked(problem)
         self._launch.launch_unclaimed(session)
         # Trimming frees a full log within two windows, and another node would find it just as full.
-        delay = 3 * session.horizon.window if problem.cause == LOG_FULL else 2 * self.log.ttl
+        delay = 3 * session.due.window if problem.cause == LOG_FULL else 2 * self.log.ttl
         if not health.should_give_way(delay):
             return False
         await self._stand_down(self.log.worst_handover)
@@ -316,18 +316,21 @@ class ClaimWriter:
         session = self.session
         session.closing = True
         session.had_pooled_run = bool(session.runs.pools)
-        # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
+        # The active runs are logged as "draining": this process gives up the lease, but waits for them to end.
+        # The next leader counts a draining run as finished unless a note lists it, so the note comes first.
         is_published = session.is_open and bool(session.runs.running)
         if is_published:
             await self.notes.publish()
         delay = STORE_RETRY_DELAY
         while session.term is not None and session.is_open:
             now = self._clock.now()
+            # With `flush`, nothing more is claimed. `Ready` yields one append, or none once everything is logged.
             commands = session.feed(Ready(self._ids.token(8), session.plan_stop(now), flush=True), now)
-            appends = [command for command in commands if isinstance(command, Append)]
-            if not appends:
+            append = next((command for command in commands if isinstance(command, Append)), None)
+            if append is None:
                 break
-            appended = await self.log.append(appends[0].number, appends[0].data)
+            appended = await self.log.append(append.number, append.data)
+            # Only the skips are recorded. A `Spawn` must not start a run now: `give_back` returns its claims.
             for command in session.feed(AppendAnswered(appended), self._clock.now()):
                 if isinstance(command, Logged):
                     self._record_skips(command.skips)

@@ -221,13 +221,14 @@ class PendingClaims:
     def _continue_sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
         """Return what is left of the last sweep, or the result of a new sweep if that rest is stale or empty."""
         left = session.left
-        next_at = session.horizon.next_at
+        next_at = session.due.next_at
         # A newly due occurrence overtakes late starts at once. Behind on-time starts, it waits for the next sweep.
         is_due = next_at is not None and next_at <= now.wall and all(start.late for start in left.starts)
         stale = is_due or now.boot >= session.swept_at + session.sweep_interval
         if not (left.starts or left.skips):
             # A sweep reads all due jobs. Sweeping again after every `limit` late starts would take quadratic time.
-            left = structs.replace(left, starts=left.later[: session.limit], later=left.later[session.limit :])
+            limit = session.late_starts_at_once
+            left = structs.replace(left, starts=left.later[:limit], later=left.later[limit:])
         if stale or not (left.starts or left.skips):
             left = self._sweep(session, facts, now, opened_at)
             session.swept_at = now.boot
@@ -236,19 +237,19 @@ class PendingClaims:
     def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
         """Sweep the due occurrences, and add the attempts that were admitted or requested."""
         local = self._make_checks(session, facts, now)
-        rules = CatchUpRules(session.mode, session.limit, session.repeat)
-        state, horizon = session.state, session.horizon
+        rules = CatchUpRules(session.mode, session.late_starts_at_once, session.repeat)
+        state = session.state
         known = KnownSince() if state.known is None else state.known.since
         session.begin_sweep(now)
-        wants = sweep.sweep(horizon, state.ledger, known, rules, local, now.wall, opened_at)
-        session.gaps.end_sweep(now.wall, horizon.oldest_kept, horizon.next_at)
+        wants = sweep.sweep(session.due, state.ledger, known, rules, local, now.wall, opened_at)
+        session.gaps.end_sweep(now.wall, session.due.oldest_kept, session.due.next_at)
         for start in wants.behind:
             session.gaps.add_to_backlog(start.job, [start.at], state.ledger)
         for start in wants.ruled:
             session.waits.add(start)
         facts.admissions.update()
         if admitted := _list_admitted(session, local):
-            ahead = session.limit if local.has_starts_left else 0
+            ahead = session.late_starts_at_once if local.has_starts_left else 0
             wants = structs.replace(wants, starts=(*admitted[:ahead], *wants.starts, *admitted[ahead:]))
         if not self._requested:
             return wants
@@ -422,7 +423,7 @@ class PendingClaims:
         Occurrences that have left the window are left to ``onMissed``, unless it took that long to notice the outage.
         """
         ledger = session.state.ledger
-        since = session.correct(now).wall - max(session.horizon.window, 2 * session.handover.ttl)
+        since = session.correct(now).wall - max(session.due.window, 2 * session.handover.ttl)
         # An occurrence that is in the log has already been claimed or skipped.
         recent = ((name, at) for name, at in self._due if at > since)
         due = {(name, at): None for name, at in recent if ledger.get_decision(name, at) is None}

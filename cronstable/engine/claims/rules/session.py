@@ -78,7 +78,10 @@ ANNOUNCE_STARTS_FOR: Final[Seconds] = 30.0
 class Session:
     """The claim log state and the driver's timers for the lifetime of one election.
 
-    ``token`` is unique to this process and election. ``window``, ``mode`` and ``limit`` come from ``cluster.catchUp``.
+    ``token`` is unique to this process and election. ``window`` and ``mode`` come from ``cluster.catchUp``.
+    ``late_starts_at_once`` is ``cluster.catchUp.limit``. It counts over all jobs, and further late starts follow later.
+    ``wait_bytes`` is the room in the log for the occurrences that wait for admission.
+    ``runs`` tracks the claimed runs of this process. The caller passes it in, because runs outlive an election.
     """
 
     def __init__(
@@ -89,37 +92,48 @@ class Session:
         *,
         window: Seconds,
         mode: CatchUpMode = CatchUpMode.ALL,
-        limit: int = 100,
+        late_starts_at_once: int = 100,
         wait_bytes: int = WAIT_BYTES,
         runs: RunTracker | None = None,
     ) -> None:
-        self.runs = runs or RunTracker()
-        self.handover = handover
         self.mode = mode
-        self.limit = limit
-        self.horizon = DueOccurrences(window)
-        self.gaps = GapTracker()
-        self.waits = WaitTracker(wait_bytes)
-        self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
-        self.had_pooled_run = False  # a run that the leader counts was active when this process began to stop
-        self.withdrawn = WithdrawnJobTracker()
-        self.health = LogHealth(handover.ttl)
-        self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
-        self.state = ClaimState(node, token, window)
-        self.term: HeldTerm | None = None
+        self.late_starts_at_once = late_starts_at_once
+
+        # The loaded jobs.
+        self.jobs: dict[str, Job] = {}  # only the jobs that need claims
+        self.repeat: frozenset[str] = frozenset()  # the jobs whose interrupted runs are repeated
+        self.durable: frozenset[str] = frozenset()  # the jobs whose runs outlive their daemon
+        self._has_deadlines = False  # some job has `startingDeadlineSeconds`
+        self.withdrawn_jobs = WithdrawnJobTracker()  # removed, disabled or rescheduled by a reload
+
+        # The occurrences and their runs.
+        self.due = DueOccurrences(window)  # the undecided occurrences, and each job's next time
         self.left = SweepResult()  # the part of the last sweep that is not appended yet
         self.swept_at = float("-inf")  # boot time
-        self.closing = False
-        self.jobs: dict[str, Job] = {}
-        self.repeat: frozenset[str] = frozenset()
-        self.durable: frozenset[str] = frozenset()
-        self._has_deadlines = False
+        self.gaps = GapTracker()
+        self.waits = WaitTracker(wait_bytes)
+        self.runs = runs or RunTracker()
+
+        # The terms.
+        self.state = ClaimState(node, token, window)
+        self.term: HeldTerm | None = None
+        self.handover = handover
+        self._over_since: float | None = None  # boot time since which the term is over, although the lease is held
+        self._ended_at = float("-inf")  # boot time at which this node's last term ended
+        self._other_terms: dict[object, tuple[float, float]] = {}
+        """By leader and fence: the boot times from and until which another node led. The log omits idle times."""
+
+        # The store's failures, and trimming.
+        self.health = LogHealth(handover.ttl)
+        self._failures = 0  # tries in a row that found the store silent or the log full
+        self._was_full = False  # since the last trim
+        self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
         self._trimmed_below = 0
         self.forced_low = 0  # a full log was trimmed below this number in this term, without a record that allows it
-        self._was_full = False
-        self._failures = 0
-        self._over_since: float | None = None
-        self._ended_at = float("-inf")
+
+        # Stopping.
+        self.closing = False
+        self.had_pooled_run = False  # a run that the leader counts was active when this process began to stop
 
     def feed(self, event: Event, now: Instant) -> tuple[Command, ...]:
         """Apply an event to the state machine and return its commands."""
@@ -137,7 +151,7 @@ class Session:
             # The term has ended, or the log was rewound.
             self._forget_term()
             if self.is_open:
-                self.horizon.look_again()
+                self.due.look_again()
         elif self.is_open and not was_open:
             self._inherit_work(before, self.correct(now))
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
@@ -178,20 +192,20 @@ class Session:
 
     def _resolve_withdrawn(self, now: Instant) -> None:
         if self.is_open and self.state.pending_append is None:
-            self.withdrawn.resolve(self.state.ledger, self.gaps, self.correct(now))
+            self.withdrawn_jobs.resolve(self.state.ledger, self.gaps, self.correct(now))
 
     def record_other_leader(self, leader: object, boot: float, worst_handover: Seconds) -> None:
         """Record that the lease names another node. It may have died one handover ago."""
         until = boot - worst_handover
-        since, _ = self._others.pop(leader, (boot, until))
-        self._others[leader] = (since, until)
-        if len(self._others) > TERMS_WATCHED:
-            del self._others[next(iter(self._others))]
-        self.withdrawn.forget(until)
+        since, _ = self._other_terms.pop(leader, (boot, until))
+        self._other_terms[leader] = (since, until)
+        if len(self._other_terms) > TERMS_WATCHED:
+            del self._other_terms[next(iter(self._other_terms))]
+        self.withdrawn_jobs.forget(until)
 
     def _forget_sweep(self) -> None:
         self.left = SweepResult()
-        self.horizon.forget_waiting()
+        self.due.forget_waiting()
         self.gaps.forget_waiting()
 
     def correct(self, now: Instant) -> Instant:
@@ -226,15 +240,15 @@ class Session:
         self.left = SweepResult()
         self.swept_at = float("-inf")
         claimable = (make_claimable(job, order) for order, job in enumerate(self.jobs.values()))
-        if self.horizon.load(claimable, self.correct(now).wall) and self.is_open:
+        if self.due.load(claimable, self.correct(now).wall) and self.is_open:
             # Log that the past is decided, so that the next leader does not catch up what the old calendar excluded.
             wall = min(self.correct(now).wall, clocks.estimate_store_time(self.state, now) or now.wall)
             self.gaps.settled_until = max(self.gaps.settled_until, int(wall))
         self.gaps.expect_any_time()
-        soonest = self.horizon.list_soonest(JOB_SNAPSHOT_LIMIT) if len(self.jobs) > JOB_SNAPSHOT_LIMIT else ()
+        soonest = self.due.list_soonest(JOB_SNAPSHOT_LIMIT) if len(self.jobs) > JOB_SNAPSHOT_LIMIT else ()
         self.feed(JobsLoaded({name: identify_schedule(job) for name, job in self.jobs.items()}, soonest), now)
         if sets and self.state.sets is not sets:
-            self.withdrawn.add(old, sets[0], self.state.sets[0], self.correct(now))
+            self.withdrawn_jobs.add(old, sets[0], self.state.sets[0], self.correct(now))
             self._resolve_withdrawn(now)
 
     def follow_term(self, term: HeldTerm | None, now: Instant) -> bool:
@@ -250,7 +264,8 @@ class Session:
             self.handover.begin(now.boot)
             self.runs.gone.clear()
             self.runs.outbox.begin_term()
-            self.feed(TermBegan(term.returned, term.fence, tuple(self._others.values()), term.forgot_until), now)
+            other_terms = tuple(self._other_terms.values())
+            self.feed(TermBegan(term.returned, term.fence, other_terms, term.forgot_until), now)
         self.term = term
         self.left = SweepResult()
         return had_term or term is None
@@ -315,7 +330,7 @@ class Session:
             job = self.jobs.get(name) if ledger.get_last_attempt(name, at) == 0 else None
             # An occurrence that has waited for admission is late only from its claim on.
             waited = ledger.decisions[at][name].at - at if name in self.runs.ruled else 0
-            if job is not None and (reason := find_expiry(job, at, ledger, wall, self.horizon.window + waited)):
+            if job is not None and (reason := find_expiry(job, at, ledger, wall, self.due.window + waited)):
                 expired[run_id] = reason
         return expired
 
@@ -337,7 +352,7 @@ class Session:
         deadline = job.options.starting_deadline
         now = self.correct(now)
         # An engine may have executed an older run and forgotten it.
-        return now.wall <= claim.since + self.horizon.window and (deadline is None or now.wall <= claim.at + deadline)
+        return now.wall <= claim.since + self.due.window and (deadline is None or now.wall <= claim.at + deadline)
 
     @property
     def is_open(self) -> bool:
@@ -371,7 +386,7 @@ class Session:
             self.feed(TermBegan(), now)
 
     def _is_outdated(self, wall: float, now: Instant) -> bool:
-        return self.correct(now).wall > wall + max(self.horizon.window, LATE_AFTER)
+        return self.correct(now).wall > wall + max(self.due.window, LATE_AFTER)
 
     @property
     def sweep_interval(self) -> Seconds:
@@ -389,16 +404,16 @@ class Session:
     def _is_overloaded(self, now: Instant) -> bool:
         """Return True if an occurrence of this term has waited ``OVERLOAD_WINDOWS``, and its job has a newer one."""
         opened_at = math.inf if self.state.term is None else self.state.term.opened_at
-        limit = now.wall - OVERLOAD_WINDOWS * max(self.horizon.window, LATE_AFTER)
-        old = (start for start in self.left.later if opened_at <= start.at < limit)
-        return any(self.horizon.has_newer(start.job, start.at) for start in old)
+        cutoff = now.wall - OVERLOAD_WINDOWS * max(self.due.window, LATE_AFTER)
+        old = (start for start in self.left.later if opened_at <= start.at < cutoff)
+        return any(self.due.has_newer(start.job, start.at) for start in old)
 
     def is_settled(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the first attempt of an occurrence is claimed or skipped, or never will be."""
         ledger, swept = self.state.ledger, self.gaps.swept
         if swept is None:
             return False
-        is_unswept = at > swept or self.horizon.is_kept(job, at)
+        is_unswept = at > swept or self.due.is_kept(job, at)
         if is_unswept and not ledger.is_claimed(job, at):
             return False
         return not (self.waits.has(job, at) or self.gaps.covers(job, at, ledger))
@@ -410,7 +425,7 @@ class Session:
         if not self.is_open or not may_work:
             return STORE_RETRY_DELAY
         longest = max(0.001, min(longest, self.runs.compute_flush_time(self.state) - now.boot))
-        next_at = self.horizon.next_at
+        next_at = self.due.next_at
         return longest if next_at is None else max(0.001, min(longest, next_at - self.correct(now).wall))
 
     def compute_retry_delay(self, jitter: float, *, answered: bool) -> Seconds:

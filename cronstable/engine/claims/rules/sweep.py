@@ -226,8 +226,8 @@ class CatchUpRules(Struct, frozen=True):
 class _SweepChoices:
     """The starts and skips that one sweep has chosen so far."""
 
-    def __init__(self, horizon: DueOccurrences, local: LocalChecks) -> None:
-        self._horizon = horizon
+    def __init__(self, occurrences: DueOccurrences, local: LocalChecks) -> None:
+        self._occurrences = occurrences
         self._local = local
         self._starts: list[Start] = []
         self._skips: list[Skip] = []
@@ -249,7 +249,7 @@ class _SweepChoices:
             # The older times of the gap reach the backlog first.
             self._postponed += starts
             return
-        count = _count_direct(job, starts, self._local, self._horizon, has_backlog=has_backlog)
+        count = _count_direct(job, starts, self._local, self._occurrences, has_backlog=has_backlog)
         self._behind += starts[count:]
         if self._local.has_rules(job.name):
             # The overlap is checked when the occurrence is admitted.
@@ -291,7 +291,7 @@ class _SweepChoices:
 
 
 def sweep(
-    horizon: DueOccurrences,
+    occurrences: DueOccurrences,
     ledger: Ledger,
     known: KnownSince,
     rules: CatchUpRules,
@@ -306,19 +306,19 @@ def sweep(
     An overloaded leader would otherwise never reach them.
     ``opened_at`` is the wall time at which this term opened. Occurrences scheduled before it are late.
     """
-    horizon.advance(wall)
-    choices = _SweepChoices(horizon, local)
-    for job, due in horizon.find_undecided(ledger, known, wall):
+    occurrences.advance(wall)
+    choices = _SweepChoices(occurrences, local)
+    for job, due in occurrences.find_undecided(ledger, known, wall):
         backlog = list_backlog(ledger, job.name)
         undecided = [at for at in due if not (at in backlog or local.is_waiting(job.name, at))]
         starts, skips = _decide_job(job, undecided, rules, local, wall, opened_at)
         choices.add(job, starts, skips, has_backlog=bool(backlog))
-    horizon.keep(choices.list_kept())
+    occurrences.keep(choices.list_kept())
     return choices.make_result(rules)
 
 
 def _count_direct(
-    job: ClaimableJob, found: list[Start], local: LocalChecks, horizon: DueOccurrences, *, has_backlog: bool
+    job: ClaimableJob, found: list[Start], local: LocalChecks, occurrences: DueOccurrences, *, has_backlog: bool
 ) -> int:
     """Return how many of a job's starts the sweep makes itself. The others join the backlog."""
     if job.on_missed is OnMissed.SKIP:
@@ -330,7 +330,7 @@ def _count_direct(
         return 0
     if len(found) > 1 and (found[0].late or job.coalesce):
         # If the backlog had no room at the last sweep, the oldest does not wait for it.
-        was_refused = horizon.is_kept(job.name, found[0].at) and not has_backlog
+        was_refused = occurrences.is_kept(job.name, found[0].at) and not has_backlog
         return 1 if was_refused else 0
     return len(found)
 
