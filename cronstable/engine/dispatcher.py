@@ -12,7 +12,7 @@ from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.decision import Decision, Verdict

@@ -9,7 +9,7 @@ from functools import partial
 
 from attrs import define
 
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.result_reporter import ResultReporter
 from cronstable.engine.retry.manager import RetryManager

@@ -10,7 +10,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.job_versions import JobVersions

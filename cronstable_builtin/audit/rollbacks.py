@@ -12,10 +12,10 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory

@@ -6,7 +6,7 @@ import anyio
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import Standing

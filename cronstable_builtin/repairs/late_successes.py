@@ -15,7 +15,7 @@ from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.retry.manager import RetryManager
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.deduplicator import ActionDeduplicator

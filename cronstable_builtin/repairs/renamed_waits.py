@@ -13,7 +13,7 @@ from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.admission import OccurrenceStatus

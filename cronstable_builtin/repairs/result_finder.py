@@ -14,7 +14,7 @@ from cronstable.engine.admission.rules.statuses import STATUSES, read_result
 from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import because

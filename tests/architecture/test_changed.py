@@ -14,7 +14,7 @@ def in_the_checkout(repo, monkeypatch):
     ("file", "folders"),
     [
         ("cronstable/engine/missed/rules/missed.py", "scenarios/missed unit/engine/missed"),
-        ("cronstable/engine/journal/recorder.py", "scenarios/stories unit/engine/journal"),
+        ("cronstable/engine/journal/active.py", "scenarios/stories unit/engine/journal"),
         ("cronstable_builtin/repairs/confirmer.py", "scenarios/audit scenarios/repairs unit/builtin/repairs"),
         ("cronstable/engine/missed/README.md", "architecture/test_docs.py architecture/test_links.py"),
         ("cronstable/api.pyi", "architecture/test_public_surface.py architecture/test_released_surfaces.py"),

@@ -23,7 +23,7 @@ from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recent_runs import RecentRuns
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.runs.runner_factories import RunnerFactories

@@ -32,7 +32,6 @@ from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recent_runs import RecentRuns
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.beginning import HistoryBeginning
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import CheckpointStore
@@ -51,6 +50,7 @@ from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.recovery.interruptions import InterruptionResolver

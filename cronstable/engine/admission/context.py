@@ -12,7 +12,7 @@ from cronstable.engine.admission.stored import StoredWait
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.scope import JobScopes
 from cronstable.model.admission import ActiveAttempt
 from cronstable.model.clock import EpochSeconds

@@ -16,7 +16,7 @@ from cronstable.engine.claims.rules.run_tracker import describe_claim
 from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.types import OpenClaim, Skip
 from cronstable.engine.claims.skips import LoggedSkips
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.open_run import Fate, OpenRun
 from cronstable.plugin.contract.lease_store import Claims

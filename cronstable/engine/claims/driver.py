@@ -30,7 +30,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.job import Json

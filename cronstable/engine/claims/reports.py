@@ -12,8 +12,8 @@ from attrs import define
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.rules.types import Skip
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.engine.recorder import RunRecorder
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.rows import make_skipped_row

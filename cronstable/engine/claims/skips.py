@@ -11,7 +11,7 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.claims.rules.types import Ledger, LoggedDecision, OccurrenceState
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds

@@ -1,1 +1,1 @@
-"""What this node knows of its runs in memory: active runs, decisions, rows and output. Start at ``recorder.py``."""
+"""What this node knows of its runs in memory: active runs, recent rows and output. Start at ``active.py``."""

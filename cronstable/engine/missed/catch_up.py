@@ -24,12 +24,12 @@ from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
+from cronstable.engine.recorder import RunRecorder
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict

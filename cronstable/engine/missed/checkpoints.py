@@ -13,9 +13,9 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.cron.expression import Schedule
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.scope import JobScopes, StreamChoice
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.checkpoints import CheckpointStore
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, has_occurrence, read_past
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS

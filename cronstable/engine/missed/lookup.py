@@ -8,12 +8,12 @@ from attrs import define
 
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS

@@ -14,7 +14,6 @@ from attrs import define
 
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import (
@@ -27,6 +26,7 @@ from cronstable.engine.missed.rules.missed import (
 )
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, span, subtract
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import ROLLED_BACK, Reason

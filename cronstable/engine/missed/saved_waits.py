@@ -16,11 +16,11 @@ from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.forgotten import ForgottenPeriod
 from cronstable.model.attempt import Attempt, Cause

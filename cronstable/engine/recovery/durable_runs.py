@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.journal.request import RunRequest, build_variables
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.runs.launcher import Adoption, RunLeft
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.remote_run import RemoteRuns

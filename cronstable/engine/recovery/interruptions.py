@@ -16,7 +16,7 @@ from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.recovery.survivors import ProcessAdopter
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.deduplicator import ActionDeduplicator, make_repeat_key, make_reported_key

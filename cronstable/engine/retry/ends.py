@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.reporting.result_reporter import ResultReporter
 from cronstable.engine.retry.rules.records import SettleReason
 from cronstable.model.clock import Clock, EpochSeconds

@@ -11,7 +11,7 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.rules.decisions import CLOCK_TOLERANCE, ends_sequence, has_newer_occurrence
 from cronstable.engine.retry.rules.records import Pending

@@ -20,8 +20,8 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRun, ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_output import RecentOutput
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.journal.request import RunRequest, build_variables
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.runs.executor import RunExecutor
 from cronstable.engine.runs.rules.outcome import mark_interruption
 from cronstable.engine.runs.rules.overlap import (

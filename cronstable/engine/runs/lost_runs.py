@@ -16,7 +16,7 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.runs.launcher import Adoption, Launcher
 from cronstable.engine.runs.remote_run import RemoteRun, RemoteRuns
 from cronstable.model.clock import Clock, Seconds

@@ -12,12 +12,12 @@ from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import identify_job
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, list_early
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.state.row_reader import MAX_SEARCHED_ROWS
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import DecisionRecord, Verdict

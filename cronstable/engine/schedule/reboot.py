@@ -14,7 +14,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import PauseTracker
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.schedule.boot_markers import BootMarkers
 from cronstable.engine.schedule.rules.reboot import RebootDecision, decide_after_marking
 from cronstable.engine.scope import JobScopes, is_every_node

@@ -16,11 +16,11 @@ from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.deferred_ends import DeferredEnds
-from cronstable.engine.journal.recorder import RunRecorder
 from cronstable.engine.missed.downtime.late import LateGapCollector
 from cronstable.engine.missed.downtime.stop import StopRecorder
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import BACKWARD_LIMIT, REPLAY_LIMIT, DueOccurrence, DueQueue, Missed
+from cronstable.engine.recorder import RunRecorder
 from cronstable.engine.schedule.early import EarlyStarts
 from cronstable.engine.scope import JobScopes
 from cronstable.model.attempt import Attempt, Cause

@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from cronstable.api import Reason
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable_builtin.web.endpoints import periods
 from tests.daemons import DUE, virtual
 from tests.scenarios.audit.cluster import deploy, expect, job, running, with_stores
@@ -224,9 +224,9 @@ async def test_a_time_with_an_unknown_fate_is_not_started(forgotten, left, start
         await fleet.wait_until(100)
         record_gap = RunRecorder.record_gap
 
-        def forget(journal, skipped, first, last, count, reason, detail=None):
+        def forget(recorder, skipped, first, last, count, reason, detail=None):
             reason = Reason.FATE_UNKNOWN if skipped.name == forgotten else reason
-            return record_gap(journal, skipped, first, last, count, reason, detail)
+            return record_gap(recorder, skipped, first, last, count, reason, detail)
 
         with patch.object(RunRecorder, "record_gap", forget):
             node = await fleet.start("a", wait=10)

@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from cronstable.api import Reason, template_variables
-from cronstable.engine.journal.recorder import RunRecorder
+from cronstable.engine.recorder import RunRecorder
 from cronstable.model.decision import ROLLED_BACK
 from tests.daemons import REPORT, virtual
 from tests.scenarios.audit.cluster import job, running
@@ -186,9 +186,9 @@ async def test_alerts_jobs_and_manual_runs_name_the_repair_of_the_audit(setup, i
     jobs = job("mail", after="pay", **keys), job("pay", after="bill", **keys), job("bill", "0,1 8 * * *", **keys)
     record_gap = RunRecorder.record_gap
 
-    def record(journal, skipped, first, last, count, *cause):
+    def record(recorder, skipped, first, last, count, *cause):
         cause = (Reason.FATE_UNKNOWN, ROLLED_BACK) if is_forgotten else cause
-        return record_gap(journal, skipped, first, last, count, *cause)
+        return record_gap(recorder, skipped, first, last, count, *cause)
 
     async with running(setup, *jobs) as (fleet, _):
         for node in fleet.nodes:
