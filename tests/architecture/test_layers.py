@@ -42,6 +42,7 @@ def test_only_the_modules_that_define_or_call_hooks_import_pluggy(
     assert importers({**host_sources, **plugin_sources}, "pluggy") == {
         "cronstable/daemon/features.py",
         "cronstable/plugin/hookspecs.py",
+        "cronstable/plugin/loaded.py",
         "cronstable/plugin/manager.py",
         "cronstable/plugin/validators.py",
     }
