@@ -131,12 +131,17 @@ class OptionsBuilder(Struct):
             fields["working_directory"] = self._expand_home(directory)
         raw, problems = self._share_raw({k: v for k, v in merged.items() if k not in _FIELD_BY_KEY})
         fields["raw"] = raw
-        overridden = frozenset(key for key in raw if f"jobs[].{key}" in self.plugins.overridden)
+        overridden = self._find_overridden(raw)
         if overridden:
             fields["overridden"] = overridden
         options = JobOptions(**fields)  # type: ignore[arg-type]  # the schema has checked each of them
         zone, unknown = self._find_zone(options)
         return JobSettings(options, zone, (*unknown, *self._check(options), *self._check_variables(entries), *problems))
+
+    def _find_overridden(self, raw: Mapping[str, Json]) -> frozenset[str]:
+        """Return the keys in or below those of ``raw`` that a plugin has taken, such as ``alert.groupInterval``."""
+        taken = [path.removeprefix("jobs[].") for path in self.plugins.overridden if path.startswith("jobs[].")]
+        return frozenset(key for key in taken if key.partition(".")[0] in raw)
 
     def _share_raw(self, keys: dict[str, Json]) -> tuple[Mapping[str, Json], tuple[Problem, ...]]:
         """Return a shared read-only view of the keys that have no ``JobOptions`` field, and their problems."""

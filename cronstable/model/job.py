@@ -204,7 +204,9 @@ class JobOptions:
 
 def get_alert_policy(options: JobOptions) -> AlertPolicy | None:
     """Return the settings of ``alert``, or None if the job sends no alerts."""
-    return read_alert_policy(options.raw["alert"]) if options.has_alert else None
+    if not options.has_alert:
+        return None
+    return read_alert_policy(options.raw["alert"], may_group="alert.groupInterval" not in options.overridden)
 
 
 @dataclass(frozen=True, slots=True)

@@ -152,7 +152,7 @@ class AlertPolicy:
     group_interval: Seconds = 0.0
 
 
-def read_alert_policy(section: object) -> AlertPolicy | None:
+def read_alert_policy(section: object, *, may_group: bool = True) -> AlertPolicy | None:
     """Read a job's ``alert`` section. Return None if alerts are off."""
     if not isinstance(section, dict) or section.get("enabled") is False:
         return None
@@ -161,5 +161,5 @@ def read_alert_policy(section: object) -> AlertPolicy | None:
         section.get("repeatAfter", 86_400.0),
         section.get("onMissed", False),
         int(section.get("afterFailures", 1)),
-        section.get("groupInterval", 0.0),
+        section.get("groupInterval", 0.0) if may_group else 0.0,
     )

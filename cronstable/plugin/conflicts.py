@@ -14,6 +14,7 @@ from cronstable.plugin import hints
 from cronstable.plugin.descriptors import (
     ConfigFragment,
     Descriptor,
+    JsonSchema,
     LogStoreBackend,
     RuleProvider,
     RunnerBackend,
@@ -105,11 +106,19 @@ def _withdraw_key(entry: LoadedPlugin, key: str) -> None:
 
 def _omit_keys(item: Descriptor, keys: frozenset[str]) -> Descriptor:
     if isinstance(item, ConfigFragment):
-        schemas = {key: part for key, part in item.schemas.items() if key not in keys}
+        schemas = {key: _omit_properties(key, part, keys) for key, part in item.schemas.items() if key not in keys}
         return replace(item, schemas=schemas, not_in_defaults=item.not_in_defaults - keys)
     if isinstance(item, RuleProvider):
         return replace(item, keys=item.keys - keys, schedule_key="" if item.schedule_key in keys else item.schedule_key)
     return item
+
+
+def _omit_properties(path: str, schema: JsonSchema, keys: frozenset[str]) -> JsonSchema:
+    """Return the schema of the section at ``path`` without the properties whose paths are in ``keys``."""
+    if "properties" not in schema:
+        return schema
+    kept = {name: part for name, part in schema["properties"].items() if f"{path}.{name}" not in keys}
+    return {**schema, "properties": kept}
 
 
 def _refuse_duplicates(loaded: list[LoadedPlugin]) -> None:

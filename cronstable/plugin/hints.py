@@ -77,13 +77,22 @@ OVERRIDABLE_KEYS: Final = frozenset(
         REQUIRED_PLUGINS,
         "notify.minDuration",
         "notify.minNodes",
+        "jobs[].alert.groupInterval",
         "jobs[].http",
         *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable),
     }
 )
 """Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""
 
-OVERRIDABLE_FROM_BELOW: Final = ("calendars", "jobs[].except", "jobs[].tags", REQUIRED_PLUGINS)
+OVERRIDABLE_FROM_BELOW: Final = (
+    "calendars",
+    REQUIRED_PLUGINS,
+    "notify.minDuration",
+    "notify.minNodes",
+    "jobs[].alert.groupInterval",
+    "jobs[].except",
+    "jobs[].tags",
+)
 """A third-party plugin also keeps one of these if it provides only keys below it."""
 
 SCHEDULE_KEY: Final = "after"
