@@ -23,6 +23,8 @@ MAX_PIPES: Final = 10_000
 """The most pipes that one helper gets."""
 MAX_WAITING: Final = 64
 """The most pipes that the daemon keeps open while no helper can start."""
+MAX_SHARED: Final = 64
+"""The most pipes that the daemon itself reads after their runs. Each costs it two descriptors."""
 RETRY_INTERVAL: Final[Seconds] = 1.0
 
 
@@ -33,6 +35,7 @@ class PipeDrain:
         self._start_helper = start_helper
         self._channel: _Channel | None = None
         self._waiting: list[int] = []
+        self._holds: list[socket.socket] = []
 
     def take(self, pipe: int) -> bool:
         """Take over the reading end of a pipe. Return True if it still has a writer, whose output is now discarded."""
@@ -47,15 +50,34 @@ class PipeDrain:
         self._waiting.append(pipe)
         return True
 
+    def share(self, pipe: int) -> socket.socket | None:
+        """Give a helper a copy of a pipe that the caller goes on reading. Return the hold, or None on failure.
+
+        The helper starts to read once the hold is closed, which also happens if the daemon is killed.
+        """
+        self._holds = [hold for hold in self._holds if hold.fileno() != -1]
+        if len(self._holds) >= MAX_SHARED:
+            return None
+        try:
+            hold, theirs = socket.socketpair()
+        except OSError:
+            return None
+        with theirs:
+            if not self._send(pipe, theirs.fileno()):
+                hold.close()
+                return None
+        self._holds.append(hold)
+        return hold
+
     def _retry(self) -> None:
         waiting, self._waiting = self._waiting, []
         for pipe in waiting:
             self.take(pipe)
 
-    def _send(self, pipe: int) -> bool:
-        """Send a pipe to the latest helper, or else to a new one. Return False if that fails too."""
+    def _send(self, *fds: int) -> bool:
+        """Send a pipe and any hold to the latest helper, or else to a new one. Return False if that fails too."""
         if self._channel is not None:
-            if self._channel.send(pipe):
+            if self._channel.send(*fds):
                 return True
             self._channel.close()
             self._channel = None
@@ -63,7 +85,7 @@ class PipeDrain:
             self._channel = _Channel(self._start_helper)
         except OSError:
             return False
-        return self._channel.send(pipe)
+        return self._channel.send(*fds)
 
 
 class _Channel:
@@ -79,15 +101,15 @@ class _Channel:
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._room = MAX_PIPES if limit == resource.RLIM_INFINITY else min(MAX_PIPES, limit - RESERVED_DESCRIPTORS)
 
-    def send(self, pipe: int) -> bool:
+    def send(self, *fds: int) -> bool:
         """Return False if the helper is full, has exited, or is too far behind."""
-        if self._room <= 0:
+        if self._room < len(fds):
             return False
         try:
-            socket.send_fds(self._socket, [b"p"], [pipe])
+            socket.send_fds(self._socket, [b"p"], fds)
         except OSError:
             return False
-        self._room -= 1
+        self._room -= len(fds)
         return True
 
 

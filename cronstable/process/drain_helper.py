@@ -2,6 +2,9 @@
 
 CHANNEL is the descriptor of a Unix socket. Each byte on it comes with the reading end of a pipe. The script exits when
 all its pipes have lost their last writer, whether or not the daemon is still there.
+
+A pipe that the daemon still reads comes with a second descriptor, its hold. The script leaves that pipe alone until the
+daemon's end of the hold is closed.
 """
 
 from __future__ import annotations
@@ -18,9 +21,12 @@ READ_BYTES = 64 * 1024
 
 def receive(channel: socket.socket, selector: selectors.BaseSelector) -> None:
     """Take the next pipe from the channel, or stop watching the channel at its end."""
-    data, pipes, _, _ = socket.recv_fds(channel, 1, 1)
-    for pipe in pipes:
-        selector.register(pipe, selectors.EVENT_READ)
+    data, fds, _, _ = socket.recv_fds(channel, 1, 2)
+    match fds:
+        case [pipe]:
+            selector.register(pipe, selectors.EVENT_READ)
+        case [pipe, hold]:
+            selector.register(hold, selectors.EVENT_READ, data=pipe)
     if not data:
         selector.unregister(channel)
 
@@ -45,6 +51,10 @@ def main(channel: socket.socket) -> None:
             for key, _ in selector.select():
                 if key.fileobj is channel:
                     receive(channel, selector)
+                elif (held_pipe := key.data) is not None:
+                    selector.unregister(key.fd)
+                    os.close(key.fd)
+                    selector.register(held_pipe, selectors.EVENT_READ)
                 else:
                     discard(key.fd, selector)
             if len(watched) == 1 and channel in watched:

@@ -14,7 +14,7 @@ import signal
 import socket
 import sys
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Literal, Protocol, TypeAlias
@@ -92,6 +92,9 @@ class Process(Protocol):
 
     def end_output(self) -> None:
         """End the streams once their buffered output is read, even if other processes keep them open."""
+
+    def detach_output(self, stream: Stream) -> AsyncGenerator[bytes, None] | None:
+        """Return a stream's further output, which outlasts ``release``. Return None at its end or at a limit."""
 
     def open_tree(self, run_id: str | None) -> ProcessTree:
         """Return the command's processes, to end them. ``run_id`` is that in their environment, if they are a run."""
@@ -401,6 +404,13 @@ class PosixProcess:
         for pipe in self._pipes.values():
             pipe.end()
 
+    def detach_output(self, stream: Stream) -> AsyncGenerator[bytes, None] | None:
+        fd = self._pipes[stream].fd
+        if fd is None or (hold := self._drain.share(fd)) is None:
+            return None
+        self._pipes[stream].detach()
+        return _read_to_end(_Pipe(self._loop, fd), hold)
+
     def open_tree(self, run_id: str | None) -> ProcessTree:
         if self._released:
             raise RuntimeError("the process was released, so its pid may have been reused")
@@ -409,6 +419,12 @@ class PosixProcess:
 
     def renice(self, nice: int) -> None:
         os.setpriority(os.PRIO_PGRP, self.pid, nice)
+
+
+async def _read_to_end(pipe: _Pipe, hold: socket.socket) -> AsyncGenerator[bytes, None]:
+    with hold, contextlib.closing(pipe):
+        while data := await pipe.read():
+            yield data
 
 
 def _peek_exit_code(pid: int, flags: int) -> tuple[int | None, bool]:

@@ -1,10 +1,11 @@
 """The log of a real daemon, as text and as JSON."""
 
 import json
+import signal
 
 import pytest
 
-from tests.integration.daemon import DEADLINE
+from tests.integration.daemon import DEADLINE, wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -35,6 +36,25 @@ def test_output_that_is_not_captured_is_masked_json_and_fails_no_run(daemon):
     assert {entry["run_id"] for entry in output} == {result["run_id"]}
     assert result.items() >= {"job": "export", "scheduled_at": None, "outcome": "success", "exit_code": 0}.items()
     assert result["duration"] > 0
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_a_background_program_is_relayed_after_its_run_and_survives_the_daemon(daemon, tmp_path, number):
+    command = f"""
+        cd {tmp_path}
+        await() {{ for i in $(seq 600); do [ -e $1 ] && return; sleep 0.1; done; exit; }}
+        (printf hunt; await ended; echo er22; echo last words; await stopped; seq 200000 && touch survived) &
+    """
+    job = {"command": command, "environment": [{"key": "PASSWORD", "value": "hunter22"}]}
+    daemon.start({"jobs": [{"name": "export", "schedule": "@reboot", **job}]}, *JSON)
+    daemon.wait_for_log("job export: success")
+    (tmp_path / "ended").touch()
+    daemon.wait_for_log("last words")
+    daemon.send(number)
+    assert daemon.exit_code(DEADLINE) == (0 if number == signal.SIGTERM else -number)
+    (tmp_path / "stopped").touch()
+    wait_until((tmp_path / "survived").exists, DEADLINE, "the end of the background program")
+    assert [entry["line"] for entry in read_entries(daemon) if "line" in entry] == ["[redacted]", "last words"]
 
 
 def test_the_output_comes_before_the_result_in_text(daemon):

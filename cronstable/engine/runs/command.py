@@ -5,13 +5,14 @@ from __future__ import annotations
 import logging
 import math
 import signal
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import nullcontext
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing, nullcontext
 from functools import partial
 from types import MappingProxyType
 from typing import Final
 
 import anyio
+from anyio.abc import TaskGroup
 from msgspec import Struct, field
 from msgspec.structs import replace
 
@@ -63,6 +64,8 @@ class RunTools(Struct, frozen=True):
     render_uncaptured: Callable[[LineBatch], str] | None
     """Formats the output that a job does not capture. With None, that output stays as it is."""
     helper_starts: HelperStartLimiter = field(default_factory=HelperStartLimiter)
+    relay_tasks: TaskGroup | None = None
+    """Relays the uncaptured output of background programs after their runs. With None, that output is discarded."""
 
 
 class _CancelledBeforeSpawn(Exception):
@@ -277,6 +280,9 @@ class CommandRunner(GroupRunner):
             return
         if stream in self._masked:
             data = await self._masked[stream].feed(data)
+        await self._write_to_daemon(stream, data)
+
+    async def _write_to_daemon(self, stream: Stream, data: bytes) -> None:
         if data:
             self._relayed[stream].write(data)
         await self._tools.sink.ready(self._run_id)
@@ -293,6 +299,7 @@ class CommandRunner(GroupRunner):
                 return RunEnd(-signal.SIGKILL)
             if self._piped:
                 code = await self._wait_and_copy(process, self._piped, write)
+                self._keep_relaying(process)
             else:
                 code = await self._wait(process)
         finally:
@@ -301,6 +308,25 @@ class CommandRunner(GroupRunner):
                     self._relayed[stream].write(rest)
             await self._clean_up(process)
         return _EXIT_CODE_LOST if code is None else RunEnd(code)
+
+    def _keep_relaying(self, process: Process) -> None:
+        """Move the relay of each stream that a background program still holds to a task that outlives the run."""
+        if (tasks := self._tools.relay_tasks) is None:
+            return
+        for stream in tuple(self._masked):
+            if (output := process.detach_output(stream)) is not None:
+                tasks.start_soon(self._relay_after_run, stream, output, self._masked.pop(stream))
+
+    async def _relay_after_run(
+        self, stream: Stream, output: AsyncGenerator[bytes, None], relay: MaskedRelay | LineRelay
+    ) -> None:
+        try:
+            async with aclosing(output):
+                async for data in output:
+                    await self._write_to_daemon(stream, await relay.feed(data))
+        finally:
+            if rest := relay.finish():
+                self._relayed[stream].write(rest)
 
     def _renice(self, process: Process) -> None:
         priority = self._job.options.priority

@@ -81,6 +81,19 @@ async def test_a_command_that_leaves_no_writer_needs_no_helper(spawner):
     assert not spawner.get_owned_pids()
 
 
+async def test_only_a_few_pipes_are_read_after_their_run(spawner, program, monkeypatch):
+    monkeypatch.setattr(drain, "MAX_SHARED", 1)
+    process = spawner.spawn(spawn.SpawnSpec(("/bin/sh", "-c", program.command), os.environ, None, True, True))
+    await process.wait()
+    output = process.detach_output("stdout")
+    assert process.detach_output("stderr") is None
+    assert process.release()
+    program.go()
+    assert sum([len(data) async for data in output]) == MORE_THAN_A_PIPE
+    await program.finish()
+    await wait_for_helpers(spawner)
+
+
 async def test_a_helper_that_has_exited_is_replaced(spawner, tmp_path):
     for name in "ab":
         (tmp_path / name).mkdir()
