@@ -86,7 +86,7 @@ class AuditFeature:
             recorder=core.run_recorder,
             replica=view.replica,
             missed=core.missed_runs,
-            log_gaps=core.log_gaps,
+            log_gap_detector=core.log_gap_detector,
             reports=core.report_sender,
             background=core.background_tasks,
             clock=core.clock,

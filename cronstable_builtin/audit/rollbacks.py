@@ -12,7 +12,7 @@ from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.missed.log_gaps import LogGaps
+from cronstable.engine.missed.log_gaps.detector import LogGapDetector
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.recorder import RunRecorder
@@ -58,7 +58,7 @@ class RollbackHandler(RunObserver, ReplicaObserver):
     _recorder: RunRecorder
     _replica: Replica
     _missed: MissedRuns
-    _log_gaps: LogGaps
+    _log_gap_detector: LogGapDetector
     _reports: ReportSender
     _background: BackgroundTasks
     _clock: Clock
@@ -70,12 +70,12 @@ class RollbackHandler(RunObserver, ReplicaObserver):
     async def wait_corrected(self) -> bool:
         """Wait briefly while this leader's history may show a failure whose repair was lost. Return False if it may."""
         with anyio.move_on_after(MAX_WAIT) as wait:
-            while self._corrections or self._log_gaps.may_have_unrecorded_loss():
+            while self._corrections or self._log_gap_detector.may_have_unrecorded_loss():
                 await self._clock.sleep(POLL_INTERVAL)
         return not wait.cancelled_caught
 
     def on_shared_row(self, row: RunRecord) -> None:
-        self._log_gaps.note_work()  # A restore can also lose the run of a follower.
+        self._log_gap_detector.note_work()  # A restore can also lose the run of a follower.
 
     def on_rolled_back(self, after: EpochSeconds, until: EpochSeconds) -> None:
         text = self._describe(after, until)

@@ -44,7 +44,7 @@ from cronstable.engine.missed.downtime.visitor import JobVisitor
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
-from cronstable.engine.missed.log_gaps import LogGaps
+from cronstable.engine.missed.log_gaps.detector import LogGapDetector
 from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
@@ -238,7 +238,7 @@ class Components:
 
     # missed.build_log_gaps
     history_beginning: HistoryBeginning
-    log_gaps: LogGaps
+    log_gap_detector: LogGapDetector
     unstored_runs: UnstoredRuns
 
     # attempts.build_schedule

@@ -18,8 +18,10 @@ from cronstable.engine.missed.downtime.visitor import JobVisitor, UnverifiableGa
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
-from cronstable.engine.missed.log_gap_decider import LogGapDecider
-from cronstable.engine.missed.log_gaps import LogGaps
+from cronstable.engine.missed.log_gaps.closer import LogGapCloser
+from cronstable.engine.missed.log_gaps.decider import LogGapDecider
+from cronstable.engine.missed.log_gaps.detector import LogGapDetector
+from cronstable.engine.missed.log_gaps.visitor import LogGapVisitor
 from cronstable.engine.missed.loss_detector import LossDetector
 from cronstable.engine.missed.loss_recorder import LossRecorder
 from cronstable.engine.missed.missed import MissedRuns
@@ -254,34 +256,32 @@ def build_log_gaps(parts: Components) -> None:
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
     )
-    log_gap_decider = LogGapDecider(
-        state=parts.state_client,
-        claims=parts.claim_log_client,
-        due=parts.due_queue,
-        last_leader=parts.last_leader,
-        seen_writes=parts.daemon_host.seen_writes,
-        history_reader=parts.history_reader,
-        missed=parts.missed_runs,
-        clock=parts.clock,
-    )
-    parts.log_gaps = LogGaps(
+    visitor = _make_log_gap_visitor(parts, term_checkpoints)
+    loss_detector = _make_loss_detector(parts)
+    closer = LogGapCloser(
         state=parts.state_client,
         claims=parts.claim_log_client,
         open_gaps=parts.open_gaps,
-        gate=parts.gate,
         pauses=parts.pause_tracker,
         history=parts.run_history,
-        due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
-        term_checkpoints=term_checkpoints,
-        log_gap_decider=log_gap_decider,
-        loss_detector=_make_loss_detector(parts),
-        loss_recorder=_make_loss_recorder(parts),
+        visitor=visitor,
+        loss_detector=loss_detector,
         beginning=parts.history_beginning,
-        last_leader=parts.last_leader,
-        history_reader=parts.history_reader,
-        missed=parts.missed_runs,
         observers=parts.observers,
+        clock=parts.clock,
+    )
+    parts.log_gap_detector = LogGapDetector(
+        state=parts.state_client,
+        claims=parts.claim_log_client,
+        open_gaps=parts.open_gaps,
+        term_checkpoints=term_checkpoints,
+        visitor=visitor,
+        closer=closer,
+        last_leader=parts.last_leader,
+        loss_detector=loss_detector,
+        loss_recorder=_make_loss_recorder(parts),
+        missed=parts.missed_runs,
         woken=EventWakeup(),
         clock=parts.clock,
         log=parts.log,
@@ -294,6 +294,33 @@ def build_log_gaps(parts: Components) -> None:
         reports=parts.report_sender,
         clock=parts.clock,
         log=parts.log,
+    )
+
+
+def _make_log_gap_visitor(parts: Components, term_checkpoints: TermCheckpoints) -> LogGapVisitor:
+    decider = LogGapDecider(
+        state=parts.state_client,
+        claims=parts.claim_log_client,
+        due=parts.due_queue,
+        last_leader=parts.last_leader,
+        seen_writes=parts.daemon_host.seen_writes,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+        clock=parts.clock,
+    )
+    return LogGapVisitor(
+        state=parts.state_client,
+        claims=parts.claim_log_client,
+        open_gaps=parts.open_gaps,
+        gate=parts.gate,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        term_checkpoints=term_checkpoints,
+        decider=decider,
+        beginning=parts.history_beginning,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+        clock=parts.clock,
     )
 
 

@@ -1,6 +1,6 @@
 """Notices downtime, and catches up or reports the missed runs.
 
-Start at ``downtime/detector.py``, or at ``log_gaps.py`` for a cluster with a claim log.
+Start at ``downtime/detector.py``, or at ``log_gaps/detector.py`` for a cluster with a claim log.
 
 A *gap* is a range of times whose occurrences were not handled when they were due. To *decide* a gap is to give each
 occurrence a late run, or a history row that records its skip. The *backlog* holds the late runs until they start.

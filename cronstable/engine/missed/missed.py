@@ -1,6 +1,6 @@
 """Gives each occurrence of a gap a late run or a history row. One rule applies, whatever caused the gap.
 
-``downtime/`` and ``log_gaps.py`` find the gaps. ``catch_up.py`` starts the late runs that are picked here.
+``downtime/`` and ``log_gaps/`` find the gaps. ``catch_up.py`` starts the late runs that are picked here.
 """
 
 from __future__ import annotations

@@ -1,0 +1,4 @@
+"""Finds and decides the gaps of a cluster with a claim log.
+
+Start at ``detector.py``.
+"""
