@@ -141,10 +141,9 @@ def _list_missing(level: Level, present: list[type[ContractKit]], declared: froz
         return ()
     absent = [kit for kit in SUITES_BY_LEVEL[Level(level + 1)] if kit not in present]
     needed = [capability for capability, kits in SUITES_BY_CAPABILITY.items() if set(kits) & set(absent)]
-    return (
-        *(f"the capability {capability.name}" for capability in needed if capability not in declared),
-        *(f"the suite {kit.__name__}" for kit in absent),
-    )
+    capabilities = [f"the capability {capability.name}" for capability in needed if capability not in declared]
+    suites = [f"the suite {kit.__name__}" for kit in absent]
+    return (*capabilities, *suites)
 
 
 def _has_suite(suites: Iterable[type[ContractKit]], kit: type[ContractKit]) -> bool:

@@ -118,8 +118,13 @@ class MemoryRunner:
     async def find(self, occurrence: Occurrence) -> str | None:
         if self._engine.is_down and self._bug == "finds nothing in an outage":
             return None
-        run = self._reach().get(handle := self._name(occurrence))
-        return None if run is None or (run.ended.is_set() and self._bug == "finds only active runs") else handle
+        runs = self._reach()
+        handle = self._name(occurrence)
+        if handle not in runs:
+            return None
+        if runs[handle].ended.is_set() and self._bug == "finds only active runs":
+            return None
+        return handle
 
     async def is_run_alive(self, handle: str) -> bool:
         run = self._reach().get(handle)

@@ -124,7 +124,8 @@ class MemoryLogStore:
         return lines[-1].number if (lines := self._get_lines(log)) else 0
 
     async def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line], None]:
-        after -= self._bug == "repeats the line before a page"
+        if self._bug == "repeats the line before a page":
+            after -= 1
         fold = str if self._bug == "searches by case" else str.lower
         lines = [line for line in self._get_lines(log) if line.number > after and containing in fold(line.text)]
         size = len(lines) + 1 if self._bug == "reads everything at once" else _BATCH
