@@ -79,12 +79,13 @@ def _find_country(text: str) -> str:
     if code := codes.get(_simplify(text)):
         return code
     names = {names[1]: key.replace("_", " ").title() for key, names in COUNTRIES.items()}
+    country, *regions = text.replace("_", "-").split("-")
     if text.lower() == "false":
         hint = 'a tool has read NO as a boolean; for Norway, write "NO" in quotes'
     elif part := _BRITISH_PARTS.get(_simplify(text)):
         hint = f"write `country: GB`, and below it `subdivision: {part}`"
-    elif (parts := text.replace("_", "-").split("-"))[1:] and (code := codes.get(_simplify(parts[0]))):
-        hint = f"write `country: {code}`, and a region as `subdivision: {parts[1][:20]}`"
+    elif regions and (code := codes.get(_simplify(country))):
+        hint = f"write `country: {code}`, and a region as `subdivision: {regions[0][:20]}`"
     elif close := _find_close(text, codes):
         hint = f"did you mean {' or '.join(f'{code} ({names[code]})' for code in close)}?"
     else:

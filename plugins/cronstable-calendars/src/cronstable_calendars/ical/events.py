@@ -98,11 +98,12 @@ def _read_event(component: Component, zones: Zones, withdrawn: bool) -> Event:
     # Outlook can write a whole day as midnight to midnight in the author's zone.
     flagged = get_text(component, "X-MICROSOFT-CDO-ALLDAYEVENT").upper() == "TRUE"
     all_day = not isinstance(start, datetime) or (flagged and wall_start.time() == wall_end.time() == time())
-    sequence = get_text(component, "SEQUENCE")
+    sequence_text = get_text(component, "SEQUENCE")
+    sequence = int(sequence_text) if sequence_text.isdecimal() and len(sequence_text) < 20 else 0
     return Event(
         line=component.number,
         uid=get_text(component, "UID"),
-        sequence=int(sequence) if sequence.isdecimal() and len(sequence) < 20 else 0,
+        sequence=sequence,
         title=_clean_title(get_text(component, "SUMMARY")),
         cancelled=cancelled,
         all_day=all_day,

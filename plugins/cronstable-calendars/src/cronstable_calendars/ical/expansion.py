@@ -92,8 +92,9 @@ def _rank(event: Event) -> tuple[int, bool]:
 def _keep_latest(versions: list[Event]) -> Iterator[Event]:
     """Yield the latest versions that are not cancelled. In a file written by hand, several events may share a UID."""
     latest = max((event.sequence for event in versions), default=0)
-    cancelled = {event.start for event in versions if event.sequence == latest and event.cancelled}
-    return (event for event in versions if event.sequence == latest and event.start not in cancelled)
+    current = [event for event in versions if event.sequence == latest]
+    cancelled = {event.start for event in current if event.cancelled}
+    return (event for event in current if event.start not in cancelled)
 
 
 def _choose_horizon(all_series: list[_Series], year: int) -> int:

@@ -79,8 +79,11 @@ def _is_valid(key: str, value: str) -> bool:
     if key in _RANGES:
         low, high = _RANGES[key]
         numbers = [int(item) for item in items if re.fullmatch(r"[+-]?\d{1,10}", item, re.ASCII)]
-        fits = all(low <= number <= high and (number or not low) for number in numbers)
-        return fits and len(numbers) == len(items) <= (732 if key.startswith("BY") else 1)
+        if low != 0 and 0 in numbers:
+            return False
+        max_items = 732 if key.startswith("BY") else 1
+        are_in_range = all(low <= number <= high for number in numbers)
+        return are_in_range and len(numbers) == len(items) <= max_items
     if key == "BYDAY":
         return len(items) <= 732 and all(_WEEKDAY.fullmatch(item) for item in items)
     allowed = {"FREQ": tuple(_STEPS), "WKST": ("MO", "TU", "WE", "TH", "FR", "SA", "SU"), "RSCALE": ("GREGORIAN",)}

@@ -40,7 +40,8 @@ class Zones:
     def _build(self, name: str, line: Line) -> tzinfo:
         key = WINDOWS_TO_OLSON.get(name, name)
         # A name such as EST often stands for a zone with summer time, unlike in the database.
-        if ("/" in key or name not in self._defined) and (known := _look_up(key)):
+        prefers_database = "/" in key or name not in self._defined
+        if prefers_database and (known := _look_up(key)):
             return known
         if name in self._defined:
             return self._convert(self._defined[name])
