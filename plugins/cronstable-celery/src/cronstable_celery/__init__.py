@@ -90,7 +90,9 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
                 unsent.setdefault(entry["key"], i)
             else:
                 used.add(entry["key"])
-    if (name := next((name for name in unsent if name not in used), None)) is not None:
+    only_in_celery_jobs = [name for name in unsent if name not in used]
+    if only_in_celery_jobs:
+        name = only_in_celery_jobs[0]
         message, hint = f"the variable {name} does not reach a Celery task", "pass the value in `celery.kwargs`"
         yield Problem(("jobs", unsent[name], "environment"), message, Severity.ADVISORY, hint=hint)
 

@@ -98,7 +98,8 @@ class CeleryRunner:
             engine = await self._choose_engine(RunnerUnavailable)
             record = await engine.poller.wait(handle, self._settings.lost_after, self._overdue_at, self._revoked)
         else:
-            record = found if (found := await self._read(handle)) and found.end else self._lost
+            found = await self._read(handle)
+            record = found if found and found.end else self._lost
         if record.stdout:
             await write("stdout", record.stdout.encode())
         if record.stderr:
@@ -115,7 +116,10 @@ class CeleryRunner:
 
     async def is_run_alive(self, handle: str) -> bool:
         """Ask the workers, unless the task has a result or was lost. They have denied a lost task several times."""
-        if self._lost is not None or ((record := await self._read(handle)) is not None and record.end is not None):
+        if self._lost is not None:
+            return False
+        record = await self._read(handle)
+        if record is not None and record.end is not None:
             return False
         is_located = await self._ask_workers(handle)
         self._questions.pop(handle, None)

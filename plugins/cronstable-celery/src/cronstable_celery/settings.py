@@ -101,7 +101,10 @@ def _read_option(key: str, value: object) -> object:
 def check_task(section: Mapping[str, Any]) -> Iterator[Problem]:
     """Check the keys that describe the task."""
     for key in ("task", "queue"):
-        if key in section and not (isinstance(text := section[key], str) and text.strip() and text.isprintable()):
+        if key not in section:
+            continue
+        text = section[key]
+        if not (isinstance(text, str) and text.strip() and text.isprintable()):
             yield Problem((key,), "must be one line of text")
     for key in ("args", "kwargs", "options"):
         yield from _check_json((key,), section.get(key))
@@ -137,7 +140,10 @@ def _check_connection(settings: CelerySettings) -> Iterator[Problem]:
     if settings.app is not None:
         if not IMPORT_PATH.fullmatch(settings.app):
             yield Problem(("app",), "is not an import path", hint="write it as for `celery -A`: shop.celery:app")
-        for key in [*settings.urls, *(["tls"] if settings.tls else [])]:
+        connection_keys = list(settings.urls)
+        if settings.tls:
+            connection_keys.append("tls")
+        for key in connection_keys:
             yield Problem((key,), "the app's own settings apply with `app`", hint=f"remove either `app` or `{key}`")
     elif "broker" not in settings.urls:
         yield Problem((), "needs `app` or `broker`", hint="name the Celery app by its import path or its broker's URL")

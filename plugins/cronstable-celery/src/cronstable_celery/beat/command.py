@@ -83,11 +83,13 @@ def _uses_django_beat(app: Celery) -> bool:
     """Detect django-celery-beat. The scheduler setting is not enough, because `--scheduler` can replace it."""
     conf = app.conf
     entries = conf.beat_schedule.values() if isinstance(conf.beat_schedule, Mapping) else ()
-    return (
-        str(conf.beat_scheduler).startswith("django")
-        or "django_celery_beat" in (*sys.modules, *(conf.get("INSTALLED_APPS") or ()))
-        or any(isinstance(entry, Mapping) and entry.keys() & DJANGO_KEYS for entry in entries)
-    )
+    if str(conf.beat_scheduler).startswith("django"):
+        return True
+    modules = list(sys.modules)
+    modules += conf.get("INSTALLED_APPS") or ()
+    if "django_celery_beat" in modules:
+        return True
+    return any(isinstance(entry, Mapping) and entry.keys() & DJANGO_KEYS for entry in entries)
 
 
 def _list_entries(app: Celery, beat: Beat, notes: list[str], errors: list[str]) -> Mapping[Any, Any]:

@@ -43,7 +43,9 @@ def convert_entry(name: object, entry: object, beat: Beat) -> tuple[dict[str, An
         raise Inexpressible("`enabled` must be True or False")
     lifetime = Lifetime(entry.get("start_time"), entry.get("expires"), bool(entry.get("one_off")))
     timing = convert_schedule(entry["schedule"], beat.zone, lifetime)
-    args, kwargs, options = entry.get("args") or (), entry.get("kwargs") or {}, entry.get("options") or {}
+    args = entry.get("args") or ()
+    kwargs = entry.get("kwargs") or {}
+    options = entry.get("options") or {}
     if not (isinstance(args, list | tuple) and isinstance(kwargs, Mapping) and isinstance(options, Mapping)):
         raise Inexpressible("`args` must be a list or tuple, and `kwargs` and `options` must be dicts")
     options = _convert_options(name, options, beat, notes)
@@ -65,12 +67,15 @@ def _convert_options(name: str, given: Mapping[Any, Any], beat: Beat, notes: lis
         ignored, used = ("expires", "expire_seconds") if beat.is_django else ("expire_seconds", "expires")
         if options.pop(ignored) != options[used]:
             notes.append(f"`{ignored}` is dropped, because the app's scheduler uses `{used}`")
-    for key in [key for key in options if beat.is_django and key not in _DJANGO_OPTIONS]:
-        if next(check_task({"options": {key: options[key]}}), None):
-            del options[key]
-            notes.append(f"`{key}` is dropped, because django-celery-beat ignores it")
-        else:
-            notes.append(f"`{key}` takes effect in the job, although django-celery-beat ignores it")
+    if beat.is_django:
+        ignored_by_django = [key for key in options if key not in _DJANGO_OPTIONS]
+        for key in ignored_by_django:
+            problem = next(check_task({"options": {key: options[key]}}), None)
+            if problem:
+                del options[key]
+                notes.append(f"`{key}` is dropped, because django-celery-beat ignores it")
+            else:
+                notes.append(f"`{key}` takes effect in the job, although django-celery-beat ignores it")
     # For django-celery-beat, 0 means no expiry.
     if seconds := options.pop("expire_seconds", None):
         options["expires"] = seconds

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
-from itertools import groupby
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
@@ -142,7 +141,14 @@ def _format_column(chosen: set[int], possible: range) -> str:
     values = sorted(chosen)
     if not values:
         raise Inexpressible("its crontab is never due")
-    if len(values) > 2 and values == list(possible[:: (step := values[1] - values[0])]):
-        return "*" if step == 1 else f"*/{step}"
-    runs = [[value for _, value in run] for _, run in groupby(enumerate(values), lambda pair: pair[1] - pair[0])]
+    if len(values) > 2:
+        step = values[1] - values[0]
+        if values == list(possible[::step]):
+            return "*" if step == 1 else f"*/{step}"
+    runs: list[list[int]] = []
+    for value in values:
+        if runs and value == runs[-1][-1] + 1:
+            runs[-1].append(value)
+        else:
+            runs.append([value])
     return ",".join(f"{run[0]:d}-{run[-1]:d}" if len(run) > 1 else f"{run[0]:d}" for run in runs)
