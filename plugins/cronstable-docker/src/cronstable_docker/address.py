@@ -59,8 +59,10 @@ def _build_url(scheme: str, rest: str, *, wants_tls: bool) -> str:
         name = None
     if scheme not in ("tcp", "http", "https") or not name or any(mark in rest for mark in "@?# "):
         raise ValueError(f"is not an engine's address; write for example {DEFAULT_HOST} or tcp://docker:2376")
-    is_secure = scheme == "https" or (scheme == "tcp" and (wants_tls or port == TLS_PORT))
-    location = parts.netloc if port else f"{parts.netloc}:{TLS_PORT if is_secure else PLAIN_PORT}"
+    suggests_tls = wants_tls or port == TLS_PORT
+    is_secure = scheme == "https" or (scheme == "tcp" and suggests_tls)
+    default_port = TLS_PORT if is_secure else PLAIN_PORT
+    location = parts.netloc if port else f"{parts.netloc}:{default_port}"
     return f"{'https' if is_secure else 'http'}://{location}{parts.path.rstrip('/')}"
 
 

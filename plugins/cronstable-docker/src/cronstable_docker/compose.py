@@ -139,10 +139,13 @@ class Project:
         candidates = [one for one in dict.fromkeys((*labelled, f"{self._label}_{name}", name)) if one in names]
         if len(candidates) > 1:
             containers = await self._list_containers()
-            for users in ([item for item in containers if item.state == "running"], containers):
+            running = [item for item in containers if item.state == "running"]
+            for users in (running, containers):
                 used = {one for item in users for one in list_used(item)}
-                candidates = [one for one in candidates if one in used] or candidates
-        if len(rivals := sorted(set(candidates) & set(labelled))) > 1:
+                if used.intersection(candidates):
+                    candidates = [one for one in candidates if one in used]
+        rivals = sorted(set(candidates) & set(labelled))
+        if len(rivals) > 1:
             raise StartRefused(f"the {kind} {name} may be {' or '.join(rivals)}; write one of these names")
         return next(iter(candidates), None)
 

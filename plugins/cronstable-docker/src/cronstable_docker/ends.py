@@ -30,7 +30,7 @@ def describe_container(container: Container, events: Sequence[Event], *, is_podm
     """Return the end of a container. A kill for memory fails the run even if a shell has hidden it."""
     state, has_limit = container.state, container.host_config.memory > 0
     ended_at = parse_time(state.finished_at) or 0
-    if state.oom_killed or any(each.action == "oom" and abs(each.time - ended_at) <= SAME_MOMENT for each in events):
+    if state.oom_killed or "oom" in _find_actions_near(ended_at, events):
         remedy = "; raise `mem_limit`" if has_limit else ""
         return RunEnd(state.exit_code, f"the container ran out of memory, and a process was killed{remedy}")
     if state.exit_code == KILLED and has_limit:
@@ -41,9 +41,13 @@ def describe_container(container: Container, events: Sequence[Event], *, is_podm
 
 def describe_kill(death: Event | None, events: Sequence[Event], container: Container | None) -> RunEnd:
     """Return the end of an exec that got SIGKILL. A cause is named only if the engine shows it."""
-    nearby = {event.action for event in events if death is not None and abs(event.time - death.time) <= SAME_MOMENT}
+    nearby = set() if death is None else _find_actions_near(death.time, events)
     if container is None or container.state.has_ended or "die" in nearby:
         return RunEnd(KILLED, "the container stopped during the run")
     if "oom" in nearby:
         return RunEnd(KILLED, "the container ran out of memory, and the command was killed")
     return RunEnd(KILLED, "the command was killed with SIGKILL")
+
+
+def _find_actions_near(moment: float, events: Sequence[Event]) -> set[str]:
+    return {event.action for event in events if abs(event.time - moment) <= SAME_MOMENT}

@@ -92,14 +92,18 @@ async def find_exec(engine: Engine, container: Container, name: str) -> ExecHand
     """Return the exec of the run ``name`` in a container. Docker lists only those that have not ended."""
     for exec_id in container.exec_ids or ():
         found = await engine.get(f"/exec/{exec_id}/json", Exec)
-        arguments = (found.process_config.arguments if found and found.process_config else None) or []
-        if found is not None and len(arguments) > 3 and arguments[2] == name and not _is_new(found, engine):
+        if found is None or found.process_config is None:
+            continue
+        arguments = found.process_config.arguments or []
+        if len(arguments) > 3 and arguments[2] == name and not _is_new(found, engine):
             return ExecHandle(container.id[:12], exec_id, 0, arguments[3])
     return None
 
 
 def _is_new(found: Exec, engine: Engine) -> bool:
-    return not found.running and (found.exit_code is None or (engine.is_podman and not found.can_remove))
+    if found.running:
+        return False
+    return found.exit_code is None or (engine.is_podman and not found.can_remove)
 
 
 def _is_in_doubt(found: Exec) -> bool:

@@ -59,7 +59,8 @@ def split_image(image: str) -> tuple[str, str, str]:
     if ":" in name.rpartition("/")[2]:
         name, _, tag = name.rpartition(":")
     first, slash, _ = name.partition("/")
-    registry = first if slash and (re.search("[.:A-Z]", first) or first == "localhost") else HUB
+    looks_like_host = re.search("[.:A-Z]", first) or first == "localhost"
+    registry = first if slash and looks_like_host else HUB
     return _normalise(registry), name, digest or tag
 
 

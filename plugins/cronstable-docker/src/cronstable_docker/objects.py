@@ -170,7 +170,10 @@ class Top(Struct, rename="pascal"):
 
     def has_process(self, pid: int) -> bool:
         """Return True if a row has this process ID."""
-        return any(("PID", str(pid)) in zip(self.titles or (), row, strict=False) for row in self.processes or ())
+        titles = self.titles or ()
+        rows = self.processes or ()
+        wanted_cell = ("PID", str(pid))
+        return any(wanted_cell in zip(titles, row, strict=False) for row in rows)
 
 
 class Actor(Struct, rename="pascal"):

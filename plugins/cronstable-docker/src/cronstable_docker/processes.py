@@ -74,8 +74,15 @@ class Members:
         # These sessions have the application's processes too.
         shared = {0, *(one.session for one in processes if one.pid == 1)}
         members = self._collect([one for one in processes if one.pid != 1], shared)
-        self._pids, self._sessions = {one.pid for one in members}, {one.session for one in members}
-        return sorted({one.pid if one.session in shared or one.group <= 1 else -one.group for one in members})
+        self._pids = {one.pid for one in members}
+        self._sessions = {one.session for one in members}
+        targets = set()
+        for member in members:
+            if member.session in shared or member.group <= 1:
+                targets.add(member.pid)
+            else:
+                targets.add(-member.group)  # ``kill`` takes a negative number for a group.
+        return sorted(targets)
 
     def _collect(self, processes: Sequence[Process], shared: set[int]) -> set[Process]:
         members = {one for one in processes if one.is_marked or one.pid in self._pids}

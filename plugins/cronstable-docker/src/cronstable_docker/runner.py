@@ -152,7 +152,8 @@ class DockerRunner:
 
     async def _list_containers(self, engine: Engine, project: Project) -> list[Container]:
         if self._settings.service is None:
-            return [found] if (found := await engine.inspect(self._settings.container or "")) else []
+            found = await engine.inspect(self._settings.container or "")
+            return [found] if found else []
         try:
             return await project.list_replicas(self._settings.service)
         except StartRefused:

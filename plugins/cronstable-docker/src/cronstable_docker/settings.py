@@ -134,11 +134,13 @@ def _check_combination(section: Mapping[str, Any]) -> Iterator[Problem]:
     elif len(places) > 1:
         yield Problem((places[1],), f"the section also has `{places[0]}`", hint="keep only one of them")
     elif places != ["image"]:
-        if "command" not in section and (keys := [key for key in ("user", "working_dir") if key in section]):
+        keys = [key for key in ("user", "working_dir") if key in section]
+        if keys and "command" not in section:
             hint = f"name the program to run in the {places[0]}, or remove `{keys[0]}` to start its container as it is"
             yield Problem((), "`command` is missing", hint=hint)
-        for key in (key for key in NEW_CONTAINER_KEYS if key in section):
-            yield Problem((key,), "cannot change a container that exists", hint="remove it, or use `image`")
+        for key in NEW_CONTAINER_KEYS:
+            if key in section:
+                yield Problem((key,), "cannot change a container that exists", hint="remove it, or use `image`")
     if "networks" in section and "network_mode" in section:
         yield Problem(("network_mode",), "the section also has `networks`", hint="keep only one of them")
     if "hostname" in section and ":" in section.get("network_mode", ""):

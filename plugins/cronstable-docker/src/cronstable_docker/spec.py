@@ -59,13 +59,14 @@ async def build_spec(
         PidsLimit=settings.pids_limit,
         LogConfig=_LOGS,
     )
+    anonymous_volumes: dict[str, object] = {volume.target: {} for volume in settings.volumes if not volume.source}
     body = build_process(settings, variables) | _drop_unset(
         Image=settings.image,
         # The API takes an empty list for "not set".
         Entrypoint=[""] if settings.entrypoint == () else settings.entrypoint,
         Hostname=settings.hostname,
         Labels=labels,
-        Volumes={volume.target: {} for volume in settings.volumes if not volume.source} or None,
+        Volumes=anonymous_volumes or None,
         HostConfig=host_config,
     )
     if settings.is_script:

@@ -40,7 +40,9 @@ def ofelia_command(paths: Sequence[str], five_columns: str | None) -> int:
     """
     remarks: list[str] = []
     entries = [entry for path in paths for entry in _read(path, remarks)]
-    remarks += [remark for entry in entries if entry.kind == GLOBAL for remark in list_unused(entry)]
+    for entry in entries:
+        if entry.kind == GLOBAL:
+            remarks += list_unused(entry)
     wanted = [entry for entry in entries if entry.kind != GLOBAL]
     jobs: dict[str, dict[str, Any]] = {}
     for entry in wanted:

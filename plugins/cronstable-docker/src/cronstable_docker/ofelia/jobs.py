@@ -118,7 +118,8 @@ class Conversion:
             parse({key: value for key, value in section.items() if key not in unknown} | stand_ins)
         except InvalidSettings as error:
             problem = error.problems[0]
-            key, hint = problem.path[0] if problem.path else "docker", f" ({problem.hint})" if problem.hint else ""
+            key = problem.path[0] if problem.path else "docker"
+            hint = f" ({problem.hint})" if problem.hint else ""
             raise NotConvertible(self._entry.place, f"{key}: {problem.message}{hint}") from None
         return section
 
