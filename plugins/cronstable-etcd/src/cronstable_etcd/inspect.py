@@ -106,7 +106,8 @@ class Inspector:
             wire.compare_mod(end.key, end.mod),
             wire.compare_mod(self._layout.dropped, 0 if dropped is None else dropped.mod),
         )
-        highest = max(parse_number(end) or 0, 0 if dropped is None else parse_number(dropped) or 0)
+        highest_dropped = None if dropped is None else parse_number(dropped)
+        highest = max(parse_number(end) or 0, highest_dropped or 0)
         answer = await self._client.transact(
             unchanged, (wire.delete(end.key), wire.put(self._layout.dropped, b"%d" % highest))
         )

@@ -205,7 +205,8 @@ class EtcdStateStore:
             for (stream, data), end, key in zip(records.items(), ends, keys, strict=True):
                 comparisons += (wire.compare_mod(counters[stream], end.mod), wire.compare_absent(key))
                 writes += (wire.put(counters[stream], b"%d" % (end.last + 1)), wire.put(key, nonce + data))
-            comparisons += (wire.compare_mod(layout.dropped, at) for at in {e.dropped for e in ends if not e.mod})
+            dropped_revisions = {end.dropped for end in ends if not end.mod}
+            comparisons += (wire.compare_mod(layout.dropped, revision) for revision in dropped_revisions)
             answer = await self._client.transact(comparisons, writes, (wire.get(keys[0]), *read_ends))
             if answer.succeeded:
                 for stream, end in zip(records, ends, strict=True):
@@ -396,8 +397,9 @@ class EtcdStateStore:
 
     async def _list_names(self, parent: bytes, prefix: str) -> Sequence[str]:
         keys = self._client.list_keys(parent + encode_name(prefix))
+        names = [decode_name(key.removeprefix(parent)) async for key in keys]
         # Keys of other programs are skipped here and reported by `inspect`.
-        return sorted([name async for key in keys if (name := decode_name(key.removeprefix(parent))) is not None])
+        return sorted(name for name in names if name is not None)
 
     def _make_nonce(self) -> bytes:
         return self._host.ids.token(NONCE_LENGTH // 2).encode("ascii") + b" "

@@ -147,8 +147,10 @@ def delete_all(start: bytes, end: bytes) -> Operation:
 def decode_answer(body: Mapping[str, Json], at: float | None) -> Answer:
     """Decode the answer to a transaction. Raises ``Malformed``."""
     result = convert(body, _Transaction)
-    ranges = [response.response_range for response in result.responses or () if response.response_range]
-    found, counts = [item.kvs or () for item in ranges], [item.count for item in ranges]
+    responses = result.responses or ()
+    ranges = [response.response_range for response in responses if response.response_range]
+    found = [item.kvs or () for item in ranges]
+    counts = [item.count for item in ranges]
     return Answer(result.succeeded is True, result.header.revision, found, counts, at)
 
 
