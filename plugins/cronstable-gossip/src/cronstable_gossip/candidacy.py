@@ -58,8 +58,10 @@ def advance(
         return before
     in_reach = [peer for peer in peers if peer.fresh and not peer.is_self]
     indirect = find_indirect_peers(peers, me)
-    if before.has_lapsed and indirect and all(min(indirect) < (peer.node_name or "") for peer in in_reach):
-        before = replace(before, since=None)
+    if before.has_lapsed and indirect:
+        indirect_peer_sorts_first = all(min(indirect) < (peer.node_name or "") for peer in in_reach)
+        if indirect_peer_sorts_first:
+            before = replace(before, since=None)
     if before.since is None and indirect and now < before.asked + relay_delay:
         return before
     if all(peer.sent is not None and peer.sent > before.asked for peer in in_reach):

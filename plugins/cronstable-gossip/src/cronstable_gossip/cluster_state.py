@@ -156,8 +156,13 @@ def has_converged(peers: Iterable[Peer], me: LocalNode, convergence_deadline: fl
     peers = tuple(peers)
     if any(peer.status is PeerStatus.UNKNOWN for peer in peers):
         return False
-    agreed = [(peer, peer.report) for peer in peers if peer.status is PeerStatus.AGREED and peer.report is not None]
-    return all(lists_instance(report, me) or (peer.sent or 0.0) >= convergence_deadline for peer, report in agreed)
+    for peer in peers:
+        if peer.status is not PeerStatus.AGREED or peer.report is None:
+            continue
+        has_had_time = (peer.sent or 0.0) >= convergence_deadline
+        if not lists_instance(peer.report, me) and not has_had_time:
+            return False
+    return True
 
 
 def find_rivals(peers: Iterable[Peer]) -> list[Peer]:

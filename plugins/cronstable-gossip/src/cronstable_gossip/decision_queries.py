@@ -72,8 +72,11 @@ class DecisionQueries:
         """Return the peers by index. A peer that is configured under several addresses appears once."""
         found: dict[str, tuple[int, Peer]] = {}
         for index, peer in enumerate(self._peers()):
+            if peer.is_self:
+                continue
             key = peer.instance_id or f"host:{peer.host}"
-            if not peer.is_self and (key not in found or (peer.fresh and not found[key][1].fresh)):
+            _, chosen = found.setdefault(key, (index, peer))
+            if peer.fresh and not chosen.fresh:
                 found[key] = (index, peer)
         return dict(sorted(found.values(), key=lambda entry: entry[0]))
 

@@ -31,7 +31,8 @@ class AwaitedPeers:
                 deadlines[instance] = self._deadlines[instance]
         self._deadlines = deadlines
         self._agreed = frozenset(report.instance_id for report in reports if report.node_name in state.live)
-        before, self.names = self.names, frozenset(r.node_name for r in reports if r.instance_id in deadlines)
+        before = self.names
+        self.names = frozenset(report.node_name for report in reports if report.instance_id in deadlines)
         return self.names != before
 
     def may_restore_quorum(self, state: ClusterState) -> bool:

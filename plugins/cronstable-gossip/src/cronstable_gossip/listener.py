@@ -56,7 +56,9 @@ class Listener:
             )
             await self._tcp.start_serving()
         except OSError as error:
-            reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or error
+            reason = error.strerror or error
+            if error.errno and error.errno > 0:
+                reason = os.strerror(error.errno)
             raise OSError(f"{section}.listen {address}: {reason}") from error
 
     def replace_context(self, context: ssl.SSLContext) -> None:

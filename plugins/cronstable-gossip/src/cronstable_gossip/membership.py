@@ -227,8 +227,12 @@ class Node:
             peer.instance_id == instance_id and is_agreeing(peer, self._me, self.get_state().size)
             for peer in self.peers
         )
-        attested = now if listed else before.attested if before is not None else None
-        last = now if listed or not is_follower else before.last if before is not None else None
+        attested = None if before is None else before.attested
+        last = None if before is None else before.last
+        if listed:
+            attested = now
+        if listed or not is_follower:
+            last = now
         self._callers[instance_id] = _CallerTimes(last, attested)
         while len(self._callers) > MAX_CALLERS:
             self._callers.popitem(last=False)
@@ -403,15 +407,19 @@ class Node:
 
     def is_stale(self, now: float) -> bool:
         """Return whether the event loop has stalled, or a reachable peer's report is invalidated or too old."""
-        return now - self._last_beat > self._timing.max_stall or any(
-            not self.is_current(peer.evidence) or now - peer.evidence > self._timing.max_report_age
-            for peer in self.peers
-            if peer.fresh and not peer.is_self and peer.evidence is not None
-        )
+        if now - self._last_beat > self._timing.max_stall:
+            return True
+        for peer in self.peers:
+            if not peer.fresh or peer.is_self or peer.evidence is None:
+                continue
+            if not self.is_current(peer.evidence) or now - peer.evidence > self._timing.max_report_age:
+                return True
+        return False
 
     def has_polled_all_since(self, moment: float) -> bool:
         """Return whether every reachable peer has answered a poll sent at or after ``moment``."""
-        return all(not peer.fresh or peer.is_self or (peer.sent or 0.0) >= moment for peer in self.peers)
+        reachable = (peer for peer in self.peers if peer.fresh and not peer.is_self)
+        return all((peer.sent or 0.0) >= moment for peer in reachable)
 
     def compute_poll_delay(self, index: int, sent: float, now: float, jitter: float) -> Seconds:
         """Return the seconds until the next poll of peer ``index``, whose previous poll started at ``sent``.
@@ -472,12 +480,14 @@ class Node:
         single = me.elect_leader and me.distribution != SPREAD
         leads = single and not stale and self.candidacy.claim is Claim.LEADING and found.elected == me.name
         available = found.available | (self._available & self.awaited.names)
+        has_twin = any(twin[0] == me.name for twin in found.twins)
+        owners_before, since_before = self._owners_before
         return dataclasses.replace(
             self.build_idle_view(),
             quorate=found.quorate and not stale,
             leader=None if stale or not single else self._find_leader(found, leads=leads),
             is_leader=leads,
-            available=self._settled and min(available) == me.name and not any(t[0] == me.name for t in found.twins),
+            available=self._settled and min(available) == me.name and not has_twin,
             settled=self._settled,
             conflict_names=found.conflict_names,
             conflicting_sizes=found.conflicting_sizes,
@@ -487,8 +497,8 @@ class Node:
             available_owners=tuple(sorted(available)),
             stale=stale,
             since=self.candidacy.since if single else self._owners_since,
-            owners_before=() if single else tuple(sorted(self._owners_before[0])),
-            since_before=None if single else self._owners_before[1],
+            owners_before=() if single else tuple(sorted(owners_before)),
+            since_before=None if single else since_before,
             twins=found.twins,
         )
 

@@ -84,15 +84,16 @@ def build_own_entry(
 
 def _build_peer_entry(peer: Peer, now: float) -> Mapping[str, Json]:
     age = max(0.0, now - peer.summaries_at)
+    jobs: Json = None
+    if peer.summaries is not None:
+        jobs = {name: _advance_countdown(summary, age) for name, summary in peer.summaries.items()}
     return {
         "node_name": peer.node_name,
         "host": peer.host,
         "self": False,
         "status": peer.status.value,
         "as_of": format_time(peer.last_seen),
-        "jobs": None
-        if peer.summaries is None
-        else {name: _advance_countdown(summary, age) for name, summary in peer.summaries.items()},
+        "jobs": jobs,
         "truncated": peer.truncated,
         "node_stats": None if peer.stats is None else dict(peer.stats.values),
     }

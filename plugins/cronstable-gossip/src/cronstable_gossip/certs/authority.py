@@ -92,10 +92,8 @@ class Authority:
         text = self._run("x509", "-in", str(path), "-noout", "-text")
         subject = re.search(r'Subject:.*\bCN ?= ?"?([^"\n]*)', text)
         names = re.search(r"Subject Alternative Name:.*\n(.*)", text)
-        hosts = tuple(
-            host if kind == "DNS" else str(ipaddress.ip_address(host))
-            for kind, host in re.findall(r"(DNS|IP Address):([^,\s]+)", names[1] if names else "")
-        )
+        entries = re.findall(r"(DNS|IP Address):([^,\s]+)", names[1]) if names else []
+        hosts = tuple(host if kind == "DNS" else str(ipaddress.ip_address(host)) for kind, host in entries)
         return Certificate(subject[1] if subject else "", hosts, int(expires))
 
     def read_nodes(self) -> dict[str, Certificate]:
