@@ -160,7 +160,8 @@ class LeaseClient:
             return Denied(f"{method}: the apiserver does not accept our credentials (401): {message}")
         if answer.status == 403:
             return NotAllowed(f"{method}: not allowed (403): {message}")
-        if method in WRITE_METHODS and (answer.status == 413 or any(part in message for part in TOO_LARGE)):
+        is_too_large = answer.status == 413 or any(part in message for part in TOO_LARGE)
+        if method in WRITE_METHODS and is_too_large:
             return StoreFull(f"{text}; remove other annotations from the Lease, or raise the limit of the server")
         if answer.status == 404 and self.namespace in message:
             text = f"{method}: is there a namespace {self.namespace}? {message}"

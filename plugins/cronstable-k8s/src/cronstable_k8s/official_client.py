@@ -189,7 +189,8 @@ class LibraryTransport:
         """See ``Transport.stream``. The thread of an abandoned stream ends after ``duration`` seconds."""
         open_stream = partial(self._call, "GET", path, b"", (timeout, duration + timeout))
         # Each stream has a thread lane of its own, so that no call queues behind it.
-        lane = next(name for i in count() if (name := f"{self._lane}-stream-{i}") not in self._stream_lanes)
+        lanes = (f"{self._lane}-stream-{number}" for number in count())
+        lane = next(name for name in lanes if name not in self._stream_lanes)
         async with AsyncExitStack() as stack:
             self._stream_lanes.add(lane)
             stack.callback(self._stream_lanes.remove, lane)

@@ -62,7 +62,10 @@ class _Loader(_PythonComposer, SafeLoader):
     def resolve(self, kind: type[Any], value: Any, implicit: Any) -> str:
         tag = super().resolve(kind, value, implicit)
         # Kubernetes has no dates, and no numbers to the base 60 such as 12:30.
-        return f"{_TAG}str" if tag.endswith((":timestamp", ":value")) or ":" in (value or "") else tag
+        has_colon = ":" in (value or "")
+        if tag.endswith((":timestamp", ":value")) or has_colon:
+            return f"{_TAG}str"
+        return tag
 
     def construct_untagged(self, node: yaml.Node) -> Any:
         """Ignore a tag that JSON has no type for, as kubectl does."""
@@ -146,10 +149,11 @@ def _parse_json(text: str) -> list[Any]:
 
 def _fit_numbers(mapping: dict[str, Any]) -> dict[str, Any]:
     """Read ``2.0`` as 2 where a key needs a whole number, as kubectl does."""
-    return {
-        key: int(value) if isinstance(value, float) and value.is_integer() and _NUMBER_KEY.fullmatch(key) else value
-        for key, value in mapping.items()
-    }
+    fitted = dict(mapping)
+    for key, value in mapping.items():
+        if isinstance(value, float) and value.is_integer() and _NUMBER_KEY.fullmatch(key):
+            fitted[key] = int(value)
+    return fitted
 
 
 def _parse_yaml(text: str) -> list[Any]:

@@ -115,7 +115,8 @@ class Follower:
             self._job = found[0]
         elif now >= self._read_at and mirror.current:
             # Only the apiserver can tell a deleted Job from one that the watch has not delivered yet.
-            self._job, self._read_at = await self._namespace.read_job(self._name), now + POLL_INTERVAL
+            self._job = await self._namespace.read_job(self._name)
+            self._read_at = now + POLL_INTERVAL
         return self._job
 
     def _copy_logs(self, pods: Sequence[Pod], copying: TaskGroup) -> None:
@@ -127,11 +128,13 @@ class Follower:
                 if key not in self._logs and container.has_started:
                     log = self._logs[key] = ContainerLog(self._namespace, pod, container, self._write, self._host.clock)
                     copying.start_soon(log.copy, [earlier for earlier in self._logs.values() if earlier.ended])
-                if key in self._logs:
-                    self._logs[key].container = container
+                if key not in self._logs:
+                    continue
+                self._logs[key].container = container
                 # A container that has failed may be restarted.
                 end = container.state.terminated
-                if key in self._logs and (is_gone or pod.finished or (end and not end.exit_code)):
+                has_succeeded = end is not None and not end.exit_code
+                if is_gone or pod.finished or has_succeeded:
                     self._logs[key].end()
 
     async def _conclude(self, job: Job | None) -> RunEnd:

@@ -174,11 +174,13 @@ def _read_pod(resource: Object, path: KeyPath) -> Object:
 
 def _parse_modes(value: Any, path: KeyPath) -> None:
     """Convert the file modes that the schema has kept as text."""
-    if isinstance(value, list | dict):
-        for key, item in enumerate(value) if isinstance(value, list) else value.items():
-            if isinstance(item, str) and (key == "defaultMode" or (key == "mode" and path[-2] == "items")):
-                if not re.fullmatch(r"0o?[0-7]{1,4}|0|[1-9][0-9]{0,2}", item):
-                    refuse((*path, key), "is not a file mode", "write for example 0400")
-                value[key] = int(item, 8 if item[0] == "0" else 10)
-            else:
-                _parse_modes(item, (*path, key))
+    if not isinstance(value, list | dict):
+        return
+    children = enumerate(value) if isinstance(value, list) else value.items()
+    for key, item in children:
+        if not isinstance(item, str):
+            _parse_modes(item, (*path, key))
+        elif key == "defaultMode" or (key == "mode" and path[-2] == "items"):
+            if not re.fullmatch(r"0o?[0-7]{1,4}|0|[1-9][0-9]{0,2}", item):
+                refuse((*path, key), "is not a file mode", "write for example 0400")
+            value[key] = int(item, 8 if item[0] == "0" else 10)

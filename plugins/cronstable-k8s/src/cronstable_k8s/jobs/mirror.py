@@ -79,8 +79,10 @@ class Mirror(Generic[T]):
     async def _list(self) -> str:
         items, version = await self._client.list_all(self.path, self._kind, labelSelector=RUN)
         names = {item.metadata.name for item in items}
-        for gone in [one for run in self._by_run.values() for name, one in run.items() if name not in names]:
-            self._apply(gone, deleted=True)
+        known = [entry for run in self._by_run.values() for entry in run.items()]
+        for name, item in known:
+            if name not in names:
+                self._apply(item, deleted=True)
         for item in items:
             self._apply(item, deleted=False)
         self.current, self._listed = True, len(items)

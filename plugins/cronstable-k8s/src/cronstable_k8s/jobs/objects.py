@@ -155,7 +155,9 @@ class Pod(_Part, frozen=True):
     def is_running(self) -> bool:
         """True if a container runs. The pod of a silent node keeps its last state, and only ``Ready`` changes."""
         is_silent = self.status.find("Ready", "False") and self.status.find("ContainersReady")
-        return not (self.finished or is_silent) and any(one.state.running for one in self.containers)
+        if self.finished or is_silent:
+            return False
+        return any(one.state.running for one in self.containers)
 
     @property
     def containers(self) -> tuple[Container, ...]:

@@ -81,14 +81,17 @@ def judge_end(job: Job | None, pods: Sequence[Pod], stopped_pods: int) -> Verdic
 
 def _judge_completion(job: Job, pods: Sequence[Pod], stopped_pods: int) -> Verdict:
     """Kubernetes also counts a pod as a success that has answered its eviction with exit code 0."""
-    causes = [cause for pod in pods if pod.status.phase != "Failed" and (cause := _find_disruption(pod))]
-    causes += [Verdict(_GONE)] if stopped_pods > job.status.failed or job.metadata.annotations.stopped else []
+    disruptions = (_find_disruption(pod) for pod in pods if pod.status.phase != "Failed")
+    causes = [cause for cause in disruptions if cause]
+    stop_reason = job.metadata.annotations.stopped
+    if stopped_pods > job.status.failed or stop_reason:
+        causes.append(Verdict(_GONE))
     undisturbed = sum(pod.status.phase == "Succeeded" and not _find_disruption(pod) for pod in pods)
     # A success policy completes a Job by deleting its other pods.
     is_early = any(condition.reason == "SuccessPolicy" for condition in job.status.conditions)
     if not causes or is_early or undisturbed >= job.status.succeeded:
         return Verdict(None, exit_code=0)
-    return Verdict(reason) if (reason := job.metadata.annotations.stopped) else _interrupt(causes[0])
+    return Verdict(stop_reason) if stop_reason else _interrupt(causes[0])
 
 
 def _judge_failure(failed: Condition, pods: Sequence[Pod], stopped_pods: int) -> Verdict:
@@ -157,8 +160,10 @@ def _judge_pod(pod: Pod) -> Verdict | None:
 
 def measure_duration(job: Job, pods: Sequence[Pod]) -> float | None:
     """Return the whole seconds from a Job's creation to the end of its last container, if they are known."""
-    ends = (parse_time(end.finished_at) for pod in pods for one in pod.containers if (end := one.state.terminated))
-    last, created = max(filter(None, ends), default=None), parse_time(job.metadata.creation_timestamp)
+    ends = (container.state.terminated for pod in pods for container in pod.containers)
+    end_times = (parse_time(end.finished_at) for end in ends if end)
+    last = max(filter(None, end_times), default=None)
+    created = parse_time(job.metadata.creation_timestamp)
     return None if last is None or created is None else max(0.0, last - created)
 
 
@@ -182,10 +187,12 @@ def _find_pod_obstacle(pod: Pod) -> Verdict | None:
                 text = f"the image {container.image} cannot be pulled"
             return Verdict(f"{text} ({wait.reason})", wait.message, permanent=wait.reason in _PERMANENT_WAITS)
     sidecars = pod.sidecars
-    if pod.status.phase != "Pending" or any(_is_working(one) for one in pod.containers if one not in sidecars):
+    other_containers = (one for one in pod.containers if one not in sidecars)
+    if pod.status.phase != "Pending" or any(_is_working(one) for one in other_containers):
         return None
     for sidecar in sidecars:
-        if not sidecar.started and (end := sidecar.state.terminated or sidecar.last_state.terminated):
+        end = sidecar.state.terminated or sidecar.last_state.terminated
+        if end and not sidecar.started:
             return Verdict(f"sidecar {sidecar.name} keeps crashing ({end.reason or 'Error'}, code {end.exit_code})")
         if sidecar.started is False and sidecar.state.running:
             return Verdict(f"sidecar {sidecar.name} has not passed its startup probe", see_events=pod.metadata.name)
