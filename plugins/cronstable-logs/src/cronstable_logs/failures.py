@@ -38,8 +38,9 @@ def describe(error: BaseException) -> str:
     if code := find_code(error):
         return _BY_CODE.get(code, f"the server answers {code}")
     for each in (error.__cause__, error):
-        if known := next((_BY_CLASS[kind.__name__] for kind in type(each).__mro__ if kind.__name__ in _BY_CLASS), None):
-            return known
+        for kind in type(each).__mro__:
+            if kind.__name__ in _BY_CLASS:
+                return _BY_CLASS[kind.__name__]
     if isinstance(error, OSError) and error.errno:
         reason = os.strerror(error.errno)
         return reason[:1].lower() + reason[1:]

@@ -58,7 +58,8 @@ class Upload:
         is_active = is_open(self.name)
         is_complete = not is_active and self._folder.is_complete(self.name)
         parts = self._folder.list_parts(self.name)
-        if (copy := self._identify(parts)) and (copy == self._copy or self._begin(copy, parts)):
+        copy = self._identify(parts)
+        if copy and (copy == self._copy or self._begin(copy, parts)):
             if is_complete:
                 self._send_whole(parts)
             elif not self._send_parts(parts) and is_active:

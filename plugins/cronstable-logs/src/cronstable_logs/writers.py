@@ -119,9 +119,12 @@ class Writers:
     def open(self, name: LogName) -> Writer:
         if name in self._open:
             self._forget(self._open[name])
-        elif len(self._open) >= MAX_WRITERS and (oldest := next((w for w in self._failed if w.is_closed), None)):
-            self._host.log.warning("logs: %s/%s is lost: it could not be saved", oldest.name.folder, oldest.name.stem)
-            self._forget(oldest)
+        elif len(self._open) >= MAX_WRITERS:
+            oldest = next((failed for failed in self._failed if failed.is_closed), None)
+            if oldest:
+                lost = oldest.name
+                self._host.log.warning("logs: %s/%s is lost: it could not be saved", lost.folder, lost.stem)
+                self._forget(oldest)
         writer = self._open[name] = Writer(self, name, LogFile(self._folder, name, self._limit))
         return writer
 
@@ -161,7 +164,8 @@ class Writers:
     async def flush(self, is_wanted: Callable[[LogName], bool], timeout: Seconds = PATIENCE) -> None:
         """Wait up to ``timeout`` until the buffered lines are saved, for the logs that ``is_wanted`` selects."""
         busy = {*self._due, *(write.writer for write in self._saving)}
-        goals = {each: each.chunks[-1].last if each.chunks else 0 for each in busy if is_wanted(each.name)}
+        wanted = (writer for writer in busy if is_wanted(writer.name))
+        goals = {writer: writer.chunks[-1].last if writer.chunks else 0 for writer in wanted}
 
         def is_unsaved(writer: Writer) -> bool:
             is_behind = writer.is_closed or writer.file.last < goals[writer]
