@@ -50,7 +50,9 @@ class Signals:
         poller = select.poll()
         poller.register(self._reader, select.POLLIN)
         is_ready = poller.poll(None if timeout is None else timeout * 1000)
-        return [number for number in os.read(self._reader, 4096) if number in FORWARDED] if is_ready else []
+        if not is_ready:
+            return []
+        return [number for number in os.read(self._reader, 4096) if number in FORWARDED]
 
 
 class GroupProbe:

@@ -65,13 +65,16 @@ async def read_rows(documents: Documents, name: str | None, now: float, limit: i
 
 def _list_rows(job: str, shards: Mapping[int, Shard], refusals: Sequence[Refusal], now: float, limit: int) -> list[Row]:
     """Return the newest rows. A record replaces the refusal of its time, and either replaces ``missed``."""
-    records = sorted((each for shard in shards.values() for each in shard.records), key=lambda each: each.scheduled_at)
+
+    def is_remembered(at: int) -> bool:
+        shard = shards.get(at % SHARDS, Shard())
+        return not shard.has_dropped(at)
+
+    records = [record for shard in shards.values() for record in shard.records]
+    records.sort(key=lambda record: record.scheduled_at)
     recorded = {record.scheduled_at for record in records}
     explained = recorded | {refusal.scheduled_at for refusal in refusals}
-    gaps = (
-        takewhile(lambda at: not shards.get(at % SHARDS, Shard()).has_dropped(at), _iterate_gap(records, index, now))
-        for index in range(len(records))
-    )
+    gaps = (takewhile(is_remembered, _iterate_gap(records, index, now)) for index in range(len(records)))
     missed = (at for at, _ in groupby(heapq.merge(*gaps, reverse=True)) if at not in explained)
     rows = [_to_refused_row(job, each) for each in reversed(refusals) if each.scheduled_at not in recorded]
     rows += [_to_row(job, record, now) for record in records[-limit:]]

@@ -83,7 +83,11 @@ class Shard(Struct, frozen=True, omit_defaults=True, rename="camel"):
     def is_taken(self, at: int, *, is_named: bool) -> bool:
         """Return True if a call for ``at`` loses. Only a call that names the time may follow a skip for overlap."""
         record = self.find(at)
-        return record is not None and (not record.never_started or (record.outcome == Outcome.SKIPPED and not is_named))
+        if record is None:
+            return False
+        if record.never_started:
+            return record.outcome == Outcome.SKIPPED and not is_named
+        return True
 
     def claim(self, record: Record, *, is_named: bool) -> Shard:
         """Add ``record`` unless its time is taken, and drop the oldest. Raise ``CallRefused`` for a dropped time."""
@@ -141,10 +145,11 @@ class Head(Struct, frozen=True, omit_defaults=True):
     def announce(self, occurrence: Occurrence, node: str, *, is_named: bool) -> Head:
         """Note a call for ``occurrence``. Raise ``CallRefused`` if another schedule or zone has just covered it."""
         latest = self.latest
-        if latest is not None and (occurrence.at == latest.at or (is_named and occurrence.at < latest.at)):
-            return self
-        if latest is not None and not is_named and is_repetition(latest, occurrence):
-            raise CallRefused(explain_repetition(latest, occurrence, self.node))
+        if latest is not None:
+            if occurrence.at == latest.at or (is_named and occurrence.at < latest.at):
+                return self
+            if not is_named and is_repetition(latest, occurrence):
+                raise CallRefused(explain_repetition(latest, occurrence, self.node))
         return replace(self, latest=occurrence, node=node)
 
     def hand_over(self, previous: Holder | None, holder: Holder) -> Head:

@@ -64,7 +64,9 @@ class Supervisor:
             if number == signal.SIGTERM:
                 self._is_terminated = True
                 pids += [pid for pid in self._list_work() if pid != command.pid]
-            _send(number, [pid for pid in pids if number not in delivered or not _is_in_group(pid)])
+            if number in delivered:
+                pids = [pid for pid in pids if not _is_in_group(pid)]
+            _send(number, pids)
 
     def _wait_for_children(self, command: subprocess.Popen[bytes]) -> None:
         """Wait until no process of the work is left, and kill those that take too long."""

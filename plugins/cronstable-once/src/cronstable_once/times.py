@@ -72,7 +72,8 @@ def choose_occurrence(
     """
     ranked = sorted(schedules, key=lambda schedule: str(schedule.zone) != known_zone)
     matches = [(at, schedule) for schedule in ranked if (at := _match_time(schedule, now, tolerance)) is not None]
-    matches = matches or [(at, each) for each in ranked if (at := _match_early(each, now, tolerance)) is not None]
+    if not matches:
+        matches = [(at, schedule) for schedule in ranked if (at := _match_early(schedule, now, tolerance)) is not None]
     if not matches:
         raise CallRefused(_explain_mismatch(schedules, now, tolerance))
     chosen = next((at for at, _ in matches if now - at <= MAX_SKEW), matches[0][0])
@@ -97,8 +98,10 @@ def locate(schedules: Sequence[Schedule], at: int) -> Occurrence:
     """Return the occurrence at ``at``, which is a time of all ``schedules``. The next call may be for any of them."""
     if not schedules:
         return Occurrence(at)
-    before = max((time for each in schedules if (time := each.prev_before(at)) is not None), default=None)
-    after = min((time for each in schedules if (time := each.next_after(at)) is not None), default=None)
+    previous_times = [schedule.prev_before(at) for schedule in schedules]
+    next_times = [schedule.next_after(at) for schedule in schedules]
+    before = max((time for time in previous_times if time is not None), default=None)
+    after = min((time for time in next_times if time is not None), default=None)
     return Occurrence(at, schedules[0].text, str(schedules[0].zone), before, after)
 
 
