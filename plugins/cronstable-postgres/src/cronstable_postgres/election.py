@@ -68,6 +68,7 @@ class PostgresStore(CasStore):
 
     async def swap(self, key: str, old: bytes | None, new: bytes, also: Mapping[str, bytes | None]) -> bool:
         written = {name: value for name, value in also.items() if value is not None}
+        has_claims = any(name.startswith("log/") for name in also)
         rows = await self._database.write(
             f"WITH swapped AS ({_CREATE if old is None else _REPLACE} RETURNING 1), {_IF_SWAPPED}",
             lease=self._lease,
@@ -78,7 +79,7 @@ class PostgresStore(CasStore):
             values=list(written.values()),
             deleted=list(also.keys() - written.keys()),
             # Followers need not wake for claims.
-            notify=not self._lease and key == "lease" and not any(name.startswith("log/") for name in also),
+            notify=not self._lease and key == "lease" and not has_claims,
             channel=self._channel,
         )
         return bool(rows)
