@@ -74,7 +74,9 @@ class Client:
         if not self._members:
             with suppress(ResponseError):  # An ACL or a proxy may forbid it.
                 slots = await self.execute("CLUSTER", "SLOTS")
-                found = [(node[0].decode(), node[1]) for entry in slots for node in entry[2:] if node[0]]
+                # An entry has its first and last slot, and then the nodes that serve them.
+                nodes = [node for entry in slots for node in entry[2:]]
+                found = [(node[0].decode(), node[1]) for node in nodes if node[0]]
                 self._members = list(dict.fromkeys(found))
 
     async def aclose(self) -> None:

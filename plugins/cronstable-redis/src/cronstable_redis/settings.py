@@ -74,7 +74,8 @@ def parse_state(section: Section) -> Settings:
 def _parse(section: Section, owner: str, name_key: str, default_name: str) -> Settings:
     problems: list[Problem] = []
     files = TlsFiles.parse(section.get("tls"), problems)
-    name, ttl = str(section.get(name_key, default_name)), float(str(section.get("ttl", DEFAULT_TTL)))
+    name = str(section.get(name_key, default_name))
+    ttl = float(str(section.get("ttl", DEFAULT_TTL)))
     if not name.strip() or not name.isprintable() or {"{", "}"} & set(name):
         message = f"{name_key} must be printable text without braces"
         problems.append(Problem((name_key,), message, hint=f"leave the key out for {default_name}"))
@@ -83,10 +84,9 @@ def _parse(section: Section, owner: str, name_key: str, default_name: str) -> Se
         url = parse_url(str(section.get("url", "")), has_sentinel=sentinel is not None)
     except InvalidSettings as error:
         raise InvalidSettings([*error.problems, *problems]) from None
-    login = Login(
-        str(section.get("username") or url.options.get("username", "")) or None,
-        SecretSource.of(section.get("password")) or SecretSource.of(url.options.get("password")),
-    )
+    username = str(section.get("username") or url.options.get("username", ""))
+    password = SecretSource.of(section.get("password")) or SecretSource.of(url.options.get("password"))
+    login = Login(username or None, password)
     _check_login(login, ("username" if section.get("username") else "url",), problems)
     keys = section.get("tls")
     tls = _parse_tls(keys if isinstance(keys, dict) else {}, files, url.options, problems)

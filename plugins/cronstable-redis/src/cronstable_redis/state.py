@@ -204,8 +204,13 @@ class _Lease(CasStore):
 
     async def swap(self, key: str, old: bytes | None, new: bytes, also: Mapping[str, bytes | None]) -> bool:
         changes = {self._locate(name): value for name, value in {key: new, **also}.items()}
-        written = [part for field, value in changes.items() if value is not None for part in (field, value)]
-        deleted = [field for field, value in changes.items() if value is None]
+        written: list[str | bytes] = []
+        deleted = []
+        for field, value in changes.items():
+            if value is None:
+                deleted.append(field)
+            else:
+                written += [field, value]
         header = (self._locate(key), int(old is not None), old or b"", len(written))
         return bool(await self._run(scripts.SWAP, *header, *written, *deleted, write=True))
 
