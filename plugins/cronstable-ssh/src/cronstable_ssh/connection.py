@@ -131,7 +131,8 @@ class Connection:
         if b"kex_exchange_identification" in text:  # The client had a connection, so a failed one is its proxy's.
             text = text.replace(b"ssh: connect to host", b"jump host")
         lines = (_NOISE.sub("", line).strip(" .") for line in text.decode(errors="replace").splitlines())
-        return shorten(", ".join([line for line in lines if line][-3:])) or "Connection closed"
+        last_lines = [line for line in lines if line][-3:]
+        return shorten(", ".join(last_lines)) or "Connection closed"
 
     async def wait(self) -> int | None:
         """Give the client a moment to log out, so that sshd logs no broken connection. Return its exit code."""
