@@ -50,11 +50,14 @@ def systemd_command(paths: Sequence[Path], user: str | None) -> int:
         raise click.BadParameter(f"there is no user {user!r} here", param_hint="--user") from None
     get_manager = cache(partial(find_manager, given=[path for path in paths if path.is_dir()], user=account))
     timers: dict[str, Path] = {}
-    for timer in (timer for path in paths for timer in _find_timers(path)):
-        timers.setdefault(timer.name, timer)
-    templates = {f"{name.partition('@')[0]}@.timer" for name in timers if "@" in name and "@." not in name}
+    for path in paths:
+        for timer in _find_timers(path):
+            timers.setdefault(timer.name, timer)
+    instances = [name for name in timers if "@" in name and "@." not in name]
+    templates = {f"{name.partition('@')[0]}@.timer" for name in instances}
     aliases = {name for name, path in timers.items() if _is_alias(path, timers)}
-    wanted, jobs = sorted(timers.keys() - templates - aliases), list[Json]()
+    wanted = sorted(timers.keys() - templates - aliases)
+    jobs: list[Json] = []
     for name in wanted:
         try:
             job, remarks = _import(timers[name], get_manager(find_folder(timers[name])))

@@ -27,9 +27,13 @@ class _Command:
 
     @property
     def has_variables(self) -> bool:
-        return ":" not in self.prefixes and any(
-            _SPLIT_VARIABLE.fullmatch(word) or set(_EXACT_VARIABLE.findall(word)) - {"$$"} for word in self.words
-        )
+        if ":" in self.prefixes:  # This prefix turns systemd's substitution off.
+            return False
+        for word in self.words:
+            exact_variables = set(_EXACT_VARIABLE.findall(word)) - {"$$"}
+            if exact_variables or _SPLIT_VARIABLE.fullmatch(word):
+                return True
+        return False
 
     @property
     def literal_words(self) -> list[str]:
@@ -88,13 +92,24 @@ def _read(service: Unit, key: str, quoted: Container[str], *, has_user: bool) ->
             split = (match[1] for word in arguments if (match := _SPLIT_VARIABLE.fullmatch(word)))
             for name in dict.fromkeys(name for name in split if name in quoted):
                 service.remark(setting, f"the shell keeps the quotes and backslashes in ${name}, which systemd removes")
-            yield _Command(key, prefixes, [program, *arguments["@" in prefixes :]])
+            if "@" in prefixes:
+                arguments = arguments[1:]  # The first word is the program's argv[0].
+            yield _Command(key, prefixes, [program, *arguments])
 
 
 def _quote(word: str) -> str:
     """Quote a word for the shell. ``$NAME`` as a whole word is split at spaces, and ``${NAME}`` never is."""
     if _SPLIT_VARIABLE.fullmatch(word):
         return word
-    pieces = enumerate(_EXACT_VARIABLE.split(word))
-    quoted = ("\\$" if text == "$$" else f'"{text}"' if n % 2 else shlex.quote(text) for n, text in pieces if text)
+    quoted = []
+    for index, text in enumerate(_EXACT_VARIABLE.split(word)):
+        is_variable = index % 2 == 1  # ``split`` alternates between plain text and matches.
+        if not text:
+            continue
+        if text == "$$":
+            quoted.append("\\$")
+        elif is_variable:
+            quoted.append(f'"{text}"')
+        else:
+            quoted.append(shlex.quote(text))
     return "".join(quoted) or "''"

@@ -43,10 +43,13 @@ def parse_env_file(text: str) -> EnvFile:
 
 
 def _unquote(text: str) -> str:
-    return "".join(
-        piece["single"] or re.sub(r'\\(?:(["\\`$])|\n|\Z)', r"\1", piece["double"] or "")
-        for piece in re.finditer(_QUOTED, text, re.DOTALL)
-    )
+    unquoted = []
+    for piece in re.finditer(_QUOTED, text, re.DOTALL):
+        if piece["single"]:
+            unquoted.append(piece["single"])
+        elif piece["double"]:
+            unquoted.append(re.sub(r'\\(?:(["\\`$])|\n|\Z)', r"\1", piece["double"]))
+    return "".join(unquoted)
 
 
 def _unescape(text: str) -> str:

@@ -90,8 +90,11 @@ def find_manager(folder: Path, given: Sequence[Path], user: Account | None) -> M
 
 def _find_base(folder: Path, endings: Sequence[str]) -> Path | None:
     """Return the root or the home above a standard folder. It need not be this machine's, as with a mounted disk."""
-    paths = (os.path.abspath(folder), os.path.realpath(folder))
-    return next((Path(path.removesuffix(end)) for path in paths for end in endings if path.endswith(f"/{end}")), None)
+    for path in (os.path.abspath(folder), os.path.realpath(folder)):
+        for ending in endings:
+            if path.endswith(f"/{ending}"):
+                return Path(path.removesuffix(ending))
+    return None
 
 
 def _list_user_folders(home: Path, root: Path) -> list[Path]:
@@ -118,8 +121,9 @@ def _find_owner(home: Path) -> Account:
     with suppress(KeyError, OSError):
         # A directory service may not list its accounts.
         entries.insert(0, pwd.getpwuid(home.stat().st_uid))
-    if entry := next((each for each in entries if os.path.realpath(each.pw_dir) == real), None):
-        return _convert_account(entry)
+    for entry in entries:
+        if os.path.realpath(entry.pw_dir) == real:
+            return _convert_account(entry)
     if real == os.path.realpath(os.path.expanduser("~")):
         return _find_importing_user()
     raise UnknownUser(f"it is a user's unit, and no account here has the home {home}; name the user with --user")

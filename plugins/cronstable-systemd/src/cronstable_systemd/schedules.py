@@ -6,7 +6,6 @@ import re
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from itertools import groupby
 from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -91,15 +90,23 @@ def convert_calendar(setting: Setting, delay: float = 0) -> tuple[Json, str | No
     years = [year for year in times.years if year <= _LAST_YEAR]
     if not years:
         raise NotConvertible(setting.place, f"a schedule ends with the year {_LAST_YEAR}")
-    from_end = [f"L{day + 1 or ''}" for day in sorted(times.days) if day < 0]
+    # Day -1 is the last of the month, which cron writes as L. Day -2 is L-1.
+    negative_days = sorted(day for day in times.days if day < 0)
+    from_end = ["L" if day == -1 else f"L{day + 1}" for day in negative_days]
     days = ",".join(from_end) or _format_column(times.days, 1, 31)
     weekdays = "*" if len(times.weekdays) == len(_WEEKDAYS) else _format_weekdays(times.weekdays)
     second, *clock = _format_clock(times, int(min(delay, _DAY)))
     columns = [*clock, days, _format_column(times.months, 1, 12), weekdays]
     year = _format_column(years, 1970, _LAST_YEAR)
-    line = " ".join([second, *columns, year] if second != "0" else [*columns, year] if year != "*" else columns)
+    if second != "0":
+        columns = [second, *columns, year]
+    elif year != "*":
+        columns.append(year)
+    line = " ".join(columns)
+    if "*" in (days, weekdays):
+        return line, zone
     # Cron would take either day column, and systemd needs both.
-    return line if "*" in (days, weekdays) else {"cron": line, "dayMatch": "all"}, zone
+    return {"cron": line, "dayMatch": "all"}, zone
 
 
 def _format_clock(times: BaseIterator, delay: int) -> tuple[str, str, str]:
@@ -134,12 +141,22 @@ def _format_column(values: Collection[int], first: int, last: int) -> str:
 
 def _format_weekdays(days: Collection[int]) -> str:
     # Sunday is 0 in cron, so no range ends with it.
-    runs = [*_list_runs(sorted(day for day in days if day < 6)), *([[6]] if 6 in days else [])]
+    sunday = 6  # ``days`` counts from Monday.
+    runs = _list_runs(sorted(day for day in days if day < sunday))
+    if sunday in days:
+        runs.append([sunday])
     return ",".join(_format_runs([_WEEKDAYS[day] for day in run]) for run in runs)
 
 
 def _list_runs(values: Sequence[int]) -> list[list[int]]:
-    return [[value for _, value in run] for _, run in groupby(enumerate(values), lambda pair: pair[1] - pair[0])]
+    """Group consecutive numbers: 1, 2, 4 gives [1, 2] and [4]."""
+    runs: list[list[int]] = []
+    for value in values:
+        if runs and value == runs[-1][-1] + 1:
+            runs[-1].append(value)
+        else:
+            runs.append([value])
+    return runs
 
 
 def _format_runs(run: Sequence[str]) -> str:

@@ -47,7 +47,9 @@ class Unit:
         """Return the assignments to the keys that are not empty. If ``resets``, an empty one drops all before it."""
         self._read.update((section, key) for key in keys)
         found: list[Setting] = []
-        for setting in (each for each in self.settings if each.section == section and each.key in keys):
+        for setting in self.settings:
+            if setting.section != section or setting.key not in keys:
+                continue
             if setting.value:
                 found.append(setting)
             elif resets:
@@ -72,7 +74,8 @@ def read_unit(name: str, folders: Sequence[Path], user: Account | None) -> Unit 
     """Return the unit with this name, or None if no folder has it or its template."""
     stem, _, kind = name.rpartition(".")
     names = [name, f"{stem.partition('@')[0]}@.{kind}"] if "@" in stem else [name]
-    path = next((folder / each for each in names for folder in folders if os.path.exists(folder / each)), None)
+    candidates = (folder / each for each in names for folder in folders)
+    path = next((candidate for candidate in candidates if os.path.exists(candidate)), None)
     if path is None:
         return None
     if not path.is_file() or not path.stat().st_size:
