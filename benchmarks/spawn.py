@@ -65,6 +65,7 @@ def _build_tools(sink: LineCounter) -> RunTools:
         (),
         on_stuck=lambda key, now: None,
         render_uncaptured=None,
+        relay_tasks=None,
     )
 
 

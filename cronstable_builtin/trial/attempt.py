@@ -155,6 +155,7 @@ class Trial:
             streams=(),
             on_stuck=self._active.set_stuck,
             render_uncaptured=None,
+            relay_tasks=None,
         )
         durable = cast(DurableRuns, _Untracked())
         runners = RunExecutor(tools=tools, factories=self._factories, remote=self._remote, durable=durable)

@@ -63,9 +63,9 @@ class RunTools(Struct, frozen=True):
     on_stuck: OnStuck
     render_uncaptured: Callable[[LineBatch], str] | None
     """Formats the output that a job does not capture. With None, that output stays as it is."""
-    helper_starts: HelperStartLimiter = field(default_factory=HelperStartLimiter)
-    relay_tasks: TaskGroup | None = None
+    relay_tasks: TaskGroup | None
     """Relays the uncaptured output of background programs after their runs. With None, that output is discarded."""
+    helper_starts: HelperStartLimiter = field(default_factory=HelperStartLimiter)
 
 
 class _CancelledBeforeSpawn(Exception):

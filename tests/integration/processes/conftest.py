@@ -78,6 +78,7 @@ def tools(sink: RecordingSink, spawner: PosixSpawner) -> RunTools:
         (),
         on_stuck=lambda key, now: None,
         render_uncaptured=None,
+        relay_tasks=None,
     )
 
 

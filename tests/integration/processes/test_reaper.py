@@ -68,7 +68,8 @@ async def main():
     spawner = PosixSpawner(create_scanner(ThreadLanes(), clock))
     threads = ThreadLanes()
     secrets = make_secrets(clock, threads)
-    tools = RunTools(spawner, clock, threads, Sink(), secrets, logging.getLogger(), dict(os.environ), (), print, None)
+    tools = RunTools(spawner, clock, threads, Sink(), secrets, logging.getLogger(), dict(os.environ), (), print,
+                     render_uncaptured=None, relay_tasks=None)
     reaper = CountingReaper(spawner.get_owned_pids, clock, grace=0.2)
     gate = anyio.Semaphore(16)
     codes = []

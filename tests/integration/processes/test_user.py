@@ -220,7 +220,8 @@ async def main():
     clock, threads = SystemClock(), ThreadLanes()
     spawner = PosixSpawner(create_scanner(threads, clock))
     secrets = make_secrets(clock, threads)
-    tools = RunTools(spawner, clock, threads, Sink(), secrets, logging.getLogger(), environ, (), print, None)
+    tools = RunTools(spawner, clock, threads, Sink(), secrets, logging.getLogger(), environ, (), print,
+                     render_uncaptured=None, relay_tasks=None)
     record = await run_command(RunRequest(RunKey("r", "j", 60), job), tools)
     print(json.dumps([record.outcome, record.exit_code, record.fail_reason, record.stdout]))
 

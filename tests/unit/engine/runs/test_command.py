@@ -174,6 +174,7 @@ class RunHarness:
             self.stuck.__setitem__,
             helper_starts=self.starts,
             render_uncaptured=None,
+            relay_tasks=None,
         )
         request = RunRequest(KEY, self.job, self.cancellation)
         return await run_command(request, tools, on_started=self.started.append)
