@@ -22,6 +22,8 @@ ROWS_KEPT: Final = 20
 MIN_SUCCESSES: Final = 3
 """The number of successful runs from which a job has a usual duration."""
 MAX_STREAK: Final = 1000
+NOT_SHARED: Final = 0
+"""The version of a row that this node does not pass on, because the other nodes get it from the state store."""
 
 
 class NodeRuns(Struct, frozen=True):
@@ -53,6 +55,11 @@ def add_rows(
     kept = tuple(compress(merged, _choose_kept(merged, last.judged if last else None)))
     times = {*before.failures, *failures, *(row.finished_at for row in rows if row.outcome is Outcome.FAILURE)}
     arrived = dict(zip(map(_name_content, before.rows), before.versions, strict=True))
+    # A gossip node finds its last rows in the updates that it has stored while it stopped, before it reads its history.
+    # Its peers need those rows too, so a row is shared from the first time that it arrives with a version.
+    for content in map(_name_content, rows):
+        if arrived.get(content) == NOT_SHARED:
+            arrived[content] = version
     return NodeRuns(
         kept,
         tuple(arrived.get(_name_content(row), version) for row in kept),

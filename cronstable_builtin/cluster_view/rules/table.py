@@ -15,6 +15,7 @@ from cronstable.model.job import Json
 from cronstable.model.job_names import JobNames
 from cronstable.model.runs import LiveRun, Outcome, RunRecord
 from cronstable_builtin.cluster_view.rules.merging import (
+    NOT_SHARED,
     ROWS_KEPT,
     NodeRuns,
     add_rows,
@@ -48,7 +49,7 @@ class RunTable:
         """Add finished runs and skips. ``iter_changes`` yields them only if ``share`` is set."""
         self._set_back(job, rows, now)
         before = self._parts.get(job, {}).get(node, _NO_ROWS)
-        after = add_rows(before, rows, failures, self.version + 1 if share else 0, now)
+        after = add_rows(before, rows, failures, self.version + 1 if share else NOT_SHARED, now)
         if after.rows and (after != before or _list_orders(after) != _list_orders(before)):
             self._parts.setdefault(job, {})[node] = after
             self.mark_changed(job, node)
