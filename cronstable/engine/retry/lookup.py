@@ -33,8 +33,14 @@ class RetryLookup:
         """
         if (stored := await self._read(job)) is None:
             return read_retry_policy(job.options.raw).allows(failed + 1)
-        later = (each for each in stored if each.scheduled_at is None or each.attempt > failed)
-        return any(stands_for(each.make_first_key(job.name), name_occurrence(job.name, at)) for each in later)
+        return _find_next(stored, name_occurrence(job.name, at), failed) is not None
+
+    async def find_foreign_time(self, job: Job, at: EpochSeconds, failed: int) -> float | None:
+        """Return when the retry that ``is_stored`` looks for is due, or None if this node has a sequence of the job."""
+        if self._retries.get_first_run(job.name) is not None:
+            return None
+        retry = _find_next(await self._read(job) or [], name_occurrence(job.name, at), failed)
+        return None if retry is None else retry.not_before
 
     def list_planned(self, job: Job) -> list[RunKey]:
         """Return the first runs of the job's sequences on this node and in the claim log."""
@@ -62,3 +68,8 @@ class RetryLookup:
         if (tail := await retry_log.read_tail(job.name)) is None:
             return None
         return [each.planned for each in list_open(retry_log.select_own(job, tail.records))]
+
+
+def _find_next(stored: list[PlannedAttempt], work: RunKey, failed: int) -> PlannedAttempt | None:
+    later = (each for each in stored if each.scheduled_at is None or each.attempt > failed)
+    return next((each for each in later if stands_for(each.make_first_key(work.job), work)), None)
