@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import replace
 
 from attrs import define
 from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.retry.lookup import RetryLookup
 from cronstable.model.account import Series
 from cronstable.model.runs import MAX_LABEL
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
@@ -44,6 +46,7 @@ class DismissCommands:
     _loaded: LoadedConfig
     _dismissing: Dismissing
     _confirmer: SuccessConfirmer
+    _retries: RetryLookup
     _runs: ClusterRuns
     _messenger: Messenger
     _handlers: RequestHandlers
@@ -74,7 +77,19 @@ class DismissCommands:
         )
 
     async def _do_here(self, command: DismissOccurrences, by: str) -> CommandOutcome:
-        return await (self._confirmer if command.succeeded else self._dismissing).do(command, by)
+        if command.succeeded:
+            return await self._confirmer.do(command, by)
+        outcome = await self._dismissing.do(command, by)
+        if isinstance(outcome, Done) and command.incident and await self._has_waiting_retry(command):
+            warning = f"the job's waiting retry still starts; `cronstable cancel {shlex.quote(command.job)}` drops it"
+            return replace(outcome, message="; ".join(filter(None, (outcome.message, warning))))
+        return outcome
+
+    async def _has_waiting_retry(self, command: DismissOccurrences) -> bool:
+        if (job := self._loaded.jobs.get(command.job)) is None:
+            return False
+        members = (each for each in self._runs.list_members() if command.node in (None, each.name))
+        return any(job.name in each.retries for each in members) or bool(await self._retries.list_waiting(job))
 
     async def _answer(self, request: AskDismissal) -> DismissalAnswer:
         done = await self._do_here(request.command, request.by)

@@ -155,6 +155,7 @@ class RepairsFeature:
             loaded=core.loaded_config,
             dismissing=audit.dismissing,
             confirmer=confirmer,
+            retries=core.retry_lookup,
             runs=view.shared_runs,
             messenger=view.messenger,
             handlers=view.request_handlers,

@@ -33,6 +33,7 @@ class PlannedRerun(Struct, frozen=True):
     rerun: Rerun
     series: Series | None
     has_joined_later: bool = False
+    has_foreign_retry: bool = False  # the state store has a retry that this node has not taken over
 
     @property
     def is_dismissed(self) -> bool:
@@ -158,6 +159,8 @@ def split_spared(
 def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | None:
     """Return why these occurrences may not be repeated, or None. The one that the operator named comes first."""
     for each in planned:
+        if each.has_foreign_retry:
+            return f"{each.label} will be retried: {each.rerun.detail}"
         if each.rerun.status is OccurrenceStatus.PENDING:
             return explain_pending(each.rerun.job, each.rerun.scheduled_at)
     root, status = planned[0], planned[0].rerun.status

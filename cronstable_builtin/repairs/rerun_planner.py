@@ -53,6 +53,7 @@ from cronstable_builtin.repairs.planned_reruns import (
 from cronstable_builtin.repairs.result_finder import OccurrenceEnd, ResultFinder
 from cronstable_builtin.repairs.rules.reruns import (
     MAX_RERUNS,
+    explain_foreign_retry,
     explain_pending,
     fill_histories,
     find_series,
@@ -243,7 +244,9 @@ class RerunPlanner:
                 return None
             for time, ending in zip(times, endings, strict=True):
                 series = find_series(histories[name], time)
-                planned[name, time] = PlannedRerun(jobs[name], self._describe(jobs[name], time, ending, series), series)
+                rerun = self._describe(jobs[name], time, ending, series)
+                has_foreign_retry = ending.retry_at is not None
+                planned[name, time] = PlannedRerun(jobs[name], rerun, series, has_foreign_retry=has_foreign_retry)
         return [planned[each] for each in occurrences]
 
     def _check(self, planned: Sequence[PlannedRerun], left: Sequence[PlannedRerun], *, force: bool) -> RerunPlan:
@@ -265,6 +268,8 @@ class RerunPlanner:
             retry = self._retries.pending[job.name]
             detail = ending.detail or f"retry {retry.attempt} is due at {format_scheduled_at(int(retry.at))}"
             return Rerun(job.name, at, waiting, OccurrenceStatus.PENDING, detail)
+        if ending.retry_at is not None:
+            return Rerun(job.name, at, attempt, OccurrenceStatus.PENDING, explain_foreign_retry(ending.retry_at))
         rerun = Rerun(job.name, at, attempt, choose_status(job, ending.status, series), ending.detail)
         if series is None and ending.manual_run is not None and (failure := ending.manual_run.fail_text):
             return replace(rerun, text=f"only a manual run is on record, which failed: {failure}")

@@ -9,12 +9,13 @@ from msgspec import Struct
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.admission.controller import AdmissionController
-from cronstable.engine.admission.lookups import OccurrenceReader, RetryReader, StatusLookups
+from cronstable.engine.admission.lookups import OccurrenceReader, StatusLookups
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
 from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.recorder import RunRecorder
+from cronstable.engine.retry.lookup import RetryLookup
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import because
@@ -27,12 +28,14 @@ class OccurrenceEnd(Struct, frozen=True):
     """The status and the last attempt of an occurrence. ``detail`` says why it waits or was skipped.
 
     ``manual_run`` is the last manual run for an occurrence that has no result of its own.
+    ``retry_at`` is the wall time of a stored retry that this node has not taken over.
     """
 
     status: OccurrenceStatus
     attempt: int
     detail: str | None
     manual_run: RunRecord | None = None
+    retry_at: float | None = None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -47,7 +50,7 @@ class ResultFinder:
     _advisers: AdviserRegistry
     _recorder: RunRecorder
     _occurrences: OccurrenceReader
-    _retries: RetryReader
+    _retries: RetryLookup
 
     def is_in_progress(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if this node's memory shows an attempt of the occurrence that waits, runs or is planned."""
@@ -94,7 +97,9 @@ class ResultFinder:
             has_failed = ending.status is OccurrenceStatus.FAILURE
             is_retried = has_failed and await self._retries.is_stored(job, at, ending.attempt)
             if is_retried or at in was_open or self.is_in_progress(job, at):
-                ending = OccurrenceEnd(OccurrenceStatus.PENDING, ending.attempt, self._explain_wait(job.name, at))
+                retry_at = await self._retries.find_foreign_time(job, at, ending.attempt) if is_retried else None
+                detail = self._explain_wait(job.name, at)
+                ending = OccurrenceEnd(OccurrenceStatus.PENDING, ending.attempt, detail, retry_at=retry_at)
             endings.append(ending)
         return endings
 

@@ -135,6 +135,12 @@ def select_trusted(history: JobHistory, undone: Sequence[Series]) -> list[RunRec
     return [row for row in history.rows if is_done(row) or is_undone(row)]
 
 
+def explain_foreign_retry(due: float) -> str:
+    """Return why an occurrence waits whose retry the leader has not taken over. ``due`` is a wall time."""
+    when = format_scheduled_at(int(due))
+    return f"an earlier leader's retry is due at {when}; wait for it, or do the work now with `cronstable run`"
+
+
 def explain_pending(name: str, at: EpochSeconds) -> str:
     """Return the refusal for an occurrence that has not ended."""
     return f"{name} for {format_scheduled_at(at)} still waits, runs or will be retried; let it end, or cancel it"
