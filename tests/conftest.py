@@ -17,6 +17,7 @@ import pytest
 from cronstable.plugin import discovery
 from cronstable.testing.clock import VirtualLoop
 from tests.linux import linux  # noqa: F401 - the import registers the fixture
+from tests.rotation import mark_repeats
 from tests.wheels import build_wheel
 
 RELEASES = {
@@ -38,6 +39,15 @@ def pytest_configure() -> None:
     """Restore SIGINT. A suite started with "&" ignores it, and the tests' processes would inherit that."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem(collector: pytest.Collector, name: str):
+    """Apply ``rotate``. This hook sees all tests of a file, so the result is the same for any selection."""
+    collected = yield
+    if isinstance(collected, list):
+        mark_repeats(collector, name, collected)
+    return collected
 
 
 class IdleTimeLoop(VirtualLoop):

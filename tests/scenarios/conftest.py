@@ -1,6 +1,5 @@
 """The markers and the fixtures of the tests that run whole daemons on virtual time."""
 
-from collections import defaultdict
 from contextlib import asynccontextmanager
 
 import pytest
@@ -11,28 +10,6 @@ from tests.scenarios.runners import Engine
 
 def pytest_itemcollected(item):
     item.add_marker(pytest.mark.scenario)
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
-    """Apply ``rotate("setup")``: the set-ups take turns among the cases, and the other combinations get ``release``.
-
-    So CI runs each case and each set-up at least once.
-    """
-    tests = defaultdict(dict)
-    for item in items:
-        if marker := item.get_closest_marker("rotate"):
-            values = dict(item.callspec.params)
-            setup = [values.pop(name) for name in marker.args]
-            tests[item.function].setdefault(repr(values), {})[repr(setup)] = item
-    for cases in tests.values():
-        for number, by_setup in enumerate(cases.values()):
-            turns = min(len(cases), len(by_setup))
-            # Each round begins one later. Otherwise two set-ups would keep step with a flag of the cases.
-            turn = (number + number // turns) % turns
-            for position, item in enumerate(by_setup.values()):
-                if position % turns != turn:
-                    item.add_marker(pytest.mark.release)
 
 
 class OneJobFleet(Fleet):
