@@ -105,7 +105,7 @@ test: $(READY) ## run lint, the unit tests, the plugins' quick tests, a few seed
 test-slow: $(READY) ## run the other tests of CI: real daemons, servers and browsers, the scenarios and more seeds
 	$(PYTEST) -n $(WORKERS) -m "not (($(IN_MAKE_TEST)) or release)" $(PYTEST_ARGS)
 
-test-release: $(READY) ## run the tests that repeat others on more backends or with real daemons; CI leaves them out
+test-release: $(READY) ## run the tests that repeat others on more seeds, set-ups or real backends; CI leaves them out
 	$(PYTEST) -n $(WORKERS) -m release $(PYTEST_ARGS)
 ifeq ($(PYTEST_ARGS),)
 	$(MAKE) test-newest
@@ -224,7 +224,7 @@ test-image: $(READY) ## build the image on a private Docker engine, and run its 
 test-hosts: $(READY) ## run stories on separate hosts and on a kernel's NFS (needs root on Debian 12)
 	CRONSTABLE_HOST_TESTS=1 $(LONG_PYTEST) tests/hosts $(PYTEST_ARGS)
 
-snapshot-excused: $(READY) ## count the excused findings of CI's seeds again, into tests/seeded/excused.yaml
+snapshot-excused: $(READY) ## count the excused findings of the first 75 seeds again, into tests/seeded/excused.yaml
 	$(BIN)/python -m tests.seeded --write-excused
 
 clean: ## remove .venv, .demo, build output and caches

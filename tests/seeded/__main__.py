@@ -67,7 +67,7 @@ def _parse_arguments():
     parser.add_argument("--excused", action="store_true", help="show the excused findings too")
     parser.add_argument("--verbose", action="store_true", help="print the plan, the timeline and all findings")
     parser.add_argument("--job", default="", help="limit the timeline to the jobs whose name contains this")
-    parser.add_argument("--write-excused", action="store_true", help="only rewrite excused.yaml from the seeds of CI")
+    parser.add_argument("--write-excused", action="store_true", help="only rewrite excused.yaml")
     arguments = parser.parse_args()
     arguments.faults = arguments.faults and arguments.faults.split(",")
     if unknown := set(arguments.faults or ()) - {"none", *kinds}:
@@ -84,7 +84,7 @@ def _select_plans(arguments):
 
 
 def _write_excused():
-    counts = {seed: excused.count_excuses(run_plan(draw_plan(seed))[1]) for seed in excused.SEEDS_IN_CI}
+    counts = {seed: excused.count_excuses(run_plan(draw_plan(seed))[1]) for seed in excused.COUNTED_SEEDS}
     before, after = (sum(map(Counter, each.values()), Counter()) for each in (excused.read_counts(), counts))
     excused.write_counts(counts)
     for excuse in sorted(before | after):

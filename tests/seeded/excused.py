@@ -1,4 +1,4 @@
-"""The seeds of CI, and how many of their findings are excused. ``excused.yaml`` has the counts, and they must not grow.
+"""The tested seeds, and how many of their findings are excused. ``excused.yaml`` has the counts, which must not grow.
 
 An excuse lets a finding pass wherever its cause is near. A change could therefore break a promise more often after the
 same faults, and fail no seed.
@@ -11,10 +11,12 @@ from pathlib import Path
 
 import yaml
 
-SEEDS_IN_CI = range(75)
+COUNTED_SEEDS = range(75)
+SEEDS_IN_CI = (*range(25), 29)
+"""One seed of each mix, and the first on the set-up "gossip-shared". ``make test-release`` runs the other seeds."""
 FILE = Path(__file__).with_name("excused.yaml")
 HEADER = """\
-# The excused findings of CI's seeds, by seed and excuse. `make snapshot-excused` writes this file.
+# The excused findings of the first 75 seeds, by seed and excuse. `make snapshot-excused` writes this file.
 # A seed's test fails if one of its counts grows. A seed that is not listed has none.
 """
 
@@ -25,9 +27,9 @@ def parse_seeds(text):
     return range(int(first), int(last or first) + 1)
 
 
-def choose_seeds(in_ci):
-    """Return the seeds of ``CRONSTABLE_SEEDS``, or else those of CI."""
-    return parse_seeds(text) if (text := os.environ.get("CRONSTABLE_SEEDS")) else in_ci
+def choose_seeds(default):
+    """Return the seeds of ``CRONSTABLE_SEEDS``, or else ``default``."""
+    return parse_seeds(text) if (text := os.environ.get("CRONSTABLE_SEEDS")) else default
 
 
 def count_excuses(findings):
@@ -45,11 +47,11 @@ def write_counts(counts):
 
 
 def check_findings(seed, findings):
-    """Fail if a finding has no excuse, or if a seed of CI has more excused ones than the file says."""
+    """Fail if a finding has no excuse, or if a counted seed has more excused ones than the file says."""
     command = f"python -m tests.seeded --seeds {seed} --verbose"
     unexcused = [str(each) for each in findings if not each.excuse]
     assert not unexcused, "\n".join([*unexcused[:10], command])
-    if seed in SEEDS_IN_CI:
+    if seed in COUNTED_SEEDS:
         known, counts = Counter(read_counts().get(seed)), count_excuses(findings)
         grown = [f"{excuse} grew from {known[excuse]} to {counts[excuse]}" for excuse in counts - known]
         advice = "If the change only moves a fault to another moment, run `make snapshot-excused`."

@@ -1,4 +1,4 @@
-# The excused findings of CI's seeds, by seed and excuse. `make snapshot-excused` writes this file.
+# The excused findings of the first 75 seeds, by seed and excuse. `make snapshot-excused` writes this file.
 # A seed's test fails if one of its counts grows. A seed that is not listed has none.
 2:
   handover_without_state: 2

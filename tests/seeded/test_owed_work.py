@@ -227,6 +227,7 @@ class Story:
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("seed")
 @pytest.mark.parametrize("seed", choose_seeds(range(9)))
 @virtual
 async def test_the_audit_passes_only_if_nothing_is_owed_and_its_repairs_repeat_nothing(seed):
@@ -402,7 +403,9 @@ class Mornings:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", choose_seeds(range(5)))
+@pytest.mark.parametrize(
+    "seed", choose_seeds([*range(3), *(pytest.param(n, marks=pytest.mark.release) for n in range(3, 5))])
+)
 @virtual
 async def test_all_readers_agree_with_the_ledger_and_one_command_repairs_the_list(seed):
     story = Mornings(seed)

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from tests.seeded.draw import draw_plan
-from tests.seeded.excused import SEEDS_IN_CI, check_findings, choose_seeds
+from tests.seeded.excused import COUNTED_SEEDS, SEEDS_IN_CI, check_findings, choose_seeds
 from tests.seeded.run import run_plan
 
 QUICK = range(5)
@@ -21,12 +21,14 @@ FAILING = {
 
 def mark(seed):
     marks = [] if seed in QUICK else [pytest.mark.slow]
+    if seed in COUNTED_SEEDS and seed not in SEEDS_IN_CI:
+        marks.append(pytest.mark.release)
     if seed in FAILING:
         marks.append(pytest.mark.xfail(reason=FAILING[seed]))
     return pytest.param(seed, marks=marks)
 
 
-@pytest.mark.parametrize("seed", [mark(seed) for seed in choose_seeds(SEEDS_IN_CI)])
+@pytest.mark.parametrize("seed", [mark(seed) for seed in choose_seeds(COUNTED_SEEDS)])
 def test_no_judge_finds_anything(seed):
     check_findings(seed, run_plan(draw_plan(seed))[1])
 
