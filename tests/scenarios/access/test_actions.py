@@ -19,6 +19,7 @@ def summarize(actions):
     return [(each["action"], each["caller"], *each["jobs"], *each["patterns"], each["reason"]) for each in actions]
 
 
+@pytest.mark.rotate("kind")
 @pytest.mark.parametrize("kind", SITES)
 @virtual
 async def test_each_node_says_who_did_what_even_after_a_restart(kind):
@@ -99,6 +100,7 @@ async def test_a_pause_names_a_label_that_looks_like_an_alias_in_full(label):
             assert (paused["by"], paused.get("caller")) == expected
 
 
+@pytest.mark.rotate("kind")
 @pytest.mark.parametrize("steps", [("resume", "remove"), ("remove", "resume")])
 @pytest.mark.parametrize("kind", SITES)
 @virtual

@@ -20,6 +20,7 @@ TEAM = Actor("web", "api", limited=True)
 IN_CI = (Guide, GossipCluster, OneMachine)
 
 
+@pytest.mark.rotate("kind")
 @pytest.mark.parametrize("kind", SITES)
 @virtual
 async def test_another_node_at_once_names_the_pause_that_a_team_shortens(kind):
@@ -41,6 +42,7 @@ async def test_another_node_at_once_names_the_pause_that_a_team_shortens(kind):
         assert (await site.ask(one, "web", "/pause", FREEZE | {"protect": True})).status == 409
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize(
     "setup", [each if each in IN_CI else pytest.param(each, marks=pytest.mark.release) for each in SETUPS]
 )

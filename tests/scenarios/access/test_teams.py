@@ -46,6 +46,7 @@ async def test_the_scope_start_allows_only_a_start_without_force():
         assert not any(action["forced"] for action in (await site.list_actions(node, "admin"))[0])
 
 
+@pytest.mark.rotate("kind")
 @pytest.mark.parametrize("kind", SITES)
 @pytest.mark.parametrize(
     ("selection", "paused"),

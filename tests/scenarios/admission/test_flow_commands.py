@@ -180,6 +180,7 @@ async def test_without_a_leader_only_a_forced_start_runs():
 # -- reruns
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @virtual
 async def test_a_rerun_repeats_the_descendants_in_order(setup):
@@ -260,6 +261,7 @@ async def test_a_rerun_survives_a_failover(setup, how):
         assert fleet.starts[before + 1].when >= fleet.starts[before].ended_at
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @virtual
 async def test_two_reruns_at_once_repeat_each_occurrence_once(setup):
@@ -323,6 +325,7 @@ async def test_cancel_skips_the_waiting_attempts_and_their_children(setup):
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("setup")
 @in_clusters
 @virtual
 async def test_cancel_reaches_an_idle_leader(setup):

@@ -99,6 +99,7 @@ async def test_a_pause_between_the_admission_and_the_spawn_loses_nothing(electio
         assert not confirmed_at < start.when < DUE + 50
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), LASTING)
 @virtual
 async def test_a_wait_outlasts_a_restart_inside_a_pause(election, state):
@@ -266,6 +267,7 @@ async def test_the_starting_deadline_does_not_end_a_wait_under_queue(election, s
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("election")
 @pytest.mark.parametrize("election", [None, "claims"])
 @virtual
 async def test_a_stuck_pool_and_its_children_leave_capacity_for_other_jobs(election):
@@ -284,6 +286,7 @@ async def test_a_stuck_pool_and_its_children_leave_capacity_for_other_jobs(elect
 # -- edits
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "shared"])
 @pytest.mark.parametrize("edit", [[], [job("old")], [job("new", at(100), pool="db")]], ids=["gone", "left", "renamed"])
 @virtual

@@ -67,7 +67,7 @@ class KubernetesNode(Node):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("length", "expected"),
-    [(4, range(2000, 2800)), (60, range(600, 1000))],
+    [pytest.param(4, range(2000, 2800), marks=pytest.mark.release), (60, range(600, 1000))],
     ids=["most", "longest"],
 )
 @virtual

@@ -151,6 +151,7 @@ async def test_a_child_waits_for_a_retry_that_a_killed_leader_left_in_the_state_
         assert [(start.job, start.attempt) for start in flow.starts] == [("a", 0), ("a", 1), ("b", 0)]
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), LASTING)
 @virtual
 async def test_waits_survive_a_restart_once(election, state):
@@ -168,6 +169,7 @@ async def test_waits_survive_a_restart_once(election, state):
         assert [(start.job, start.at) for start in flow.starts] == [("a", DUE), ("b", DUE), ("c", DUE)]
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), LASTING)
 @pytest.mark.parametrize("until", [3000, 4000])
 @virtual
@@ -195,6 +197,7 @@ async def test_without_any_store_a_stop_reports_the_waits_that_it_drops():
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), [(None, "local"), ("claims", "shared")])
 @pytest.mark.parametrize("fails", [False, True])
 @virtual
@@ -251,6 +254,7 @@ async def test_each_node_has_its_own_limit_for_jobs_that_run_everywhere():
         assert flow.timeline == [("x", 0), ("x", 0), ("y", 10), ("y", 10)]
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @virtual
 async def test_forbid_looks_at_the_moment_of_admission_and_not_at_the_scheduled_time(election, state):

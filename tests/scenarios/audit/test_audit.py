@@ -28,6 +28,7 @@ def list_undone(account):
     return [(e["job"], (to_seconds(e["first"]) - DUE) // 60, e["count"], e["cause"]) for e in account["undone"]]
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @virtual
 async def test_a_failure_stays_undone_with_its_child_until_it_is_repaired(setup):
@@ -52,6 +53,7 @@ async def test_a_failure_stays_undone_with_its_child_until_it_is_repaired(setup)
         assert count(await audit(node)) == {"done": 8, "left_out": 4}
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @virtual
 async def test_what_runs_waits_or_will_be_retried_is_open(setup):
@@ -87,6 +89,7 @@ async def test_an_outage_is_one_series_that_the_period_cuts(setup):
         assert [entry["history"]["reason"] for entry in whole["jobs"]] == ["new", "new"]
 
 
+@pytest.mark.rotate("setup")
 @with_stores
 @virtual
 async def test_an_occurrence_whose_row_is_lost_is_not_done(setup):
@@ -99,6 +102,7 @@ async def test_an_occurrence_whose_row_is_lost_is_not_done(setup):
         assert account["undone"][0]["repair"]["command"].endswith(" --force")
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @virtual
 async def test_trimmed_rows_are_unknown_and_the_end_of_the_history_is_named(setup):
@@ -114,6 +118,7 @@ async def test_trimmed_rows_are_unknown_and_the_end_of_the_history_is_named(setu
         assert to_seconds(entry["history"]["begins"]) == DUE + 2 * account["unknown"]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone", "alone without a store", "shared store"])
 @virtual
 async def test_a_failure_does_not_return_when_the_row_of_its_repair_is_trimmed(setup):
@@ -136,6 +141,7 @@ async def test_a_daemon_without_a_store_says_that_its_history_begins_with_its_st
         assert (count(account), history["reason"], to_seconds(history["begins"])) == ({"done": 1}, "restart", DUE + 90)
 
 
+@pytest.mark.rotate("setup")
 @with_stores
 @virtual
 async def test_edits_pauses_and_calendars_leave_nothing_undone(setup):
@@ -156,6 +162,7 @@ async def test_edits_pauses_and_calendars_leave_nothing_undone(setup):
         }
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["shared store", "peers", "peers without a store"])
 @virtual
 async def test_a_job_on_every_node_counts_for_each(setup):
@@ -280,6 +287,7 @@ async def test_a_new_leader_repeats_the_failure_of_a_former_one_once(setup):
         assert "has succeeded" in (await fleet.nodes[0].do(RerunOccurrence("invoice", DUE))).reason
 
 
+@pytest.mark.rotate("setup")
 @with_stores
 @virtual
 async def test_the_repair_after_an_interrupted_manual_run_is_forced(setup):
@@ -346,6 +354,7 @@ async def test_the_account_of_a_crontab_follows_its_commands_to_their_new_names(
         assert fleet.ran.count("purge") == 3
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @virtual
 async def test_the_list_of_runs_is_filtered_and_paged(setup):

@@ -69,6 +69,7 @@ async def test_a_night_of_an_outage_is_owed_after_an_edit(before, after):
         assert [count(each) for each in account["jobs"]] == [{"done": 1, "not_done": 1}]
 
 
+@pytest.mark.rotate("setup")
 @setups
 @pytest.mark.parametrize(
     ("command", "ran", "counts"),

@@ -57,6 +57,7 @@ async def follow_next(rng, nodes, query):
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("seed")
 @pytest.mark.parametrize("seed", SEEDS)
 @virtual
 async def test_following_next_gives_each_run_once(seed):

@@ -86,6 +86,7 @@ async def test_one_repair_does_the_whole_night_after_an_edit(setup, how, failing
         assert (list_successes(fleet), (await type_in(node, "audit")).code) == (ran, 0)
 
 
+@pytest.mark.rotate("setup")
 @with_one_store
 @virtual
 async def test_a_backfill_after_a_rename_and_a_move_runs_the_old_times_that_failed(setup):
@@ -100,6 +101,7 @@ async def test_a_backfill_after_a_rename_and_a_move_runs_the_old_times_that_fail
         assert (await type_in(node, "audit")).code == 0
 
 
+@pytest.mark.rotate("setup")
 @with_one_store
 @virtual
 async def test_a_removed_job_stays_in_the_account_and_its_children_get_their_own_repair(setup):
@@ -113,6 +115,7 @@ async def test_a_removed_job_stays_in_the_account_and_its_children_get_their_own
         assert "invoice" not in (await type_in(node, "status")).text
 
 
+@pytest.mark.rotate("setup")
 @with_one_store
 @virtual
 async def test_a_step_that_is_added_before_a_failed_one_does_not_block_its_repair(setup):
@@ -233,6 +236,7 @@ async def test_the_audit_names_who_has_left_a_night_out(setup):
         assert (audit.code, line in audit.text) == (0, True), audit.text
 
 
+@pytest.mark.rotate("setup")
 @with_one_store
 @virtual
 async def test_older_work_that_is_owed_fails_the_audit_of_a_period_that_ends_now(setup):
@@ -366,6 +370,7 @@ async def interrupt(fleet):
     return fleet.nodes[1]
 
 
+@pytest.mark.rotate("setup")
 @with_one_store
 @virtual
 async def test_a_confirmed_run_is_done_and_its_children_start_once(setup):

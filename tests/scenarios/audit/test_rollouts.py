@@ -75,6 +75,7 @@ async def test_no_gossip_node_passes_the_audit_of_a_night_that_only_one_knew_of(
         assert (await type_in(nodes[0], "audit --to-repair")).text.endswith("to repair: bill (1)\n1 to repair\n")
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["shared store", "peers"])
 @pytest.mark.parametrize("how", ["reload", "restart", "only on the leader"])
 @virtual

@@ -77,6 +77,7 @@ async def repair(fleet, node, command):
     return [each.job for each in fleet.starts[before:]]
 
 
+@pytest.mark.rotate("seed")
 @virtual
 async def test_a_good_night_never_shows_a_repair(setup, seed):
     async with running(setup, seed) as (fleet, _):
@@ -87,6 +88,7 @@ async def test_a_good_night_never_shows_a_repair(setup, seed):
         assert fleet.messages == []
 
 
+@pytest.mark.rotate("seed")
 @virtual
 async def test_the_rerun_of_a_chain_sends_one_recovery(setup, seed):
     async with running(setup, seed, ("invoice", 10)) as (fleet, node):
@@ -94,6 +96,7 @@ async def test_the_rerun_of_a_chain_sends_one_recovery(setup, seed):
         assert list_alerts(fleet) == ["has failed", "has recovered"]
 
 
+@pytest.mark.rotate("seed")
 @virtual
 async def test_a_confirmed_step_sends_one_recovery(setup, seed):
     async with running(setup, seed, ("invoice", 10)) as (fleet, node):
@@ -101,6 +104,7 @@ async def test_a_confirmed_step_sends_one_recovery(setup, seed):
         assert list_alerts(fleet) == ["has failed", "has recovered"]
 
 
+@pytest.mark.rotate("seed")
 @virtual
 async def test_one_command_repairs_two_nights(setup, seed):
     async with running(setup, seed, ("invoice", 0), ("invoice", 10)) as (fleet, node):

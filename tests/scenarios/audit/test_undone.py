@@ -127,6 +127,7 @@ async def test_a_descendant_counts_and_other_jobs_recover_with_their_next_succes
         assert (list_alerts(fleet, "sync"), list_alerts(fleet)) == ([FAILING, RECOVERED], [])
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone", "shared store"])
 @pytest.mark.parametrize("second", [70, 130])
 @virtual
@@ -340,6 +341,7 @@ async def test_each_node_answers_for_its_own_occurrences_of_a_job_on_every_node(
 # -- the obvious command -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone without a store", "shared store"])
 @pytest.mark.parametrize("keys", [EACH, {"alert": ALERT}])
 @virtual
@@ -374,6 +376,7 @@ async def interrupt(fleet):
     return node
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone", "shared store"])
 @pytest.mark.parametrize("command", [RerunOccurrence("invoice", FRIDAY), StartRun("invoice", "key", FRIDAY)])
 @virtual

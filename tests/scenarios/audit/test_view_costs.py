@@ -165,6 +165,7 @@ def store_late(fleet, rng):
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("seed")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("fault", ["clock", "late"])
 @virtual

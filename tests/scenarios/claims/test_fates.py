@@ -267,6 +267,7 @@ async def test_clocks_rule_follows_the_store_while_the_leader_is_far_ahead():
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("step")
 @pytest.mark.parametrize("restart", [False, True])
 @pytest.mark.parametrize("step", [600, YEAR])
 @virtual
@@ -358,6 +359,7 @@ async def test_rollback_rule_loses_nothing_later_in_a_store_that_allows_holes(mo
 # -- withdrawn jobs ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "shared"])
 @pytest.mark.parametrize("edited", [job("0 0 * * *"), job(TEN, enabled=False)], ids=["rescheduled", "disabled"])
 @virtual

@@ -261,6 +261,7 @@ async def test_a_failure_in_the_dump_may_have_been_repaired():
         assert (site.count("invoice"), site.count("charge")) == ({0: 2}, {0: 1})
 
 
+@pytest.mark.rotate("how", "first")
 @pytest.mark.parametrize(("how", "first"), WAYS)
 @pytest.mark.parametrize(("on_paused", "paused"), [("repair", "invoice"), ("repair", "charge"), ("skip", "charge")])
 @virtual
@@ -286,6 +287,7 @@ async def test_a_pause_in_the_dump_may_have_ended(on_paused, paused, how, first)
         assert night.cause == ("success" if remembers(how) else "fate-unknown")
 
 
+@pytest.mark.rotate("how", "first")
 @pytest.mark.parametrize(("how", "first"), WAYS)
 @virtual
 async def test_a_database_that_has_lost_nothing_catches_up(how, first):
@@ -342,6 +344,7 @@ async def test_a_node_that_has_seen_only_a_part_doubts_the_rest(event):
         assert site.count("charge") == dict.fromkeys(range(3), 1)
 
 
+@pytest.mark.rotate("how", "first")
 @pytest.mark.parametrize(("how", "first"), WAYS)
 @virtual
 async def test_the_message_names_the_jobs_that_were_edited_after_the_dump(how, first):

@@ -18,6 +18,7 @@ def list_nodes(node):
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), [("claims", None), ("lease", "shared"), ("scripted", None)])
 @virtual
 async def test_every_node_names_the_difference_until_the_rollout_is_complete(election, state):

@@ -240,6 +240,7 @@ def test_without_a_connection_the_answer_holds_for_one_node():
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @pytest.mark.parametrize("policy", ["Leader", "EveryNode"])
 def test_the_run_of_a_renamed_job_can_be_seen_read_and_cancelled(source, policy):

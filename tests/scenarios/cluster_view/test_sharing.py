@@ -27,6 +27,7 @@ def play(scenario, source="store", jobs=1, **keys):
     return run_virtual(main)
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 def test_all_nodes_agree_within_two_seconds_and_a_new_node_learns_the_streak(source):
     async def scenario(fleet, a, b, c):

@@ -34,6 +34,7 @@ def expect_queue(node, head):
     return {f"j{n}": (node, f"pool db is full: j{head}") for n in range(head + 1, COUNT)}
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @virtual
 async def test_a_follower_sees_each_step_of_a_drain_within_two_seconds(source):
@@ -85,6 +86,7 @@ async def test_a_new_node_asks_for_the_waits_that_the_stream_has_lost():
         assert (await look(b), b.runs.get_coverage().note) == (expect_queue("a", 0), None)
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @pytest.mark.parametrize("fault", ["kill", "pause", "request_stop"])
 @virtual

@@ -135,6 +135,7 @@ async def test_the_last_candidate_refuses_without_giving_up_its_term(other):
         assert not a.leads
 
 
+@pytest.mark.rotate("successor")
 @pytest.mark.parametrize("successor", ["b", "a"], ids=["another-name", "the-same-name"])
 @virtual
 async def test_a_drain_needs_no_optional_field_of_the_view(successor, partial_fleet):

@@ -100,6 +100,7 @@ async def test_what_an_older_version_stored_applies_and_then_follows():
             assert await fleet.read_results(node) == {"copy": [], "purge": ["failure"]}
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "shared"])
 @pytest.mark.parametrize("command", [Pause("crontab:2", LATER), PauseJobs(("crontab:2", "crontab:9"), (), LATER)])
 @virtual

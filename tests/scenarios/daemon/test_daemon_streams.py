@@ -78,6 +78,7 @@ def show_status(node):
     return "\n".join(cell.text for cell in _format_summary(summarize_cluster(node.snapshot(), DUE, None)))
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", SETUPS)
 @virtual
 async def test_runs_that_pile_up_are_counted_and_reported_once_and_later_ones_finish(setup):

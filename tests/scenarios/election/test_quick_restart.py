@@ -117,6 +117,7 @@ async def test_only_a_proof_shortens_the_wait(fault, name, is_quick):
         assert bool(new.logged(RESTART_MESSAGE)) is is_quick
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "shared"])
 @pytest.mark.parametrize("policy", ["Forbid", "Queue", "Replace"])
 @virtual
@@ -176,6 +177,7 @@ async def watch_leaders(fleet):
         await anyio.sleep(0.25)
 
 
+@pytest.mark.rotate("seed")
 @pytest.mark.parametrize("seed", range(4))
 @virtual
 async def test_random_restarts_give_neither_two_leaders_nor_a_second_start(seed):

@@ -92,6 +92,7 @@ class Story:
         return Trigger.MANUAL
 
 
+@pytest.mark.rotate("path")
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("hindrance", ["none", "paused", "last run failed"])
 @pytest.mark.parametrize(

@@ -61,6 +61,7 @@ async def test_a_node_that_is_asked_by_a_peer_before_it_has_polled_that_peer_cos
         assert [(row.key.job, row.key.scheduled_at - DUE, row.skip_reason) for row in skips] == []
 
 
+@pytest.mark.rotate("distribution")
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
 @pytest.mark.parametrize("order", ["abc", "cba"])
 @virtual
@@ -84,6 +85,7 @@ async def test_a_quick_edit_moves_no_job_and_reports_no_change(distribution, ord
         assert [event for event in events if isinstance(event, LeaderChanged | QuorumChanged)] == []
 
 
+@pytest.mark.rotate("distribution")
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
 @virtual
 async def test_a_new_job_runs_although_its_owner_gets_it_just_after_it_was_due(distribution):
@@ -113,6 +115,7 @@ class Copied(Gossip):
         return result
 
 
+@pytest.mark.rotate("distribution")
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
 @pytest.mark.parametrize("order", ["abc", "cba"])
 @virtual
@@ -129,6 +132,7 @@ async def test_a_copy_that_straddles_the_check_applies_on_all_nodes_within_secon
         check_each_ran_once(world, jobs)
 
 
+@pytest.mark.rotate("distribution")
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
 @virtual
 async def test_a_node_that_stays_different_runs_only_its_prefer_leader_jobs(distribution):
@@ -162,6 +166,7 @@ async def test_an_edit_costs_no_run_while_a_third_node_is_dead(distribution):
         check_each_ran_once(world, jobs)
 
 
+@pytest.mark.rotate("distribution")
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
 @pytest.mark.parametrize("has_stopped_before", [False, True])
 @virtual
@@ -252,6 +257,7 @@ async def test_the_checks_of_a_waiting_burst_grow_with_its_size(monkeypatch):
         check_each_ran_once(world, jobs)
 
 
+@pytest.mark.rotate("distribution")
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
 @virtual
 async def test_a_slow_restart_between_two_job_sets_costs_no_run(distribution):

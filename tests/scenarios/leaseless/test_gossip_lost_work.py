@@ -49,6 +49,7 @@ class Mixed(Gossip):
 # -- occurrences ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("state")
 @each_store
 @virtual
 async def test_an_occurrence_that_a_silent_leader_may_have_started_is_told_and_not_started(state):
@@ -65,6 +66,7 @@ async def test_an_occurrence_that_a_silent_leader_may_have_started_is_told_and_n
         assert (world.starts, world.list_missed("job")) == ([], [(0, 0, "fate-unknown")])
 
 
+@pytest.mark.rotate("state", "distribution")
 @pytest.mark.parametrize(
     ("state", "distribution"), [(None, "single-leader"), (None, "spread"), ("local", "spread"), ("shared", "spread")]
 )
@@ -141,6 +143,7 @@ async def test_an_owner_that_returns_from_a_freeze_starts_nothing_twice():
 # -- no false alarm ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("state", "distribution")
 @pytest.mark.parametrize(("state", "distribution"), [(None, "single-leader"), (None, "spread"), ("shared", "spread")])
 @virtual
 async def test_the_first_start_and_a_new_job_miss_nothing(state, distribution):
@@ -226,6 +229,7 @@ async def test_nothing_starts_late_while_a_peer_does_not_answer():
         assert [at for _, at in world.list_starts("job")] == [0]
 
 
+@pytest.mark.rotate("state")
 @each_store
 @virtual
 async def test_a_healthy_cluster_asks_no_questions(state):
@@ -252,6 +256,7 @@ async def test_the_run_of_a_dead_leader_is_interrupted_once(state, downtime):
         assert [node.get_runs("job").last.run.interrupted for node in world.up.values()] == [True] * 3
 
 
+@pytest.mark.rotate("seed")
 @pytest.mark.parametrize("seed", range(4))
 @virtual
 async def test_the_owner_reports_a_run_at_once_although_a_peer_saw_it_later(seed):
@@ -264,6 +269,7 @@ async def test_the_owner_reports_a_run_at_once_although_a_peer_saw_it_later(seed
         assert [row.interrupted for _, row in list_permanent(world)] == [True]
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "local"])
 @virtual
 async def test_an_interrupted_run_is_repeated_once_on_request(state):
@@ -278,6 +284,7 @@ async def test_an_interrupted_run_is_repeated_once_on_request(state):
         assert list_permanent(world) == []
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "shared"])
 @pytest.mark.parametrize("returns", [False, True])
 @virtual
@@ -397,6 +404,7 @@ async def test_a_node_that_only_the_leader_cannot_reach_has_lost_nothing():
 # -- a former leader's run --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("state")
 @each_store
 @pytest.mark.parametrize(
     ("policy", "starts"),
@@ -433,6 +441,7 @@ async def test_only_the_newest_occurrence_replaces_a_run_that_is_slow_to_end():
         assert world.list_missed("job") == [(10, 10, "coalesced"), (12, 12, "coalesced")]
 
 
+@pytest.mark.rotate("state")
 @each_store
 @pytest.mark.parametrize("policy", ["Forbid", "Replace"])
 @virtual

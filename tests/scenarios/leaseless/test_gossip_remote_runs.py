@@ -35,6 +35,7 @@ async def lose_leader(world, event):
     return a
 
 
+@pytest.mark.rotate("event")
 @pytest.mark.parametrize("event", ["kill", "stop", "freeze"])
 @pytest.mark.parametrize(("state", "back_at"), [("local", 6), ("local", 55), ("local", 120), (None, 120)])
 @virtual

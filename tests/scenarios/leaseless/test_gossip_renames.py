@@ -54,6 +54,7 @@ async def test_a_rolling_rename_runs_each_occurrence_once(distribution, order, h
         assert [(each.job.name, each.record.skip_reason) for each in world.list_told()] == []
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", ["local", "shared"])
 @pytest.mark.parametrize("how", ["reload", "restart"])
 @virtual
@@ -71,6 +72,7 @@ async def test_a_night_that_a_slow_rename_has_cost_is_told(how, state):
         assert (world.starts, [each.job.name for each in world.list_told()]) == ([], ["new"])
 
 
+@pytest.mark.rotate("distribution")
 @pytest.mark.parametrize("distribution", ["single-leader", "spread"])
 @virtual
 async def test_a_catch_up_leaves_out_what_has_run_under_the_former_name(distribution):
@@ -89,6 +91,7 @@ async def test_a_catch_up_leaves_out_what_has_run_under_the_former_name(distribu
         assert [(n, second) for n in "0123" for second in range(50) if starts[n, second] != 1] == []
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", ["local", "shared"])
 @pytest.mark.parametrize("name", ["old", "new"])
 @virtual

@@ -45,6 +45,7 @@ async def test_a_second_repair_starts_nothing_while_the_first_has_no_result(even
         assert (await type_in(c, "audit --to-repair")).text.endswith(f"{left} to repair\n")
 
 
+@pytest.mark.rotate("restart")
 @pytest.mark.parametrize("restart", ["rolling", "without the leader"])
 @pytest.mark.parametrize(
     ("cause", "repair"),

@@ -41,6 +41,7 @@ async def test_a_single_daemon_without_a_history_shows_its_newest_log_after_a_re
         assert "no such bucket" in (await node.stream())[1]["end"]["detail"]
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @pytest.mark.parametrize("place", ["shared", "own"])
 @virtual
@@ -118,6 +119,7 @@ async def test_another_job_that_gets_a_former_name_does_not_show_its_logs():
         assert ((await node.stream())[0], (await node.search("ERROR"))[0]) == ([], [])
 
 
+@pytest.mark.rotate("place")
 @pytest.mark.parametrize("place", ["shared", "own"])
 @virtual
 async def test_a_log_is_found_after_its_row_is_gone(place):
@@ -131,6 +133,7 @@ async def test_a_log_is_found_after_its_row_is_gone(place):
         assert (await a.search("error", ignore_case="true"))[:2] == ([(run_id, 2500)], [])
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @pytest.mark.parametrize("viewer", ["a", "b"])
 @virtual
@@ -161,6 +164,7 @@ async def test_a_burst_that_passes_a_follower_is_filled_in_from_the_store():
         assert (texts, "gap" in events) == (LONG, False)
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @virtual
 async def test_an_interrupted_run_has_what_reached_the_store(source):
@@ -235,6 +239,7 @@ async def test_a_store_that_cannot_be_read_is_named_beside_the_next_best_copy(fa
         assert [run["detail"] for run in (await node.search("x"))[1]] == [f"the log store {detail}"]
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @virtual
 async def test_the_run_of_a_killed_node_stays_the_newest_until_another_starts(source):

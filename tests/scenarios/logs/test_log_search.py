@@ -43,6 +43,7 @@ async def start_nodes(fleet, names="ab"):
     return nodes
 
 
+@pytest.mark.rotate("seed")
 @pytest.mark.parametrize("seed", range(9))
 @virtual
 async def test_each_word_that_logs_shows_is_found_from_the_leader_and_from_a_follower(seed):
@@ -67,6 +68,7 @@ async def test_each_word_that_logs_shows_is_found_from_the_leader_and_from_a_fol
                 assert (await node.search(word))[:2] == ([(run, n) for run in runs for n in numbers], []), word
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @virtual
 async def test_a_search_covers_the_older_logs_of_all_nodes_newest_first(source):
@@ -145,6 +147,7 @@ async def test_a_node_that_has_just_died_delays_a_search_once_and_is_named():
             }
 
 
+@pytest.mark.rotate("place")
 @pytest.mark.parametrize("place", ["own", "shared"])
 @pytest.mark.parametrize(("first", "last"), [(3001, 3010), (1, 10)])
 @virtual
@@ -258,6 +261,7 @@ async def test_a_log_that_ends_before_its_last_line_is_not_whole():
         assert (await node.get("/text")).text.startswith("one\n[.... 2 lines discarded ...]\n")
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @pytest.mark.parametrize("viewer", ["a", "b"])
 @virtual

@@ -119,6 +119,7 @@ async def test_paused_times_get_their_own_row_and_are_not_missed():
     assert count_missed(node) == 7
 
 
+@pytest.mark.rotate("by")
 @pytest.mark.parametrize("by", ["reload", "restart"])
 @pytest.mark.parametrize(
     ("change", "gaps"),
@@ -236,6 +237,7 @@ async def test_without_claims_the_owner_records_the_downtime_of_the_cluster():
 # -- suspensions and wrong clocks
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "local"])
 @virtual
 async def test_on_missed_applies_to_a_suspension(state):
@@ -249,6 +251,7 @@ async def test_on_missed_applies_to_a_suspension(state):
     assert (list_gaps(node), count_missed(node)) == ([("late-resync", 60, 420, 7)], 7)
 
 
+@pytest.mark.rotate("ahead")
 @pytest.mark.parametrize("ahead", [3600, YEAR])
 @pytest.mark.parametrize("restart", [None, "stop", "kill"])
 @virtual
@@ -308,6 +311,7 @@ async def test_a_machine_that_boots_in_the_past_repeats_nothing():
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "shared"])
 @virtual
 async def test_on_missed_applies_to_an_outage_of_the_log(state):
@@ -485,6 +489,7 @@ async def test_a_job_that_a_reload_adds_gets_its_checkpoint_at_once(keys):
     assert world.checkpoint_streams == ["catchup/job"]
 
 
+@pytest.mark.rotate("election")
 @pytest.mark.parametrize("election", ["lease", "claims"])
 @virtual
 async def test_a_new_leader_reads_the_checkpoints_at_once(election):

@@ -53,6 +53,7 @@ async def test_run_all_runs_every_time_in_order_and_to_its_end(setup, policy):
         assert fleet.starts[-1].trigger == "schedule"
 
 
+@pytest.mark.rotate("setup")
 @both_setups
 @pytest.mark.parametrize("policy", ["Forbid", "Replace"])
 @virtual
@@ -63,6 +64,7 @@ async def test_a_single_late_run_does_not_cost_the_next_time(setup, policy):
         assert (list_minutes(fleet), any(start.killed_by for start in fleet.starts)) == ([0, 1, 2, 3], False)
 
 
+@pytest.mark.rotate("setup")
 @both_setups
 @virtual
 async def test_a_time_that_falls_due_during_the_jitter_goes_behind_the_backlog(setup):
@@ -72,6 +74,7 @@ async def test_a_time_that_falls_due_during_the_jitter_goes_behind_the_backlog(s
         assert list_minutes(fleet) == list(range(7))
 
 
+@pytest.mark.rotate("setup")
 @both_setups
 @virtual
 async def test_run_all_keeps_its_order_in_a_pool_and_behind_a_parent(setup):
@@ -87,6 +90,7 @@ async def test_run_all_keeps_its_order_in_a_pool_and_behind_a_parent(setup):
         assert list_minutes(fleet, "parent") == list_minutes(fleet) == list(range(12))
 
 
+@pytest.mark.rotate("setup")
 @both_setups
 @virtual
 async def test_a_job_that_is_slower_than_its_period_does_not_pile_up(setup):
@@ -122,6 +126,7 @@ async def test_run_once_runs_only_the_newest_time(setup, policy, back_at):
         assert list_minutes(fleet) == [0, back_at // 60]
 
 
+@pytest.mark.rotate("setup")
 @both_setups
 @virtual
 async def test_run_once_does_not_follow_a_newer_time_after_its_jitter(setup):
@@ -132,6 +137,7 @@ async def test_run_once_does_not_follow_a_newer_time_after_its_jitter(setup):
         assert (list_minutes(fleet), list_skips(node)) == ([0, 10, 15, 20], ["coalesced"])
 
 
+@pytest.mark.rotate("setup")
 @both_setups
 @virtual
 async def test_a_paused_time_does_not_overtake_run_once(setup):

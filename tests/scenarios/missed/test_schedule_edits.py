@@ -59,6 +59,7 @@ async def test_a_restart_catches_up_the_times_that_both_schedules_have(setup, ed
         assert (list_minutes(fleet), count_missed(node)) == ([0, *common], 0)
 
 
+@pytest.mark.rotate("setup")
 @every_setup
 @virtual
 async def test_what_a_removed_calendar_excluded_was_never_due(setup):
@@ -139,6 +140,7 @@ async def test_a_backlog_keeps_the_times_that_the_new_schedule_has(setup, how):
         assert list_minutes(fleet) == [0, 1, 2, 4]
 
 
+@pytest.mark.rotate("setup")
 @every_setup
 @pytest.mark.parametrize("how", ["reload", "restart"])
 @virtual

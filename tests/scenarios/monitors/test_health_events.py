@@ -188,6 +188,7 @@ async def test_the_cluster_announces_a_silent_node_and_its_return_once(election,
         assert await site.take(200) == [("node_recovery", victim)]
 
 
+@pytest.mark.rotate("election", "state")
 @LINKS
 @virtual
 async def test_an_orderly_stop_is_not_announced(election, state):

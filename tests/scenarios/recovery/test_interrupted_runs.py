@@ -33,6 +33,7 @@ def test_concurrent_runs_of_a_killed_node_are_each_reported_once(fleet, policy, 
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @EVERY_SETUP
 def test_a_run_that_ended_just_before_the_kill_is_not_interrupted(fleet):
     async def scenario():
@@ -81,6 +82,7 @@ def test_an_orderly_stop_of_all_nodes_is_no_interruption_after_the_notes_expire(
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @EVERY_SETUP
 def test_the_result_of_a_node_that_was_cut_off_replaces_the_row(fleet):
     async def scenario():
@@ -97,6 +99,7 @@ def test_the_result_of_a_node_that_was_cut_off_replaces_the_row(fleet):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @EVERY_SETUP
 def test_a_process_that_outlived_its_daemon_is_not_interrupted(fleet):
     async def scenario():
@@ -116,6 +119,7 @@ def test_a_process_that_outlived_its_daemon_is_not_interrupted(fleet):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "log shared"])
 def test_a_kill_between_claim_and_start_is_recorded_and_reported(fleet):
     async def scenario():
@@ -147,6 +151,7 @@ def test_long_runs_stay_tracked_after_their_claims_leave_the_log(fleet):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["shared", "log shared"])
 def test_a_rerun_waits_for_the_slot_of_the_dead_node(fleet):
     async def scenario():
@@ -289,6 +294,7 @@ def test_an_unconfirmed_cancellation_is_logged(fleet, caplog):
     assert caplog.text.count("may still be going") == 1
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["shared", "log shared"])
 @pytest.mark.parametrize("store_is_back_after", [0, 20])
 @pytest.mark.parametrize("policy", ["skip", "rerun"])

@@ -42,6 +42,7 @@ async def list_outcomes(node, job):
 # -- slots
 
 
+@pytest.mark.rotate("expiry")
 @pytest.mark.parametrize("expiry", EXPIRIES)
 @virtual
 async def test_the_night_after_a_leaders_death_starts_on_time(expiry):
@@ -53,6 +54,7 @@ async def test_the_night_after_a_leaders_death_starts_on_time(expiry):
         assert list_starts(fleet, "export") == [(0, "a", 0), (100, "b", 0)]
 
 
+@pytest.mark.rotate("expiry")
 @pytest.mark.parametrize("expiry", EXPIRIES)
 @virtual
 async def test_an_occurrence_waits_out_the_slot_of_a_node_that_has_just_died(expiry):
@@ -92,6 +94,7 @@ async def test_a_release_that_fails_is_tried_again():
         assert list_starts(fleet, "export") == [(0, "a", 0), (60, "b", 0)]
 
 
+@pytest.mark.rotate("expiry")
 @pytest.mark.parametrize("lasts", [0.2, 1.5, 20])
 @pytest.mark.parametrize("expiry", EXPIRIES)
 @virtual
@@ -145,6 +148,7 @@ async def freeze_the_leader(fleet):
     return a, b
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", ["shared", None])
 @virtual
 async def test_the_children_of_a_parent_that_has_succeeded_after_all_run_once(state):

@@ -46,6 +46,7 @@ def get_runs(node):
     return node.snapshot().cluster_runs.get_job(node.snapshot().jobs["job"])
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "log shared"])
 @virtual
 async def test_a_run_that_cannot_be_ended_is_stuck_and_is_retried_only_after_its_end(fleet, engine, teach):
@@ -67,6 +68,7 @@ async def test_a_run_that_cannot_be_ended_is_stuck_and_is_retried_only_after_its
         assert not engine.has_overlap()
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "log shared"])
 @virtual
 async def test_no_text_promises_that_a_cancel_ends_a_stuck_run(fleet, teach):
@@ -107,6 +109,7 @@ async def test_a_run_is_not_given_up_while_its_output_arrives(fleet, engine, tea
         assert list_reports(fleet) == ([(0, 0, 0)] if has_ended else [(0, 0, None), (0, 0, -100)])
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "log shared"])
 @pytest.mark.parametrize(
     ("event", "outcome"), [("end", "success"), ("cancel", "cancelled"), ("timeout", "failure"), ("stop", "unknown")]
@@ -217,6 +220,7 @@ async def test_a_late_success_ends_the_retries_of_its_repeat_and_releases_its_ch
             assert (await ask(node, "/audit/to-repair"))["to_repair"] == 0
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single local", "shared", "log shared"])
 @virtual
 async def test_a_cancel_outlasts_its_daemon(fleet, engine, teach):

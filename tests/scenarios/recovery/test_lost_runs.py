@@ -55,6 +55,7 @@ def summarize(rows):
     return [(row.outcome, row.fail_reason, row.handle) for row in rows if row.key.run_id]
 
 
+@pytest.mark.rotate("setup", "meanwhile")
 @pytest.mark.parametrize(
     ("setup", "meanwhile"),
     [("log+shared", LOST), ("single", RunnerUnavailable("down")), ("single", ValueError("hunter2"))],

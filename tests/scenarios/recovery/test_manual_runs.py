@@ -79,6 +79,7 @@ async def test_a_run_that_no_daemon_can_follow_goes_on_and_is_reported(fleet, en
         assert not any(run.cancelled.is_set() for run in engine.list_runs())
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log shared", "lease shared"])
 @pytest.mark.parametrize("name", ["b", "c"])
 @virtual

@@ -116,6 +116,7 @@ async def test_the_next_leader_replaces_the_run_or_waits_for_it(setup, event, po
         assert (site.list_spans(), site.engines.has_overlap()) == ([(0, 0, first), (10, 0, 0)], False)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log shared", "gossip shared"])
 @virtual
 async def test_a_failure_on_a_stopping_node_is_retried(setup):
@@ -126,6 +127,7 @@ async def test_a_failure_on_a_stopping_node_is_retried(setup):
         assert list_reports(site) == site.list_spans() == runners.THREE_FAILURES
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "gossip shared"])
 @virtual
 async def test_the_grace_period_of_a_stop_ends_the_run(setup):
@@ -139,6 +141,7 @@ async def test_the_grace_period_of_a_stop_ends_the_run(setup):
         assert (a.has_exited, site.list_spans()) == (True, [(0, 0, 143)])
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "log local", "log shared"])
 @virtual
 async def test_a_stop_of_the_whole_cluster_raises_no_false_alarm(setup):
@@ -153,6 +156,7 @@ async def test_a_stop_of_the_whole_cluster_raises_no_false_alarm(setup):
         assert list_reports(site) == [(0, 0, 0)]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "log shared"])
 @pytest.mark.parametrize("is_shared", [False, True])
 @virtual
@@ -184,6 +188,7 @@ async def test_the_result_of_a_frozen_node_replaces_the_interrupted_row(setup):
         assert site.list_spans() == [(0, 0, 0)]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", CLUSTERS)
 @pytest.mark.parametrize("policy", ["skip", "rerun"])
 @virtual
@@ -210,6 +215,7 @@ async def test_an_unconfirmed_start_is_not_repeated_in_another_engine():
         assert (list_reports(site), site.list_spans()) == ([(0, 0, "interrupted: may have started")], [])
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "log shared"])
 @virtual
 async def test_a_kill_during_the_stop_is_reported(setup):
@@ -222,6 +228,7 @@ async def test_a_kill_during_the_stop_is_reported(setup):
         assert list_reports(site) == [(0, 0, "interrupted")]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "log shared", "gossip shared"])
 @pytest.mark.parametrize("stops_first", [False, True])
 @virtual
@@ -236,6 +243,7 @@ async def test_the_next_leader_follows_the_run_on_a_shared_engine(setup, stops_f
         assert list_reports(site) == site.list_spans() == [(0, 0, 0)]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "log shared", "gossip shared"])
 @virtual
 async def test_a_node_that_restarts_and_leads_again_follows_its_run(setup):

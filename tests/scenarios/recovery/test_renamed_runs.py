@@ -82,6 +82,7 @@ async def test_the_new_name_does_not_overlap_a_remote_run_whose_end_is_reported_
         assert [(row.key.job, row.outcome) for row in results] == [("old", Outcome.SUCCESS)]
 
 
+@pytest.mark.rotate("policy")
 @pytest.mark.parametrize(
     ("setup", "how", "keys"),
     [
@@ -105,6 +106,7 @@ async def test_the_new_name_does_not_overlap_a_command(setup, how, keys, policy)
         assert old.ended_at <= new.when
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "log shared", "gossip"])
 @virtual
 async def test_the_run_shows_once_and_is_cancelled_under_the_latest_name(setup):

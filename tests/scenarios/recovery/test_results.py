@@ -120,6 +120,7 @@ async def test_the_report_of_a_followers_own_run_passes_to_the_leader():
         assert f.told == [("a", "onFailure", "failure")]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [BOTH, (None, "local")])
 @virtual
 async def test_a_failure_that_is_only_in_the_history_is_reported(setup):
@@ -157,6 +158,7 @@ async def test_failures_beyond_the_capacity_of_the_outbox_keep_their_claims_open
         assert set(f.told) == {("b", "onFailure", "failure")}
 
 
+@pytest.mark.rotate("ends_at")
 @pytest.mark.parametrize("fault", ["cut_off", "election_down", "frozen"])
 @pytest.mark.parametrize("ends_at", [1, 25])
 @virtual

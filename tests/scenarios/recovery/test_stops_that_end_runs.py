@@ -35,6 +35,7 @@ def expect_reports(reason, *, is_final):
     return [("onFailure", reason), *([("onPermanentFailure", reason)] if is_final else [])]
 
 
+@pytest.mark.rotate("policy")
 @pytest.mark.parametrize("policy", ["skip", "rerun"])
 @pytest.mark.parametrize(("state", "successor"), [(None, "a"), ("local", "a"), ("shared", "a"), ("shared", "renamed")])
 @virtual
@@ -74,6 +75,7 @@ async def test_the_next_leader_reruns_only_after_the_process_has_ended(election,
         assert all(run.when >= first.ended_at for run in reruns)
 
 
+@pytest.mark.rotate("grace")
 @pytest.mark.parametrize("grace", [0, 2])
 @pytest.mark.parametrize(("state", "notes_expire"), [(None, False), ("local", True), ("shared", True)])
 @virtual
@@ -91,6 +93,7 @@ async def test_a_restart_of_the_whole_cluster_keeps_the_rerun(state, notes_expir
         assert list_starts(fleet) == [("job", 0), ("job", 1)]
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", ["local", "shared"])
 @virtual
 async def test_an_every_node_job_is_rerun_on_its_own_node(state):
@@ -106,6 +109,7 @@ async def test_an_every_node_job_is_rerun_on_its_own_node(state):
         assert list_reports(fleet) == expect_reports(GRACE, is_final=False)
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), [(None, "local"), ("claims", None), ("claims", "shared")])
 @pytest.mark.parametrize(("policy", "follows"), [("skip", ["clean-up"]), ("rerun", ["job", "upload"])])
 @virtual
@@ -173,6 +177,7 @@ async def test_a_run_that_on_lease_lost_ends_is_reported_and_rerun(election, sta
         assert list_starts(fleet) == [("job", 0), ("job", 1)]
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), [(None, "local"), ("claims", None), ("claims", "shared")])
 @virtual
 async def test_the_unknown_end_of_an_adopted_process_is_reported_and_not_rerun(election, state):

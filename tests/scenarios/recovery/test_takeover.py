@@ -124,6 +124,7 @@ def test_forbid_gives_way_to_a_dead_nodes_listed_run_only_if_it_is_still_going(f
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "shared"])
 @pytest.mark.parametrize("first", ["kill", "pause"])
 def test_a_run_survives_two_failovers(fleet, engine, first):
@@ -159,6 +160,7 @@ def test_an_outage_of_the_store_delays_the_report_but_not_the_timeout(fleet, eng
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "log shared", "shared"])
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_daemon_that_drains_a_command_leaves_its_durable_run(fleet, engine, is_killed):
@@ -298,6 +300,7 @@ def test_a_queued_start_does_not_overlap_the_run_that_its_stopping_node_leaves(f
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log shared", "single local"])
 def test_the_retries_of_a_manual_run_keep_its_occurrence_id(fleet, engine):
     async def scenario():
@@ -313,6 +316,7 @@ def test_the_retries_of_a_manual_run_keep_its_occurrence_id(fleet, engine):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log shared", "single local"])
 @pytest.mark.parametrize("kill_at", [-7.2, -5])
 def test_the_retries_of_a_run_that_was_taken_over_keep_its_parameters(fleet, engine, kill_at):
@@ -391,6 +395,7 @@ def test_a_cancellation_reaches_a_run_that_is_still_being_looked_up(fleet, engin
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log", "shared"])
 def test_a_hung_engine_does_not_delay_the_takeover_of_many_runs(fleet, engine):
     count = min(1000, 100 * ROUNDS)
@@ -461,6 +466,7 @@ def test_random_faults_lose_no_end_and_cause_no_overlap(fleet, engine, setup, se
         assert not any(row.interrupted for row in fleet.reports)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log shared", "single"])
 def test_each_start_for_one_scheduled_time_is_its_own_run_in_the_engine(fleet, engine):
     async def scenario():
@@ -477,6 +483,7 @@ def test_each_start_for_one_scheduled_time_is_its_own_run_in_the_engine(fleet, e
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["log shared", "single"])
 @pytest.mark.parametrize(("asked", "delay"), [(None, 2), (1, 2), (9, 9), (3600, 20), (float("nan"), 2)])
 def test_a_retry_waits_as_long_as_the_engine_asks_up_to_the_maximum_delay(fleet, engine, monkeypatch, asked, delay):

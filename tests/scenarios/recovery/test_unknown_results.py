@@ -23,6 +23,7 @@ def ends(monkeypatch):
     return ends
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "single local", "log", "shared"])
 @pytest.mark.parametrize("policy", ["skip", "rerun"])
 @virtual
@@ -35,6 +36,7 @@ async def test_an_interrupted_end_is_not_retried_and_is_repeated_on_request(flee
         assert list_reports(fleet) == [first, (0, 1, 0) if policy == "rerun" else first]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "log shared"])
 @virtual
 async def test_the_late_result_of_a_lost_run_corrects_its_row_and_releases_its_child(fleet, engine, ends):
@@ -65,6 +67,7 @@ async def test_an_unconfirmed_timeout_is_interrupted_until_the_engine_answers(fl
         assert ([row.exit_code for row in a.get_rows()], len(engine.runs)) == ([code], 1)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "single local", "log", "shared"])
 @pytest.mark.parametrize("policy", ["skip", "rerun"])
 @virtual
@@ -133,6 +136,7 @@ async def test_a_lost_run_that_was_only_cut_off_is_still_ended(fleet, engine, mo
         assert ([row.outcome for row in a.get_rows()], engine.list_runs()[0].exit_code) == ([outcome], 143)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "log shared"])
 @virtual
 async def test_the_late_success_of_a_lost_run_ends_its_alert(fleet, engine, ends):
@@ -143,6 +147,7 @@ async def test_the_late_success_of_a_lost_run_ends_its_alert(fleet, engine, ends
         assert [each.alert.kind for each in fleet.messages if each.alert] == ["failing", "recovered"]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["single", "log"])
 @pytest.mark.parametrize(("cause", "attempts"), [("command", 1), ("outage", 3), ("loss", 3)])
 @virtual

@@ -188,6 +188,7 @@ async def test_a_paused_job_is_left_and_its_printed_repair_is_safe_twice(paused,
         assert [each.job for each in fleet.starts] == ["charge", "charge", "mail"]
 
 
+@rotating
 @pytest.mark.parametrize("setup", ["shared store", "peers"])
 @virtual
 async def test_a_confirmation_and_a_rerun_reach_another_node(setup):
@@ -245,6 +246,7 @@ async def test_a_blocked_child_keeps_the_repair_of_its_renamed_parent():
         assert [each.split()[1] for each in (await expect(node, 2)).commands] == ["cards"]
 
 
+@rotating
 @with_stores
 @virtual
 async def test_the_rerun_of_a_child_is_refused_until_its_ancestor_is_repaired(setup):

@@ -16,6 +16,7 @@ def count_listed(node):
     return sum(each.count for each in node.snapshot().undone["charge"][None])
 
 
+@pytest.mark.rotate("setup")
 @with_stores
 @virtual
 async def test_successes_are_judged_for_a_reader_or_after_a_while(setup, monkeypatch):

@@ -104,6 +104,7 @@ async def test_a_start_without_the_leader_says_so_and_its_success_still_ends_the
         assert (night.list_runs()[1:], len(night.list_runs("receipt"))) == ([("manual", "b", 0)], 1)
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), [(None, None), *CLUSTERS])
 @virtual
 async def test_a_start_for_the_time_of_an_active_retry_needs_force(election, state):
@@ -118,6 +119,7 @@ async def test_a_start_for_the_time_of_an_active_retry_needs_force(election, sta
         assert "is running" in (await node.do(StartRun("pay", "second", DUE, force=True))).message
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), [(None, None), *CLUSTERS])
 @virtual
 async def test_a_time_that_has_succeeded_gets_a_warning_or_on_request_a_refusal(election, state):
@@ -133,6 +135,7 @@ async def test_a_time_that_has_succeeded_gets_a_warning_or_on_request_a_refusal(
         assert "has succeeded" in (await node.do(RerunOccurrence("pay"))).reason
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), [(None, None), ("claims", "shared")])
 @pytest.mark.parametrize("other", [StartRun("pay", None, DUE, CUSTOMER), StartRun("pay", None, DUE - 3600)])
 @virtual
@@ -153,6 +156,7 @@ async def test_other_work_releases_no_child_and_announces_no_recovery(election, 
         assert (night.alerts, len(night.list_runs("receipt"))) == (["failing", "recovered"], 1)
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), CLUSTERS)
 @virtual
 async def test_a_follower_sees_the_pending_retry_until_it_is_cancelled(election, state):
@@ -171,6 +175,7 @@ async def test_a_follower_sees_the_pending_retry_until_it_is_cancelled(election,
         assert await list_retries() == []
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), CLUSTERS)
 @virtual
 async def test_a_follower_cancels_the_retry(election, state):
@@ -198,6 +203,7 @@ async def test_a_rerun_starts_the_pending_retry_at_once(election, state):
         assert night.nodes[0].get_rows("pay")[-1].key.started_by == "operator"
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), CLUSTERS)
 @virtual
 async def test_a_rerun_is_refused_while_a_manual_run_does_its_work_on_another_node(election, state):
@@ -211,6 +217,7 @@ async def test_a_rerun_is_refused_while_a_manual_run_does_its_work_on_another_no
         assert "still waits, runs" in refused.reason
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "shared"])
 @virtual
 async def test_the_history_names_who_asked_for_a_rerun_also_after_a_handover(state):
@@ -270,6 +277,7 @@ async def test_a_new_cluster_does_not_say_that_an_old_occurrence_still_runs():
         assert any("the leader is still finding out" in each.reason for each in answers)
 
 
+@pytest.mark.rotate("election")
 @pytest.mark.parametrize("election", [None, "claims"])
 @virtual
 async def test_a_rerun_tells_the_failure_of_a_manual_run_for_a_time_before_the_history(election):

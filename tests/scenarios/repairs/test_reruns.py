@@ -45,6 +45,7 @@ async def after_a_night(setup, *jobs, fails, paused=()):
         yield fleet, node
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone", "claims", "store"])
 @virtual
 async def test_a_child_of_two_failed_parents_runs_once_and_after_both(setup):
@@ -65,6 +66,7 @@ async def test_a_child_of_two_failed_parents_runs_once_and_after_both(setup):
         assert ([each.job for each in followed.reruns], followed.spared) == (["x", "report", "mail"], ())
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone", "store", "gossip"])
 @virtual
 async def test_a_batch_starts_a_waiting_retry_and_leaves_out_what_a_pause_has_skipped(setup):
@@ -93,6 +95,7 @@ async def test_a_follower_reruns_the_largest_batch_before_a_request_times_out(se
         assert sorted(start.job for start in fleet.starts) == names
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["store", "gossip"])
 @virtual
 async def test_the_rerun_of_a_job_for_every_node_reaches_the_failed_one_or_names_it(setup):

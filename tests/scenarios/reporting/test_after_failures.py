@@ -17,6 +17,7 @@ def list_alerts(fleet):
     return [(each.alert.kind, (each.record.key.scheduled_at - DUE) // 60) for each in fleet.messages]
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "local"])
 @pytest.mark.parametrize("retries", [0, 2])
 @virtual
@@ -30,6 +31,7 @@ async def test_only_the_third_failed_occurrence_in_a_row_alerts(state, retries):
         assert fleet.messages[0].record.key.attempt == retries
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["shared store", "gossip"])
 @virtual
 async def test_the_count_survives_a_takeover(setup):

@@ -92,6 +92,7 @@ async def test_a_job_writes_its_own_message(stdout, expected):
         assert [*map(read, fleet.messages)] == expected
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone", "shared store", "peers"])
 @pytest.mark.parametrize("waits", [True, False])
 @virtual

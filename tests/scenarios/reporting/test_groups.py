@@ -229,6 +229,7 @@ async def test_the_recoveries_go_out_when_the_last_job_of_the_destination_is_rep
         )
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [Fleet, OneMachine])
 @virtual
 async def test_a_stop_sends_the_group_once(setup):

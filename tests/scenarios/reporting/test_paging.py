@@ -151,6 +151,7 @@ async def test_an_outage_of_the_service_keeps_the_order(refused, results, expect
         assert world.pages == expected.split()
 
 
+@pytest.mark.rotate("hook")
 @pytest.mark.parametrize("hook", ["onFailure", "alert", "onSuccess"])
 @pytest.mark.parametrize("recipients", ["ops grey", "grey", "gone grey", "ops gone grey slow"])
 @virtual
@@ -198,6 +199,7 @@ async def test_a_deferred_mail_that_nobody_has_follows_a_corrected_address(monke
     assert got == ["ops@x"]
 
 
+@pytest.mark.rotate("hooks")
 @pytest.mark.parametrize("hooks", [["onFailure"], ["alert"], ["onFailure", "alert"]])
 @pytest.mark.parametrize("command", [RerunOccurrence("pay", DUE), DismissOccurrences("pay", DUE, DUE, "gone")])
 @virtual

@@ -36,6 +36,7 @@ async def test_the_next_leader_retries_a_run_that_fails_while_its_daemon_stops(s
     assert world.given_up == [1]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [ALONE, FENCED, LOG_AND_LOCAL])
 @virtual
 async def test_a_run_that_fails_while_its_daemon_stops_is_retried_after_the_restart(setup):
@@ -107,6 +108,7 @@ async def test_the_next_leader_retries_a_failure_that_only_the_history_knows(att
     assert world.given_up == [2]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [LOG_ONLY, LOG_AND_LOCAL])
 @pytest.mark.parametrize("how", ["kill", "stop", "cut off"])
 @virtual
@@ -197,6 +199,7 @@ async def test_a_leader_that_returns_reports_the_retry_that_it_had_left_to_the_n
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [FENCED, ELECTED])
 @virtual
 async def test_a_late_write_about_an_older_occurrence_cancels_no_retry(setup):
@@ -228,6 +231,7 @@ async def test_a_job_that_failed_on_all_nodes_during_an_outage_is_retried_once()
     assert world.given_up == [3]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [FENCED, ALONE])
 @virtual
 async def test_an_attempt_whose_daemon_dies_just_before_the_start_is_reported(setup):
@@ -312,6 +316,7 @@ async def test_a_former_leader_does_not_report_what_the_next_one_has_retried():
 # -- the next occurrence
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [{}, ALONE, FENCED])
 @virtual
 async def test_the_next_occurrence_reports_the_sequence_that_it_cuts_short(setup):
@@ -361,6 +366,7 @@ async def test_the_last_failed_run_is_reported_even_if_it_was_manual():
 # -- late starts
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [FENCED, LOG_ONLY])
 @virtual
 async def test_a_late_start_is_retried(setup):

@@ -17,6 +17,7 @@ from tests.scenarios.retry.world import ALONE, ELECTED, FENCED, SlowNode, World,
 # -- one host
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("graceful", [False, True])
 @pytest.mark.parametrize("setup", [ALONE, ELECTED])
 @virtual
@@ -43,6 +44,7 @@ async def test_a_retry_that_became_due_during_downtime_starts_immediately():
     assert world.attempts == [("a", 0, 0), ("a", 100, 1)]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [ALONE, ELECTED])
 @virtual
 async def test_an_attempt_that_was_started_before_a_crash_is_not_started_again(setup):

@@ -33,6 +33,7 @@ class Quoting(runners.Runner):
         await super().cancel(handle, grace)
 
 
+@pytest.mark.rotate("source")
 @pytest.mark.parametrize("source", ["variable", "file"])
 @pytest.mark.parametrize("point", ["refusal", "doubt", "outage", "cancel", "failure", "lost", "gap"])
 @virtual

@@ -71,6 +71,7 @@ def test_the_order_of_the_observers_changes_no_start_row_or_message(monkeypatch,
 
 
 @pytest.mark.slow
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["both", "log", "single"])
 def test_the_promises_hold_under_faults_with_shuffled_observers(monkeypatch, setup):
     reorder_observers(monkeypatch, Random(setup).shuffle)

@@ -72,6 +72,7 @@ async def test_a_repair_keeps_the_date_after_a_rolling_restart(setup, schedule, 
         assert list_dates(site) == [IN_UTC] * 2, result.text
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), [(None, None), ("claims", None), ("claims", "shared")])
 @virtual
 async def test_waiting_descendants_keep_the_date(election, state):
@@ -100,6 +101,7 @@ async def test_blocked_descendants_keep_the_date_when_a_zone_is_taken_back(setup
         assert list_dates(site) == [IN_HAWAII] * 4
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [Guide, OneMachine])
 @virtual
 async def test_a_retry_and_its_child_keep_the_date_on_a_machine_in_another_zone(setup):
@@ -203,6 +205,7 @@ async def test_an_unknown_zone_needs_force(forced):
         assert list_dates(site) == [IN_UTC, IN_HAWAII]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide])
 @pytest.mark.parametrize("edit", [{"timezone": "Asia/Tokyo"}, {"schedule": "0 7 * * *"}])
 @virtual

@@ -40,6 +40,7 @@ def starts(fleet):
     return [None if start.at is None else start.at - DUE for start in fleet.starts]
 
 
+@pytest.mark.rotate("setup")
 @each_setup
 def test_a_list_runs_at_boot_and_once_at_each_time_also_across_a_restart(setup):
     async def scenario():
@@ -56,6 +57,7 @@ def test_a_list_runs_at_boot_and_once_at_each_time_also_across_a_restart(setup):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @each_setup
 def test_a_manual_job_is_never_due_but_is_retried_and_alerted_on(setup):
     async def scenario():
@@ -73,6 +75,7 @@ def test_a_manual_job_is_never_due_but_is_retried_and_alerted_on(setup):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @each_setup
 def test_catch_up_runs_a_missed_single_time_once(setup):
     async def scenario():
@@ -86,6 +89,7 @@ def test_catch_up_runs_a_missed_single_time_once(setup):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @each_setup
 def test_excluded_times_are_neither_run_nor_late_nor_caught_up(setup):
     async def scenario():
@@ -101,6 +105,7 @@ def test_excluded_times_are_neither_run_nor_late_nor_caught_up(setup):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @each_setup
 def test_new_dates_apply_from_the_reload_on(setup):
     async def scenario():
@@ -117,6 +122,7 @@ def test_new_dates_apply_from_the_reload_on(setup):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", SETUPS)
 @pytest.mark.parametrize("how", ["reload, then kill", "stop, then edit"])
 def test_removing_past_dates_does_not_catch_them_up(setup, how):

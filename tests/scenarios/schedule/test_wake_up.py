@@ -9,6 +9,7 @@ NIGHT = 9 * 3600
 REPORT = {"name": "report", "command": "true", "schedule": "0 8 * * *"}
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("jump", ["advance", "step_wall"])
 @pytest.mark.parametrize("awake_for", [21, 44])
 @pytest.mark.parametrize("setup", [{}, {"election": "claims", "state": "shared"}], ids=["alone", "claims"])

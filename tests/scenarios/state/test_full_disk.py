@@ -60,6 +60,7 @@ class Site(Fleet):
         return [(each["subject"], each["message"]) for each in map(template_variables, self.messages)]
 
 
+@pytest.mark.rotate("end")
 @ENDS
 @pytest.mark.parametrize("restarts_while_full", [0, 1, 2])
 @virtual

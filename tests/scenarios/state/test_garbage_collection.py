@@ -36,6 +36,7 @@ def find_names(fleet, node="old-pod"):
     return {name for name in (*contents.streams, *contents.documents) if node in name}
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("election", [None, "claims"])
 @pytest.mark.parametrize("state", ["local", "shared"])
 @virtual

@@ -133,6 +133,7 @@ async def test_a_missed_run_is_caught_up_once(election, state, policy, name, is_
     assert fleet.list_starts() == [(0, 0, "a"), *[(120, 0, name)] * (not (cannot_know or is_new_member))]
 
 
+@pytest.mark.rotate("is_killed")
 @ENDS
 @pytest.mark.parametrize(("election", "policy"), [(None, "EveryNode"), ("lease", "EveryNode"), (None, "Leader")])
 @virtual

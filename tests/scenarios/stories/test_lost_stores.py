@@ -94,6 +94,7 @@ async def test_a_restore_charges_no_night_twice(setup, nodes):
     assert ("--force" in listed) == (nodes != "running"), listed
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("event", ["outage", "outage-and-restart", "move", "switchover"])
 @pytest.mark.parametrize("setup", WITH_SERVERS)
 @virtual
@@ -114,6 +115,7 @@ async def test_servers_that_have_lost_nothing_catch_up(setup, event):
     assert (list_starts(site, "receipts"), site.messages) == ([0, NIGHT], [])
 
 
+@pytest.mark.rotate("on_missed")
 @pytest.mark.parametrize("on_missed", ["run-all", "skip"])
 @pytest.mark.parametrize("restored", ["state", "both", "state-of-2.7"])
 @virtual
@@ -175,6 +177,7 @@ async def test_a_failure_in_the_dump_is_not_repeated_when(case):
     assert "may have succeeded" in manual.text
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("nodes", ["running", "restarted"])
 @pytest.mark.parametrize("setup", [Guide, Split])
 @virtual

@@ -32,6 +32,7 @@ async def test_a_rolling_restart_costs_no_night(setup):
         assert (list_nights(site), site.messages) == ([0, 1], [])
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("fault", ["kill", "cut"])
 @pytest.mark.parametrize("setup", CLUSTERS)
 @virtual

@@ -55,6 +55,7 @@ async def start_after_outage(site, *jobs, how="stop"):
     await site.wait_until(3720)
 
 
+@pytest.mark.rotate("setup")
 @on_setups(GossipCluster)
 @virtual
 async def test_the_end_of_a_waiting_retry_is_told(setup):
@@ -92,6 +93,7 @@ async def test_a_failure_before_a_miss_is_not_called_a_miss(name):
         assert "failures in a row: 2" in template_variables(site.messages[0])["message"]
 
 
+@pytest.mark.rotate("setup")
 @on_setups(GossipCluster)
 @pytest.mark.parametrize("fails_again", [True, False])
 @virtual
@@ -107,6 +109,7 @@ async def test_an_alert_that_returns_with_its_name_knows_the_runs_since(setup, f
             assert repair in template_variables(site.messages[-1])["message"]
 
 
+@pytest.mark.rotate("setup")
 @on_setups(SharingGossip)
 @pytest.mark.parametrize("how", ["stop", "kill"])
 @virtual
@@ -123,6 +126,7 @@ async def test_an_outage_before_the_rename_is_told_and_needs_no_force(setup, how
         assert "--force" not in (await expect(site.running_nodes[-1], 2)).text
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Containers])
 @virtual
 async def test_an_outage_after_the_rename_is_caught_up(setup):
@@ -151,6 +155,7 @@ async def test_a_chain_is_repaired_in_its_order(setup, names):
         await expect(site.running_nodes[-1], 0)
 
 
+@pytest.mark.rotate("setup")
 @on_setups(SharingGossip)
 @virtual
 async def test_a_time_that_was_paused_under_the_old_name_is_not_caught_up(setup):

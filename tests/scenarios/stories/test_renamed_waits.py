@@ -88,6 +88,7 @@ async def test_the_next_leader_runs_it_once_under_the_name_that_it_has(keeps_edi
         await expect_runs(site, "charge2" if keeps_edit else "charge", "receipt", "tidy")
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
 @virtual
 async def test_a_queued_occurrence_follows_the_active_run(setup):
@@ -97,6 +98,7 @@ async def test_a_queued_occurrence_follows_the_active_run(setup):
         await expect_runs(site, "invoice2")
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide])
 @virtual
 async def test_an_occurrence_goes_on_waiting_for_its_pool(setup):
@@ -121,6 +123,7 @@ async def test_a_wait_that_cannot_go_on_is_told(setup, keys):
         assert "renamed from charge while it waited" in (await expect(site.running_nodes[-1], 2)).text
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide])
 @virtual
 async def test_a_stop_right_after_the_rename_is_not_silent(setup):

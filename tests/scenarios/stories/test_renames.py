@@ -58,6 +58,7 @@ async def test_a_hold_stays_until_its_repair(setup, how):
         await expect(node, 0)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [Guide, GossipCluster])
 @pytest.mark.parametrize("edited", ["a", "c", "bc"])
 @virtual
@@ -74,6 +75,7 @@ async def test_each_node_has_the_history_under_its_own_name_during_a_rollout(set
             assert "exit 3" in (await expect(node, 1)).text
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
 @pytest.mark.parametrize("last", ["first", "third"])
 @virtual
@@ -87,6 +89,7 @@ async def test_a_hold_outlasts_a_second_rename(setup, last):
         assert await list_outcomes(site.running_nodes[-1], last) == ["failure"]
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
 @pytest.mark.parametrize("how", ["reload", "restart"])
 @virtual
@@ -104,6 +107,7 @@ async def test_another_job_that_gets_the_old_name_does_not_get_the_hold(setup, h
         )
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
 @virtual
 async def test_a_run_that_fails_after_the_rename_holds_the_job(setup):
@@ -142,6 +146,7 @@ async def test_diff_names_a_hold_that_an_edit_ends(tmp_path, command, warns):
         assert ("old: onlyIfLastSucceeded holds it" in said, "hides its history" in said) == (warns, warns)
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
 @virtual
 async def test_another_job_that_gets_the_old_name_does_not_get_the_alert(setup):
@@ -173,6 +178,7 @@ async def test_a_night_from_the_middle_of_a_rollout_stays_with_its_job_when_the_
             assert (await list_outcomes(node, "ledger"), await list_outcomes(node, "ledger-eu")) == ([], ["failure"])
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
 @virtual
 async def test_a_failed_night_stays_listed_when_its_job_is_disabled_and_then_removed(setup):

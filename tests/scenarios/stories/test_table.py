@@ -118,6 +118,7 @@ async def check_stories(setup, event, causes):
         assert stories.has_ended_busy_runs() == (setup not in (LEASE, GOSSIP))
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("causes", GROUPS, ids=lambda causes: causes[0])
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("setup", SETUPS)
@@ -157,6 +158,7 @@ async def test_a_night_in_which_all_nodes_were_down_runs_late_or_is_told(setup):
         assert (late, told) == (([], ["late", "skipped"]) if setup == GOSSIP else (["late"], ["skipped"]))
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("policy", ["Leader", "EveryNode"])
 @pytest.mark.parametrize("setup", [setup for setup in SETUPS if setup != LEASE])
 @virtual
