@@ -93,6 +93,7 @@ def prepare_backup(folder):
     return script.replace("/mnt/backup", f"{folder}/disk").replace("/srv/data", f"{folder}/data")
 
 
+@pytest.mark.rotate("linux")
 @pytest.mark.parametrize("site", ["local", "ssh"], indirect=True)
 def test_only_a_complete_backup_replaces_the_old_ones(site):
     backup, data = prepare_backup(site.folder), site.folder / "volume"
@@ -132,6 +133,7 @@ def test_data_that_vanishes_during_the_backup_is_a_failure(linux, tmp_path):
     assert (done.returncode, os.listdir(tmp_path / "disk")) == (1, [])
 
 
+@pytest.mark.rotate("linux")
 def test_only_a_complete_export_replaces_the_file_and_the_rows(site, free_ports):
     def ask(database, statement):
         return subprocess.check_output(["psql", "-At", database, "-c", statement], env=site.variables, text=True)
@@ -172,6 +174,7 @@ def test_only_a_complete_export_replaces_the_file_and_the_rows(site, free_ports)
         assert ask("warehouse", "SELECT count(*) FROM orders") == "3\n"
 
 
+@pytest.mark.rotate("linux")
 @pytest.mark.parametrize("recipe", ["billing-chain", "frequent-sync", "morning-audit"])
 def test_the_other_recipes_pass_on_the_failure_of_their_one_program(linux, recipe):
     for command in read_commands(recipe):

@@ -68,6 +68,7 @@ def assert_each_second_once(fleet, unstarted=set):
     assert fleet.two_leaders_at() == []
 
 
+@pytest.mark.rotate("store")
 def test_a_killed_leader_is_replaced_and_its_occurrences_are_caught_up(fleet, store):
     for _ in range(ROUNDS):
         old = fleet.wait_for_leader(30)
@@ -82,6 +83,7 @@ def test_a_killed_leader_is_replaced_and_its_occurrences_are_caught_up(fleet, st
     assert len({fence for _, fence, _, _ in list_runs(fleet)}) > ROUNDS
 
 
+@pytest.mark.rotate("store")
 def test_a_stopping_leader_hands_over_at_once_and_loses_nothing(fleet, store):
     for _ in range(ROUNDS):
         old = fleet.wait_for_leader(30)
@@ -97,6 +99,7 @@ def test_a_stopping_leader_hands_over_at_once_and_loses_nothing(fleet, store):
     assert_each_second_once(fleet)
 
 
+@pytest.mark.rotate("store")
 def test_a_leader_frozen_past_its_lease_starts_nothing_when_it_wakes(fleet, store):
     old = fleet.wait_for_leader(30)
     # A daemon that freezes between its last check of the lease and the spawn does start that run.
@@ -122,6 +125,7 @@ def test_a_leader_frozen_for_less_than_its_ttl_catches_up_by_itself(fleet, store
     assert_each_second_once(fleet, set if fleet.leaders() == [old] else lambda: find_abandoned(store.records()))
 
 
+@pytest.mark.rotate("store")
 def test_a_store_outage_stops_leader_jobs_and_they_are_caught_up_afterwards(fleet, store):
     fleet.wait_for_leader(30)
     store.take_down()

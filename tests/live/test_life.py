@@ -104,7 +104,7 @@ def test_a_restarted_single_daemon_leads_before_the_ttl(start_fleet, tmp_path):
     assert list_lock_files(tmp_path) == []
 
 
-@on_backends("postgres", "etcd", release=["filesystem", "kubernetes", "redis", "consul"])
+@on_backends("postgres", release=["etcd", "filesystem", "kubernetes", "redis", "consul"])
 def test_only_the_restart_of_a_dead_leader_takes_its_lease(backend, make_fleet, tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     # The lease outlasts the test.

@@ -239,10 +239,12 @@ def test_the_reference_has_each_runners_answers(key, shared, tmp_path, request):
     check_answers(Daemon(tmp_path, may_fork=True), shared, key, request.getfixturevalue(key))
 
 
+@pytest.mark.rotate("linux")
 def test_a_command_answers_alike_on_each_linux(linux, shared, tmp_path, command):
     check_answers(Daemon(tmp_path, prefix=linux.prefix), shared, "command", command)
 
 
+@pytest.mark.rotate("linux")
 def test_ssh_answers_alike_on_each_linux(linux, shared, tmp_path):
     linux.add_target()
     check_answers(Daemon(tmp_path, may_fork=True), shared, "ssh", linux.targets.section)
