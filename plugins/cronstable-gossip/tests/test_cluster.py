@@ -109,7 +109,7 @@ def test_frequent_refreshes_do_not_prevent_detection_of_silent_peers(cluster: Pl
     assert cluster(scenario, "abcde").double == []
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(n, marks=pytest.mark.release) for n in range(2, 4))])
 def test_one_way_link_failures_never_give_two_leaders_among_four_nodes(cluster: Play, seed: int) -> None:
     draw = random.Random(seed)
     names = "abcd"[: draw.choice([3, 4])]
@@ -134,7 +134,7 @@ HOW = ["errors", "silent", "untrusted"]
 
 
 @pytest.mark.parametrize("how", HOW)
-@pytest.mark.parametrize("names", ["abc", "abcde"])
+@pytest.mark.parametrize("names", ["abc", pytest.param("abcde", marks=pytest.mark.release)])
 def test_a_leader_with_only_outgoing_links_steps_down_before_it_is_replaced(
     cluster: Play, names: str, how: str
 ) -> None:
@@ -231,7 +231,7 @@ def test_restarts_in_any_order_leave_no_double_leader_and_a_leader_soon(cluster:
     assert cluster(scenario, "abcde").double == []
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.release) for n in (2, 3, 4)), 5])
 def test_random_faults_never_give_two_leaders(cluster: Play, seed: int) -> None:
     draw = random.Random(seed)
     names = "abcdefg"[: draw.choice([3, 5, 7])]
