@@ -52,11 +52,6 @@ class OutboxStore:
         size = sum(measure(OUTBOX + key, dict(value)) for key, value in entries.items())
         return size <= METADATA_BYTES_PER_NOTE * 2 // 3
 
-    def has_spare_room(self, key: str, value: Mapping[str, Json]) -> bool:
-        """Return True if an optional entry would leave most of the handover note to the entries that need it."""
-        size = self._own.measure_unfinished() + measure(OUTBOX + key, dict(value))
-        return size <= METADATA_BYTES_PER_NOTE // 3 and not self.is_nearly_full
-
     def _fits_log(self, size: int, capacity: int) -> bool:
         if (session := self._claims.session) is None or sum(self._logged.values()) + size > capacity:
             return False

@@ -22,12 +22,6 @@ class RetryEntries:
         """Return True if the job uses the claim log, so that its retries can have entries."""
         return self._claims.uses_log_for(job)
 
-    def has_spare_room(self, job: Job, record: OpenRecord) -> bool:
-        """Return True if the retry can have an entry that only brings it to the leader before it is due."""
-        if not self.is_used_for(job):
-            return False
-        return self._outbox_store.has_spare_room(make_entry_key(record), encode_entry(job.name, record))
-
     def put(self, name: str, record: OpenRecord) -> None:
         """Add the entry of a retry. The next leader inherits it if this daemon is lost."""
         self._outbox_store.put_in_log(make_entry_key(record), encode_entry(name, record))

@@ -115,14 +115,6 @@ class SequenceEnding:
         if is_reported and self._job_checks.has_moved(job):
             self.end(job.name, EndReason.OWNER_MOVED)
 
-    def offer_if_moved(self, name: str) -> None:
-        """Hand a waiting attempt over before it is due, if another node leads and the claim log can tell that node."""
-        if self._claims.open_log is not None or not self._claims.uses_log:
-            return
-        job = self._sequences.get_job(name)
-        if self._scopes.can_move_retry(job) and self._job_checks.has_moved(job) and self._leaving.can_offer_early(name):
-            self.end(name, EndReason.OWNER_MOVED)
-
     def take_postponed_report(self, run_id: str) -> ReportFailure | None:
         """Return and forget the report that was held back because the retry ``run_id`` was still active."""
         return self._postponed.pop(run_id, None)

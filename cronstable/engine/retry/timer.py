@@ -57,11 +57,7 @@ class RetryTimer:
         while True:
             now = self._clock.now().boot
             for name, _ in self._sequences.list_all():
-                due = self._get_due(name)
-                if now < due < math.inf:
-                    # No event tells a former leader that it has a successor, so each round looks.
-                    self._sequence_ending.offer_if_moved(name)
-                if due > now:
+                if self._get_due(name) > now:
                     continue
                 # Record deferred run ends first, because one of them may end the sequence.
                 self._active.ends.flush(name)

@@ -338,11 +338,6 @@ class LoggedOutbox:
         """Return the bytes of this process's outbox entries that only a handover note could pass on."""
         return sum(measure(key, value) for key, value in self._own.items() if key not in ledger.metadata)
 
-    def measure_unfinished(self) -> int:
-        """Return the bytes of the outbox entries that this process works on or has released."""
-        outbox = {**self._ended, **self._own}
-        return sum(measure(key, value) for key, value in outbox.items() if value is not None)
-
     def count_announcement(self) -> None:
         """Count a refresh of the handover note, and forget the ended entries that were listed often enough."""
         listed = take_fitting(self._ended, METADATA_BYTES_PER_NOTE)

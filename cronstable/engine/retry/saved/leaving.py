@@ -39,14 +39,8 @@ class RetryLeaving:
         self._unconfirmed: dict[SavedRetry, ReportFailure] = {}  # passed on before the store had confirmed that
         self._for_any_name: list[SavedRetry] = []  # left to a next daemon that may have another node name
 
-    def can_offer_early(self, name: str) -> bool:
-        """Return True if the leader can get the job's retry before it is due, to show it and to start it on request."""
-        retry = self._saved.get(name)
-        return retry is not None and self._retry_entries.has_spare_room(retry.job, retry.pending)
-
     def leave(self, name: str, report: ReportFailure) -> None:
         """Leave the job's retry in the store at shutdown. ``finish`` calls ``report`` if nothing can keep it."""
-        is_offered_early = self.can_offer_early(name)
         if (retry := self._saved.pop(name)) is None:
             return
         if retry.launches:
@@ -55,9 +49,8 @@ class RetryLeaving:
             retry = retry.continue_as(RetryState.LEFT, self._make_revoking_record(retry))
         else:
             retry.move_to(RetryState.LEFT)
-        if is_offered_early or self._saved.must_be_logged(retry) or self._is_left_to_holder(retry):
-            revoked_tokens = (*retry.pending.revoked_tokens, *self._make_key_tokens(retry))
-            self._retry_entries.release(name, replace(retry.pending, revoked_tokens=revoked_tokens))
+        if self._saved.must_be_logged(retry) or self._is_left_to_holder(retry):
+            self._retry_entries.release(name, retry.pending)
         if self._scopes.get_retry_rule(retry.job) is OtherRetry.INHERIT and not retry.job.schedule.reboot:
             self._for_any_name.append(retry)
         if not retry.is_stored:
@@ -70,17 +63,6 @@ class RetryLeaving:
         needs_no_claim = retry.job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
         return needs_no_claim and self._retry_entries.is_used_for(retry.job)
 
-    def _make_key_tokens(self, retry: SavedRetry) -> tuple[str, ...]:
-        """Return an unused token to revoke, if the offer of a retry needs a new outbox key.
-
-        A takeover has finished the earlier offer, and a leader ignores a finished key. A key ends with the last revoked
-        token, and nodes of all versions derive it in that way.
-        """
-        was_taken_over = retry.is_stored and retry.pending.claimed_from is not None
-        if was_taken_over and self._retry_entries.is_used_for(retry.job):
-            return (self._retry_log.make_token(),)
-        return ()
-
     def _make_revoking_record(self, retry: SavedRetry) -> Pending:
         token = self._retry_log.make_token()
         return replace(retry.pending, token=token, revoked_tokens=retry.list_revoked_tokens(), logged_in=None)
@@ -89,8 +71,7 @@ class RetryLeaving:
         """Offer the job's retry to its new owner. ``finish`` calls ``report`` if nothing can keep it."""
         if (held := self._saved.pop(name)) is None:
             return
-        revoked_tokens = (*held.list_revoked_tokens(), *self._make_key_tokens(held))
-        offer = self._make_offer(held, self._retry_log.node, revoked_tokens)
+        offer = self._make_offer(held, self._retry_log.node, held.list_revoked_tokens())
         self._saved.note_reopened(held.planned)
         retry = held.continue_as(RetryState.OFFERED, held.pending)
         retry.launches = held.launches
