@@ -67,9 +67,18 @@ class Reserve:
             await self._clock.sleep(SAVE_PAUSE + len(self._queue) / WRITES_PER_SECOND)
 
     async def restore(self) -> None:
-        """Append what earlier daemons have left. Raise like the store, which must not be read until this returns."""
+        """Append what earlier daemons have left. The store must not be read until this returns.
+
+        A failed append raises, and the next call goes on with that line. A reserve that cannot be read is given up.
+        """
+        if self._space is None:
+            return
         async with self._lock:
-            lines = self._inherited = await self._read(RESTORE_CALL_TIMEOUT) or []
+            lines = await self._read(RESTORE_CALL_TIMEOUT)
+            if lines is None:
+                # Waiting could keep a sound store closed for ever. A later append would put old records after new ones.
+                self._log.warning("state: the reserve cannot be read; after a full disk, a run may be repeated")
+                self._inherited = []
             if not lines:
                 return
             self._log.info("state: storing the writes that an earlier daemon left in the reserve: %d", len(lines))
@@ -78,7 +87,7 @@ class Reserve:
                 stream = json.loads(name)
                 with anyio.fail_after(RESTORE_CALL_TIMEOUT):
                     await self._store.append(stream, mark_if_late(stream, data, self._clock.now().wall))
-                del lines[0]
+                del lines[0]  # This list is `_inherited`, so no later copy has the line.
         await self.save(lambda write: True)
 
     async def save(self, is_wanted: Callable[[Write], bool]) -> None:
@@ -101,6 +110,7 @@ class Reserve:
                 self.saved = frozenset(chosen)
 
     async def _read(self, timeout: Seconds) -> list[bytes] | None:
+        """Return the lines of earlier daemons, which are read only once. Return None if the read fails."""
         if self._inherited is None and self._space is not None:
             found = await self._call(self._space.read_reserve, timeout)
             self._inherited = None if found is None else found.splitlines()

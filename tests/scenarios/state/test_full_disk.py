@@ -18,6 +18,8 @@ def nightly(name="job", **keys):
 
 class StoreWithReserve(StateStore):
     async def read_reserve(self):
+        if not self.node.fleet.is_reserve_readable:
+            raise StoreUnavailable("permission denied")
         return self.node.fleet.reserve
 
     async def write_reserve(self, data):
@@ -40,6 +42,7 @@ class Machine(Node):
 class Site(Fleet):
     node_class = Machine
     is_full = False
+    is_reserve_readable = True
 
     def __init__(self, *jobs, reserve=b"", **keys):
         super().__init__(*jobs, state="local", **keys)
@@ -113,6 +116,16 @@ async def test_queued_writes_land_once_there_is_room_and_leave_the_reserve():
         site.clock.step_wall(DAY - 100)
         await site.start(wait=60)
         assert [start.at for start in site.starts] == [DUE, DUE + DAY]
+
+
+@pytest.mark.parametrize(("content", "is_readable", "warnings"), [(b"", False, 1), (b"", True, 0), (None, True, 0)])
+@virtual
+async def test_an_unreadable_reserve_is_told_and_keeps_no_store_closed(content, is_readable, warnings):
+    async with Site(nightly(), reserve=content).running() as site:
+        site.is_reserve_readable = is_readable
+        node = await site.start(wait=60)
+        assert len(node.logged("the reserve cannot be read")) == warnings
+        assert len(site.read_stream("runs/job")) == 1
 
 
 @virtual
