@@ -219,21 +219,28 @@ def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
 
 
 def _shorten(versions: Sequence[JobVersion]) -> list[JobVersion]:
-    """Return as many versions as fit into a record. Those of jobs that need each occurrence come first."""
-    ranked = sorted(versions, key=lambda each: (not each.needs_each, each.until is not None, -(each.until or 0)))
+    """Return as many versions as fit into a record, with at most ``MAX_FORMER_VERSIONS`` former ones of each job."""
     kept = []
-    counts = Counter[str]()
+    former_counts = Counter[str]()
     room = MAX_BYTES
-    for each in ranked:
-        # Each new command in a line leaves a removed job, so those share one limit.
-        name = each.job if each.line is None else each.line[0]
+    for each in sorted(versions, key=_rank):
         if each.until is not None:
-            counts[name] += 1
-        if counts[name] <= MAX_FORMER_VERSIONS:
-            room -= len(json.dumps(to_builtins(each)))
-            if room >= 0:
-                kept.append(each)
+            # Each new command in a crontab's line leaves a removed job. Those jobs share the limit of the line's name.
+            name, _line_key = each.line or (each.job, None)
+            former_counts[name] += 1
+            if former_counts[name] > MAX_FORMER_VERSIONS:
+                continue
+        room -= len(json.dumps(to_builtins(each)))
+        if room < 0:
+            break
+        kept.append(each)
     return kept
+
+
+def _rank(version: JobVersion) -> tuple[bool, float]:
+    """Sort the versions that need each occurrence first. In each group, present ones precede the newest former ones."""
+    ended_at = math.inf if version.until is None else version.until
+    return not version.needs_each, -ended_at
 
 
 class StoredVersions(Struct, frozen=True, rename="camel"):

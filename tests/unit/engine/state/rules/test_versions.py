@@ -110,6 +110,15 @@ def test_fifty_rows_are_a_whole_history_since_the_limit_has_been_higher(edits, s
     assert VersionIndex(versions, 99).find_untrimmed("a", 50) == since
 
 
+def test_the_limit_of_former_versions_never_drops_the_present_one():
+    versions = []
+    for at in range(MAX_FORMER_VERSIONS + 1):
+        versions = load(versions, at, make_job("a", f"{at} * * * *"), counted={"a": 100})
+    versions = load(versions, 50, make_job("a"))  # It no longer needs each occurrence, so it ranks last.
+    assert [each.since for each in versions if each.until is None] == [50]
+    assert len(VersionIndex(versions, 99).list_former("a")) == MAX_FORMER_VERSIONS
+
+
 def test_the_record_stays_within_its_limits_and_keeps_the_jobs_that_need_each_occurrence():
     versions = load([], 0, "gone x")
     for at in range(1, 2 * MAX_FORMER_VERSIONS):
