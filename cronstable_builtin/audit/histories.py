@@ -328,9 +328,9 @@ class ClusterHistories:
         if not sources and self._state.shared:
             sources = [replace(found[self._replica.node], due_after=None)]
         problems = [*reading.problems, *(each.problem for each in sources if each.problem)]
-        first = _find_first_source(sources)
-        due_after = math.inf if first is None else _get_due_after(first)
-        if first is None and node is not None and job.options.on_nodes and job.options.enabled:
+        oldest_source = _find_oldest_source(sources)
+        due_after = math.inf if oldest_source is None else _get_due_after(oldest_source)
+        if oldest_source is None and node is not None and job.options.on_nodes and job.options.enabled:
             # The node has left, and may not have seen the last edit.
             due_after = max(share.after, self._versions.index.get_start(job.name) or math.inf)
         active = dict(self._list_active(job, node, reading, {row.key.run_id for row in share.rows}))
@@ -349,7 +349,7 @@ class ClusterHistories:
             due_until=share.until,
             complete_after=complete_after,
             settled_until=self._find_settled_time(job, active),
-            origin=_name_origin(job, first),
+            origin=_name_origin(job, has_lost_rows=oldest_source is not None and oldest_source.is_volatile),
             problems=tuple(dict.fromkeys(problems)),
             needs_each=job.name in self._versions.counted,
             added_at=added_at,
@@ -400,7 +400,7 @@ class ClusterHistories:
             needs_each=version.needs_each,
             repairs_paused_after=version.repairs_paused_after,
             # A restart that has lost the rows has lost those of each version.
-            origin="restart" if history.origin == "restart" else _name_origin(job, first=None),
+            origin="restart" if history.origin == "restart" else _name_origin(job, has_lost_rows=False),
         )
 
     def _list_active(
@@ -449,7 +449,7 @@ async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> Hist
     raise ValueError("its answer does not end")
 
 
-def _find_first_source(sources: Sequence[ReachedRows]) -> ReachedRows | None:
+def _find_oldest_source(sources: Sequence[ReachedRows]) -> ReachedRows | None:
     """Return the node that has had the job's schedule for longest, unless it has only missed the job's removal."""
     scheduling = [each for each in sources if each.due_after is not None]
     removals = (each.edited_at or 0 for each in filter(_has_seen_removal, scheduling))
@@ -466,14 +466,14 @@ def _get_due_after(history: ReachedRows) -> EpochSeconds:
     return history.due_after or 0
 
 
-def _name_origin(job: Job, first: ReachedRows | None) -> Literal["new", "restart", "disabled"]:
+def _name_origin(job: Job, *, has_lost_rows: bool) -> Literal["new", "restart", "disabled"]:
     """Return why nothing is known of the job's schedule up to ``due_after``.
 
-    ``first`` is the node that has had the schedule for longest. ``restart`` says that it has lost its older rows.
+    ``has_lost_rows``: the node that has had the schedule for longest lost its older rows at its last start.
     """
     if not job.options.enabled:
         return "disabled"
-    return "restart" if first is not None and first.is_volatile else "new"
+    return "restart" if has_lost_rows else "new"
 
 
 def _link(history: JobHistory, former: JobHistory | None, names: Sequence[str], links: list[_Link]) -> JobHistory:

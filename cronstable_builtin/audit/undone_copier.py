@@ -62,9 +62,9 @@ class UndoneCopier:
         return [row for row in rows if (row.key.nominal_time or 0) <= until]
 
     async def _read(self, job: str) -> Sequence[RunRecord] | None:
-        """Return the rows of the newest record under any of the job's names."""
+        """Return the rows of the newest record under any of the job's names, or None if the store does not answer."""
         found: dict[str, _Copies] = {}
-        for name in self._loaded.names.list_stored(job, 0):
+        for name in self._loaded.names.list_stored(job):
             if (newest := await self._state.newest(make_stream_name(PREFIX, name), gaps=True)) is None:
                 return None
             if (record := decode_as(_Copies, newest.record)) is not None:

@@ -121,12 +121,19 @@ def _parse_fire(row: OccurrenceJson, display_zone: tzinfo | None) -> Fire:
     fields = to_object(row)
     match fields.get("at"), fields.get("local"), fields.get("mark"):
         case str(at), str(local), str(mark):
-            local_time = datetime.fromisoformat(local)
-            moment = local_time if display_zone is None else local_time.astimezone(display_zone)
-            return Fire(
-                int(datetime.fromisoformat(at).timestamp()), None if display_zone is UTC else moment, ClockMark(mark)
-            )
+            unix_time = int(datetime.fromisoformat(at).timestamp())
+            return Fire(unix_time, _choose_local_time(local, display_zone), ClockMark(mark))
     raise NodeError("unexpected response to GET /schedule/preview")
+
+
+def _choose_local_time(text: str, display_zone: tzinfo | None) -> datetime | None:
+    """Return the time that is printed beside the time in UTC, or None if it would be the same."""
+    if display_zone is UTC:
+        return None
+    on_node = datetime.fromisoformat(text)
+    if display_zone is None:
+        return on_node
+    return on_node.astimezone(display_zone)
 
 
 def _find_zone(name: str | None) -> tzinfo | None:
