@@ -1,4 +1,4 @@
-"""Keeps a reader on the pipes that background programs still hold after their command has ended.
+"""Keeps a reader on the pipes of background programs, and on the pipes that a killed daemon would leave without one.
 
 A program that writes to a pipe without a reader dies of SIGPIPE. The reader is a process of its own, so it costs the
 daemon no descriptor per pipe, and it outlives the daemon.
@@ -24,7 +24,7 @@ MAX_PIPES: Final = 10_000
 MAX_WAITING: Final = 64
 """The most pipes that the daemon keeps open while no helper can start."""
 MAX_SHARED: Final = 64
-"""The most pipes that the daemon itself reads after their runs. Each costs it two descriptors."""
+"""The most pipes that the daemon reads while a helper has a copy. Each costs it two descriptors."""
 RETRY_INTERVAL: Final[Seconds] = 1.0
 
 
@@ -93,13 +93,22 @@ class _Channel:
 
     def __init__(self, start_helper: Callable[[int], None]) -> None:
         self._socket, theirs = socket.socketpair()
-        self.close = weakref.finalize(self, self._socket.close)
+        self._close_socket = weakref.finalize(self, self._socket.close)
         with theirs:
             start_helper(theirs.fileno())
         self._socket.setblocking(False)
         # The helper inherits this limit. The kernel would close a pipe that arrives beyond it.
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._room = MAX_PIPES if limit == resource.RLIM_INFINITY else min(MAX_PIPES, limit - RESERVED_DESCRIPTORS)
+        self._loop = asyncio.get_running_loop()
+        # The helper never writes, so the socket becomes readable only when the helper exits.
+        self._loop.add_reader(self._socket, self.close)
+
+    def close(self) -> None:
+        """Close the socket, unless it is closed already."""
+        if self._close_socket.alive:
+            self._loop.remove_reader(self._socket)
+            self._close_socket()
 
     def send(self, *fds: int) -> bool:
         """Return False if the helper is full, has exited, or is too far behind."""

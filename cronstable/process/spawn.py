@@ -40,6 +40,8 @@ MAX_DRAIN_BYTES = 2 * 1024 * 1024
 """The most bytes read from a stream after ``end_output``. This empties a pipe but cuts off an endless writer."""
 POLL_INTERVAL = 0.05
 """Seconds between checks for the exit of a process that has neither a pidfd nor a thread."""
+SHARE_DELAY = 1.0
+"""Seconds until ``share_output`` takes effect. Most commands have ended by then, and need no drain helper."""
 ABORT_TIMEOUT = 1.0
 PATHS_MAX_AGE = 0.25
 """Seconds for which the starts of a burst share one look at the mounts and at their programs."""
@@ -92,6 +94,9 @@ class Process(Protocol):
 
     def end_output(self) -> None:
         """End the streams once their buffered output is read, even if other processes keep them open."""
+
+    def share_output(self, stream: Stream) -> None:
+        """Let the writers of a stream survive a kill of the daemon, from ``SHARE_DELAY`` seconds after this call."""
 
     def detach_output(self, stream: Stream) -> AsyncGenerator[bytes, None] | None:
         """Return a stream's further output, which outlasts ``release``. Return None at its end or at a limit."""
@@ -297,6 +302,7 @@ class PosixProcess:
         self._scanner = scanner
         self._loop = asyncio.get_running_loop()
         self._pipes = {stream: _Pipe(self._loop, fd) for stream, fd in ends.items()}
+        self._holds: dict[Stream, socket.socket] = {}
         self._start = start
         self._unreaped = unreaped
         self._exited = asyncio.Event()
@@ -374,6 +380,8 @@ class PosixProcess:
             self._start.close()
         if self._exited.is_set():
             self._reap()
+        for hold in self._holds.values():
+            hold.close()
         has_writers = False
         for pipe in self._pipes.values():
             fd = pipe.detach()
@@ -404,9 +412,24 @@ class PosixProcess:
         for pipe in self._pipes.values():
             pipe.end()
 
-    def detach_output(self, stream: Stream) -> AsyncGenerator[bytes, None] | None:
+    def share_output(self, stream: Stream) -> None:
+        self._loop.call_later(SHARE_DELAY, self._share_now, stream)
+
+    def _share_now(self, stream: Stream) -> None:
         fd = self._pipes[stream].fd
-        if fd is None or (hold := self._drain.share(fd)) is None:
+        # In a burst, the daemon can still have the pipe of a command that has long exited.
+        if fd is None or not has_writer(fd):
+            return
+        if (hold := self._drain.share(fd)) is None:
+            self.share_output(stream)  # The end of another run can make room.
+        else:
+            self._holds[stream] = hold
+
+    def detach_output(self, stream: Stream) -> AsyncGenerator[bytes, None] | None:
+        if (fd := self._pipes[stream].fd) is None:
+            return None
+        hold = self._holds.pop(stream, None) or self._drain.share(fd)
+        if hold is None:
             return None
         self._pipes[stream].detach()
         return _read_to_end(_Pipe(self._loop, fd), hold)

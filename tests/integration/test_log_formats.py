@@ -2,7 +2,9 @@
 
 import json
 import signal
+from contextlib import suppress
 
+import psutil
 import pytest
 
 from tests.integration.daemon import DEADLINE, wait_until
@@ -55,6 +57,32 @@ def test_a_background_program_is_relayed_after_its_run_and_survives_the_daemon(d
     (tmp_path / "stopped").touch()
     wait_until((tmp_path / "survived").exists, DEADLINE, "the end of the background program")
     assert [entry["line"] for entry in read_entries(daemon) if "line" in entry] == ["[redacted]", "last words"]
+
+
+def find_drain_helpers(daemon):
+    helpers = []
+    for child in psutil.Process(daemon.process.pid).children():
+        with suppress(psutil.NoSuchProcess):
+            if "drain_helper.py" in " ".join(child.cmdline()):
+                helpers.append(child)
+    return helpers
+
+
+def test_an_active_run_is_relayed_and_survives_a_kill_of_the_daemon(daemon, tmp_path):
+    command = f"""
+        cd {tmp_path}
+        await() {{ for i in $(seq 600); do [ -e $1 ] && return; sleep 0.1; done; exit; }}
+        await shared; seq 500; await killed; seq 200000 && touch survived
+    """
+    daemon.start({"jobs": [{"name": "backup", "schedule": "@reboot", "command": command}]}, *JSON)
+    [helper] = wait_until(lambda: find_drain_helpers(daemon), DEADLINE, "the drain helper")
+    wait_until(lambda: helper.num_fds() >= 7, DEADLINE, "the pipe and its hold")  # Five are the helper's own.
+    (tmp_path / "shared").touch()
+    daemon.wait_for_log('"500"')
+    daemon.kill()
+    (tmp_path / "killed").touch()
+    wait_until((tmp_path / "survived").exists, DEADLINE, "the end of the run")
+    assert [int(entry["line"]) for entry in read_entries(daemon) if "line" in entry] == list(range(1, 501))
 
 
 def test_the_output_comes_before_the_result_in_text(daemon):

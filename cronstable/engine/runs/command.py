@@ -294,6 +294,10 @@ class CommandRunner(GroupRunner):
             return RunEnd(1, "this runner has started no process")
         if self._relayed:
             write = partial(self._relay, write)
+        if self._tools.render_uncaptured is not None:
+            # The job has not asked for these pipes, so a kill of the daemon must not end it with SIGPIPE.
+            for stream in self._relayed:
+                process.share_output(stream)
         try:
             if self._is_starting and not await self._settle_start(process):
                 return RunEnd(-signal.SIGKILL)

@@ -94,6 +94,38 @@ async def test_only_a_few_pipes_are_read_after_their_run(spawner, program, monke
     await wait_for_helpers(spawner)
 
 
+async def test_active_runs_take_turns_at_the_limit_and_leave_nothing_behind(spawner, monkeypatch):
+    def count_descriptors():
+        return len(os.listdir("/proc/self/fd"))
+
+    def record_share(self, pipe):
+        holds.append(share(self, pipe))
+        return holds[-1]
+
+    share, holds, runs = drain.PipeDrain.share, [], []
+    monkeypatch.setattr(drain.PipeDrain, "share", record_share)
+    monkeypatch.setattr(drain, "MAX_SHARED", 1)
+    monkeypatch.setattr(spawn, "SHARE_DELAY", 0.01)
+    before = count_descriptors()
+    try:
+        for _ in range(2):
+            runs.append(spawner.spawn(spawn.SpawnSpec(("sleep", "600"), os.environ, None, True)))
+            runs[-1].share_output("stdout")
+        await until(lambda: None in holds, within=60, what="the limit")
+        [first] = filter(None, holds)
+        os.kill(runs[0].pid, signal.SIGKILL)
+        await runs[0].wait()
+        runs.pop(0).release()
+        await until(lambda: holds[-1] not in (None, first), within=60, what="the turn of the second run")
+    finally:
+        for process in runs:
+            os.kill(process.pid, signal.SIGKILL)
+            await process.wait()
+            process.release()
+    await wait_for_helpers(spawner)
+    await until(lambda: count_descriptors() <= before, within=60, what="the closing of all descriptors")
+
+
 async def test_a_helper_that_has_exited_is_replaced(spawner, tmp_path):
     for name in "ab":
         (tmp_path / name).mkdir()
