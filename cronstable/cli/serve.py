@@ -40,7 +40,7 @@ from cronstable.plugin.descriptors import NotifierBackend, ServiceProvider
 from cronstable.plugin.manager import Plugins, Provided, load_factory
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.posix_spawn import keep_descriptors_from_children, probe_process_start
-from cronstable.process.process_scan import create_scanner
+from cronstable.process.process_scan import ProcSource, create_scanner
 from cronstable.process.process_table import ProcTable
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import PosixSpawner, clean_signal_state
@@ -134,6 +134,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
     spawner = PosixSpawner(scanner)
     lock = InstanceLock(
         list_names=partial(list_daemon_names, path=options.path, hostname=socket.gethostname(), environ=os.environ),
+        read_environ=ProcSource().read_environ,
         machine=MachineNames(),
         directory=DirectoryNames(),
         service_uid=None if supervisor is None else os.geteuid(),

@@ -23,14 +23,25 @@ _NOT_THE_PLACE: Final = frozenset(
 """The keys that say how to use a store, and not where it is."""
 _URL_PASSWORD: Final = re.compile(r"(://[^:/@]*):.*(?=@)|password=[^&]*")
 """The user and the query of a store's URL are kept, because they can select the database."""
+_SHELL_VARIABLE: Final = re.compile(r"\$\{?([A-Za-z_]\w*)")
+_SESSION_VARIABLE: Final = re.compile(
+    r"HOME|USER|USERNAME|LOGNAME|MAIL|SHELL|PATH|PWD|OLDPWD|SHLVL|_|PS\d|HOSTNAME|LANG|LANGUAGE|TZ|TMPDIR|TMP|TEMP"
+    r"|TERM|COLUMNS|LINES|DISPLAY|EDITOR|PAGER|INVOCATION_ID|JOURNAL_STREAM|(LC|XDG|SSH|SUDO|DBUS|SYSTEMD|CRONSTABLE)_.*"
+)
+"""The variables that can differ between a service and a person's shell, although both mean the same jobs."""
 
 
 class DaemonNames(Struct, frozen=True):
-    """The names that a daemon holds on the machine, and those in its state ``directory``, which containers share."""
+    """The names that a daemon holds on the machine, and those in its state ``directory``, which containers share.
+
+    Another value for one of ``command_variables`` makes the holder of a name an independent daemon. These values may be
+    secrets, so they are in no name.
+    """
 
     on_machine: Sequence[str]
     directory: str | None = None
     in_directory: Sequence[str] = ()
+    command_variables: Mapping[str, str] = {}
 
 
 def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapping[str, str]) -> DaemonNames:
@@ -53,7 +64,8 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     files = sorted(map(os.path.realpath, config.file_keys))
     if store is None:
         # Without a store, a copy of the files is an independent daemon.
-        return DaemonNames([of_path, _make_name(common, config.job_set_id, files, variables)])
+        of_jobs = _make_name(common, config.job_set_id, files, variables)
+        return DaemonNames([of_path, of_jobs], command_variables=_select_command_variables(config.jobs, environ))
     of_files = _make_name(files, sorted(job.name for job in config.jobs))
     of_copies = _make_name(config.job_set_id, _describe_surroundings(config.jobs))
     on_machine = [of_path, _make_name(common, of_files), _make_name(common, of_copies)]
@@ -63,6 +75,16 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     # Each container can mount the directory at another path.
     place = (node, store | {"path": None})
     return DaemonNames(on_machine, directory, [_make_name(place, of_files), _make_name(place, of_copies)])
+
+
+def _select_command_variables(jobs: Iterable[Job], environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the daemon's variables that a local command names. Its shell expands them, and not the loader."""
+    named: set[str] = set()
+    for job in jobs:
+        if job.runner is None:
+            text = job.command if isinstance(job.command, str) else " ".join(job.command)
+            named.update(_SHELL_VARIABLE.findall(text))
+    return {name: environ[name] for name in named & environ.keys() if not _SESSION_VARIABLE.fullmatch(name)}
 
 
 def _describe_surroundings(jobs: Iterable[Job]) -> list[str]:

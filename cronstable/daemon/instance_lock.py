@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -29,6 +30,7 @@ class InstanceLock:
     """
 
     _list_names: Callable[[Config], DaemonNames]
+    _read_environ: Callable[[int], Mapping[str, str]]
     _machine: MachineNames
     _directory: DirectoryNames
     _service_uid: int | None
@@ -59,7 +61,8 @@ class InstanceLock:
         self.release()
         return (
             f"{_describe(holder)}, so this one starts nothing. 'cronstable status' shows its jobs, and "
-            "'cronstable --help' the commands. To run both, give each a state of its own"
+            "'cronstable --help' the commands. To run both, give each a state of its own. Without a state store, you "
+            "can instead put a variable that tells them apart into a job's 'environment', with a value like ${TENANT}"
         )
 
     async def follow(self, config: Config) -> None:
@@ -81,20 +84,45 @@ class InstanceLock:
                 self._named = config
             if self._is_released:
                 return None
-            return self._take_on_machine() or await self._take_in_directory()
+            return await self._take_on_machine() or await self._take_in_directory()
         except OSError as error:
             if not self._has_warned:
                 self._log.warning("a second daemon with these jobs would not be noticed: %r", error)
             self._has_warned = True
             return None
 
-    def _take_on_machine(self) -> Holder | None:
-        self._machine.keep_only(self._names.on_machine)
-        # Stop at the first conflict. Otherwise two daemons that start together could each get one name.
-        for name in self._names.on_machine:
-            if (holder := self._machine.take(name)) is not None:
-                return holder
-        return None
+    async def _take_on_machine(self) -> Holder | None:
+        taken: list[str] = []
+        try:
+            for name in self._names.on_machine:
+                # Independent daemons each hold a numbered name, so that a duplicate of any of them finds its holder.
+                for number in itertools.count():
+                    numbered = f"{name}-{number}"
+                    if (holder := self._machine.take(numbered)) is None:
+                        taken.append(numbered)
+                        break
+                    is_independent = await self._has_other_variables(holder)
+                    if self._is_released:  # The stop began during the call.
+                        return None
+                    if not is_independent:
+                        # Stop at the first conflict. Otherwise two daemons that start together could each get one name.
+                        return holder
+            return None
+        finally:
+            self._machine.keep_only(taken)
+
+    async def _has_other_variables(self, holder: Holder) -> bool:
+        """Return True if a variable of the commands has another value in the holder. Return False if in doubt."""
+        ours = self._names.command_variables
+        if not ours or holder.pid is None:
+            return False
+        call = partial(self._read_environ, holder.pid)
+        try:
+            theirs = await self._threads.run(call, timeout=LOOKUP_TIMEOUT, lane="instance-lock-environ")
+        except OSError:
+            return False
+        # A variable that only one side has does not count, because a shell often lacks the service's variables.
+        return any(ours[name] != theirs[name] for name in ours.keys() & theirs.keys())
 
     async def _take_in_directory(self) -> Holder | None:
         if self._names.directory is None:

@@ -90,9 +90,13 @@ class ProcSource:
             with suppress(*_UNREADABLE):
                 marks.append(os.readlink(f"{self._root}/{pid}/fd/{fd}"))
         with suppress(*_UNREADABLE):
-            texts = os.fsdecode(Path(self._root, str(pid), "environ").read_bytes()).split("\0")
-            marks += _find_run_mark({name: value for name, _, value in (text.partition("=") for text in texts)})
+            marks += _find_run_mark(self.read_environ(pid))
         return marks
+
+    def read_environ(self, pid: int) -> dict[str, str]:
+        """Return the variables that a process was started with, or raise OSError. Blocks."""
+        texts = os.fsdecode(Path(self._root, str(pid), "environ").read_bytes()).split("\0")
+        return {name: value for name, _, value in (text.partition("=") for text in texts)}
 
 
 class PsutilSource:

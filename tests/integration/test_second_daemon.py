@@ -1,10 +1,12 @@
 """A second real daemon beside the first one."""
 
+import json
 import signal
+from contextlib import ExitStack
 
 import pytest
 
-from tests.integration.daemon import DEADLINE, Daemon
+from tests.integration.daemon import DEADLINE, Daemon, wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -53,3 +55,24 @@ def test_a_reload_to_the_jobs_of_another_daemon_is_an_error(daemon, second, conf
     second.start(config | {"jobs": [JOB | {"name": "other"}]})
     second.reload(config)
     second.wait_for_log(f"already running as process {daemon.process.pid} ")
+
+
+def test_without_a_store_a_variable_of_a_command_tells_daemons_apart(daemon, tmp_path):
+    def start_another(name, **environ):
+        (tmp_path / name).mkdir()
+        other = stack.enter_context(Daemon(tmp_path / name))
+        other.config = daemon.config
+        return other.start(wait=False, environ=environ)
+
+    job = JOB | {"command": "echo ${TENANT} $HOME"}
+    daemon.config.write_text(json.dumps({"jobs": [job]}))
+    daemon.start(wait=False, environ={"TENANT": "hunter-a", "HOME": "/"}).wait_for_log("job set")
+    with ExitStack() as stack:
+        second = start_another("second", TENANT="hunter-b")
+        wait_until(lambda: "job set" in second.read_log() or second.process.poll(), DEADLINE, "the second start")
+        assert "already running" not in second.read_log()
+        twin = start_another("twin", TENANT="hunter-b")
+        assert_refused(twin, second)
+        assert "${TENANT}" in twin.read_log()
+        assert "hunter" not in twin.read_log()
+        assert_refused(start_another("person", HOME=str(tmp_path)), daemon)

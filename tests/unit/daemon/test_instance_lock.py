@@ -1,7 +1,9 @@
 """Which daemons count as the same, and which of them is refused."""
 
+import itertools
 import json
 import os
+from functools import partial
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -15,6 +17,7 @@ from cronstable.system.machine_names import Holder
 from tests.daemons import virtual
 
 JOB = {"name": "charge", "command": "true", "schedule": "@daily"}
+SYNC = JOB | {"command": "sync ${TENANT:-all} $HOME $LC_ALL $THEIRS"}
 STATE = {"state": {"path": "state"}}
 EDITED = {"jobs": [JOB | {"command": "false"}]}
 
@@ -109,6 +112,7 @@ async def test_containers_with_one_state_directory_exclude_each_other(tmp_path, 
     def make_lock(name, directory="state"):
         return InstanceLock(
             list_names=lambda config: DaemonNames([], str(tmp_path / directory), [name]),
+            read_environ=Mock(),
             machine=Mock(),
             directory=DirectoryNames(),
             service_uid=None,
@@ -135,6 +139,38 @@ async def test_containers_with_one_state_directory_exclude_each_other(tmp_path, 
         lock.release()
 
 
+@pytest.mark.parametrize(
+    ("config", "theirs", "runs"),
+    [
+        ({"jobs": [SYNC]}, {"TENANT": "a"}, True),
+        ({"jobs": [JOB | {"command": ["sh", "-c", "sync $TENANT"]}]}, {"TENANT": "a"}, True),
+        ({"jobs": [SYNC]}, {"TENANT": "b", "HOME": "/", "LC_ALL": "C", "THEIRS": "a", "UNNAMED": "a"}, False),
+        ({"jobs": [SYNC]}, {}, False),
+        ({"jobs": [SYNC]}, PermissionError(), False),
+        ({"jobs": [SYNC]}, TimeoutError(), False),
+        ({"jobs": [SYNC]} | STATE, {"TENANT": "a"}, False),
+    ],
+)
+@virtual
+async def test_a_variable_of_a_command_counts_if_both_daemons_have_it(config, theirs, runs):
+    Path("a.yaml").write_text(json.dumps(config))
+    loaded, log = load_once("a.yaml").config, Mock()
+    ours = dict.fromkeys(["TENANT", "HOME", "LC_ALL", "UNNAMED"], "b")
+    lock = InstanceLock(
+        list_names=partial(list_daemon_names, path="a.yaml", hostname="host", environ=ours),
+        read_environ=Mock(side_effect=itertools.repeat(theirs)),
+        machine=Mock(take=lambda name: Holder(42, 0) if name.endswith("-0") else None),
+        directory=Mock(),
+        service_uid=None,
+        threads=Mock(run=AsyncMock(side_effect=lambda call, **_: call())),
+        clock=AsyncMock(),
+        log=log,
+    )
+    assert (await lock.acquire(loaded) is None) == runs
+    await lock.follow(loaded)
+    assert not log.method_calls
+
+
 def test_the_password_of_the_store_is_in_no_name():
     assert find_names(**in_postgres("u:first@db/x")) == find_names(**in_postgres("u@db/x", password={"value": "other"}))
 
@@ -144,6 +180,7 @@ async def acquire(take, service_uid=None):
     machine = Mock(take=Mock(side_effect=take))
     lock = InstanceLock(
         list_names=Mock(),
+        read_environ=Mock(),
         machine=machine,
         directory=Mock(),
         service_uid=service_uid,
