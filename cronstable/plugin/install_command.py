@@ -9,6 +9,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 from collections.abc import Collection
 from importlib.metadata import Distribution
 from pathlib import Path
@@ -70,7 +71,10 @@ def _format_image_build(plugin: str, environment: str) -> str | None:
 
 def _format_make_install(plugin: str, environment: Path, host: Distribution | None) -> str:
     """Return the command that repeats ``make install`` with one more plugin."""
-    words = ["sudo", "make"] if environment.stat().st_uid == 0 else ["make"]
+    words = ["make"]
+    # A container or a minimal server has no sudo. There, root types the command.
+    if environment.stat().st_uid == 0 and shutil.which("sudo"):
+        words.insert(0, "sudo")
     if host is not None and (source := _find_source(plugin, "", host)):
         words += ["-C", str(Path(source).parents[1])]
     words.append("install")

@@ -2,6 +2,8 @@
 
 import json
 from importlib.metadata import Distribution
+from pathlib import Path
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -73,3 +75,17 @@ def test_make_install_is_repeated_with_its_prefix_and_plugins(tmp_path):
         format_install_command(f"cronstable-{name}", None, f"{environment}/bin/python") for name in ("kv", "flow")
     ]
     assert merge_install_commands(commands).endswith(f"make install PREFIX={tmp_path} 'PLUGINS=fs kv flow'")
+
+
+@pytest.mark.parametrize(
+    ("owner", "sudo", "start"),
+    [(0, "/usr/bin/sudo", "sudo make "), (0, None, "make "), (1000, "/usr/bin/sudo", "make ")],
+)
+def test_sudo_is_advised_only_if_root_owns_the_environment_and_sudo_exists(tmp_path, owner, sudo, start):
+    python = tmp_path / "cronstable-versions/install-x/bin/python"
+    with (
+        patch.object(Path, "stat", return_value=Mock(st_uid=owner, st_mode=0)),
+        patch("shutil.which", return_value=sudo),
+    ):
+        command = format_install_command("cronstable-kv", None, str(python))
+    assert command.startswith(start)
