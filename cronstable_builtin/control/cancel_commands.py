@@ -13,6 +13,7 @@ from typing import Final
 import anyio
 from attrs import define
 
+from cronstable.engine.retry.stored_cancel import StoredRetryCanceller
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Cancelled, describe_unended
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
@@ -43,11 +44,12 @@ ONLY_LEADER: Final = "only this node and the leader were asked; the others need 
 class CancelCommands:
     """The handler of ``CancelRun``, on the node that was asked and on the others.
 
-    Its outcome names only what a node has confirmed.
+    Its outcome names only what a node or the state store has confirmed.
     """
 
     _own: OwnWork
     _work: CancellableWork
+    _stored_retries: StoredRetryCanceller
     _cluster_runs: ClusterRuns
     _replica: Replica
     _store: StoreFeed
@@ -98,6 +100,10 @@ class CancelCommands:
             covered = {*found.answered, *(doubt.node for doubt in found.doubts)}
             found.silent = [node for node in self._list_silent(job) if node not in covered]
             is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
+        if not found.confirmed:
+            # The retry of a node that has gone can wait in the store until it is due.
+            for node in await self._stored_retries.cancel(job):
+                found.add(Cancelled(node, runs=0, retry=True))
         if found.confirmed:
             found.stuck = self._describe_stuck(job, {each.node for each in found.confirmed})
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())

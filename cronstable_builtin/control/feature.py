@@ -126,6 +126,7 @@ def _build_cancel_commands(core: Components, view: ClusterViewFeature) -> Cancel
     return CancelCommands(
         own=view.own_work,
         work=work,
+        stored_retries=core.stored_retry_canceller,
         cluster_runs=view.shared_runs,
         replica=view.replica,
         store=view.store_feed,

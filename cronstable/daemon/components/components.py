@@ -75,6 +75,7 @@ from cronstable.engine.retry.saved.leaving import RetryLeaving
 from cronstable.engine.retry.scan.agenda import ScanAgenda
 from cronstable.engine.retry.scan.inherited import InheritedRetries
 from cronstable.engine.retry.scan.loop import RetryScan
+from cronstable.engine.retry.stored_cancel import StoredRetryCanceller
 from cronstable.engine.retry.timer import RetryTimer
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
@@ -182,6 +183,7 @@ class Components:
     # retries.build_sequences
     retry_ends: RetryEnds
     retry_manager: RetryManager
+    stored_retry_canceller: StoredRetryCanceller
     retry_lookup: RetryLookup
 
     # retries.build_scan

@@ -27,6 +27,7 @@ from cronstable.engine.retry.scan.restore import RetryRestore
 from cronstable.engine.retry.scan.takeover import RetryTakeover
 from cronstable.engine.retry.sequence_ending import SequenceEnding
 from cronstable.engine.retry.sequences import RetrySequences
+from cronstable.engine.retry.stored_cancel import StoredRetryCanceller
 from cronstable.engine.retry.timer import RetryTimer
 
 
@@ -150,6 +151,9 @@ def build_sequences(parts: Components, saved: SavedParts) -> SequenceParts:
         recorder=parts.run_recorder,
         clock=parts.clock,
     )
+    parts.stored_retry_canceller = StoredRetryCanceller(
+        retry_log=saved.retry_log, closing=saved.retry_closing, retry_ends=parts.retry_ends
+    )
     parts.retry_lookup = RetryLookup(
         retries=parts.retry_manager, outbox_store=parts.outbox_store, retry_log=saved.retry_log
     )
@@ -203,6 +207,8 @@ def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -
         lost_launches=lost_launches,
         agenda=parts.scan_agenda,
         saved=saved.saved_retries,
+        launching=saved.retry_launching,
+        sequence_ending=sequences.sequence_ending,
         earlier_starts=saved.earlier_starts,
         job_checks=sequences.job_checks,
         retry_log=saved.retry_log,

@@ -75,9 +75,14 @@ class JobChecks:
         job = self._gate.jobs.get(name)
         return job is not None and self._gate.has_moved(job)
 
-    def is_only_claimant(self, name: str) -> bool:
-        """Return True if this node holds the claim log's term, and the job's policy allows no start without a claim."""
+    def needs_claim(self, name: str) -> bool:
+        """Return True if there is a claim log, and the job's policy allows no start without a claim."""
         job = self._gate.jobs.get(name)
+        is_leader_job = job is not None and job.options.cluster_policy is ClusterPolicy.LEADER
+        return is_leader_job and self._cluster.claims is not None
+
+    def is_only_claimant(self, name: str) -> bool:
+        """Return True if the job needs a claim, and this node holds the claim log's term."""
         claims = self._cluster.claims
         has_term = claims is not None and claims.term is not None
-        return has_term and job is not None and job.options.cluster_policy is ClusterPolicy.LEADER
+        return has_term and self.needs_claim(name)

@@ -1,9 +1,11 @@
 """What the commands say and do while a retry waits, also after its leader has gone."""
 
+import anyio
 import pytest
 
+from cronstable.testing.clock import until
 from tests.daemons import DUE, virtual
-from tests.setups import SETUPS, Guide
+from tests.setups import SETUPS, WITH_SERVERS, Guide, SetUp
 from tests.terminal import type_in
 
 RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 60}}
@@ -21,28 +23,103 @@ async def fail_once(site):
 
 
 def list_starts(site):
-    return [int(start.when - DUE) for start in site.starts if start.job == "charge"]
+    return [round(start.when - DUE) for start in site.starts if start.job == "charge"]
 
 
-@pytest.mark.parametrize("how", ["kill", "stop", "drain"])
+def list_holders(site):
+    return [node for node in site.running_nodes if "charge" in node.snapshot().retries]
+
+
+async def replace_leader(site, leader, how):
+    if "drain" in how:
+        assert (await type_in(leader, "drain")).code == 0
+    elif "kill" in how:
+        leader.kill()
+    else:
+        leader.request_stop()
+    if "restart" in how:
+        await site.restart(leader)
+    await site.wait_until(35)
+
+
+@pytest.mark.rotate("setup")
+@pytest.mark.parametrize("command", ["rerun charge --yes", "cancel charge"])
+@pytest.mark.parametrize("how", ["drain", "stop", "kill", "stop and restart", "kill and restart"])
+@pytest.mark.parametrize("setup", WITH_SERVERS)
 @virtual
-async def test_a_rerun_says_when_the_retry_of_an_earlier_leader_is_due(how):
-    async with Guide(CHARGE).running() as site:
+async def test_the_next_leader_shows_the_retry_and_commands_reach_it(setup, how, command):
+    async with setup(CHARGE).running() as site:
         leader, other = await fail_once(site)
-        if how == "kill":
-            leader.kill()
-        elif how == "stop":
-            await leader.stop()
-        else:
-            await type_in(leader, "drain")
-        await site.wait_until(35)
+        await replace_leader(site, leader, how)
+        status = (await type_in(other, "status")).text
+        assert "retry" in status, status
+        assert "to repair" not in status
+        assert list_holders(site) == [await site.wait_for_leader()]
+        said = await type_in(other, command)
+        assert said.code == 0, said.text
+        await site.wait_until(100)
+        assert list_starts(site) == ([0] if "cancel" in command else [0, pytest.approx(37, abs=3)])
+
+
+@pytest.mark.parametrize("first_term", [1, 20])
+@virtual
+async def test_a_retry_starts_on_time_after_its_first_leader_has_returned(first_term):
+    async with Guide(CHARGE).running() as site:
+        first, _ = await fail_once(site)
+        others = [node for node in site.running_nodes if node is not first]
+        await type_in(first, "drain")
+        await until(lambda: any(node.logged("is taken over") for node in others), within=10)
+        await anyio.sleep(first_term)
+        await type_in(first, "undrain")
+        for node in others:
+            node.request_stop()
+        await site.wait_until(130)
+        assert [(start.node, round(start.when - DUE)) for start in site.starts] == [(first.name, 0), (first.name, 60)]
+
+
+@virtual
+async def test_a_leader_that_is_behind_with_an_edit_keeps_the_retry():
+    async with Guide(CHARGE | {"command": "old"}).running() as site:
+        leader, *others = await site.start_all()
+        await site.wait_until(-10)
+        assert leader.leads
+        await leader.reload(CHARGE)
+        site.failing.add("charge")
+        await site.wait_until(5)
+        site.failing.clear()
+        await replace_leader(site, leader, "stop")
+        for node in others:
+            await node.reload(CHARGE)
+        await site.wait_until(70)
+        assert list_starts(site) == [0, 60]
+
+
+@virtual
+async def test_a_rerun_says_when_the_retry_of_a_node_that_needs_no_claim_is_due():
+    async with Guide(CHARGE | {"clusterPolicy": "PreferLeader"}).running() as site:
+        leader, other = await fail_once(site)
+        await replace_leader(site, leader, "kill")
         said = await type_in(other, "rerun charge --yes")
         assert said.code == 1
         assert "T08:01:00Z" in said.text, said.text
         assert "`cronstable run`" in said.text
         assert (await type_in(other, "run charge")).code == 0
-        await site.wait_until(70)
+        await site.wait_until(100)
         assert list_starts(site) == [0, pytest.approx(40, abs=5)]
+
+
+@pytest.mark.parametrize("how", ["stop", "kill", "drain"])
+@pytest.mark.parametrize(("election", "policy"), [("claims", "PreferLeader"), ("lease", "Leader")])
+@virtual
+async def test_a_cancel_reaches_a_retry_that_needs_no_claim(election, policy, how):
+    async with SetUp(CHARGE | {"clusterPolicy": policy}, election=election, state="shared").running() as site:
+        leader, other = await fail_once(site)
+        await replace_leader(site, leader, how)
+        said = await type_in(other, "cancel charge")
+        assert (said.code, "the waiting retry" in said.text) == (0, True), said.text
+        assert (await type_in(other, "cancel charge")).code == 1
+        await site.wait_until(200)
+        assert list_starts(site) == [0]
 
 
 @pytest.mark.rotate("setup")

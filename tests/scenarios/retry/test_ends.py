@@ -453,11 +453,14 @@ async def test_an_attempt_that_a_fast_clock_has_dated_is_taken_over_after_its_de
 
 @virtual
 async def test_the_late_end_of_an_old_sequence_raises_no_alert_after_a_success():
-    async with World(reported_job("0,1 8 * * *", delay=3600, alert=REPORT), **FENCED).running() as world:
+    # The new leader leaves such a job's retry in the store, and so ends it only after the next run.
+    needs_no_claim = reported_job("0,1 8 * * *", delay=3600, alert=REPORT, clusterPolicy="PreferLeader")
+    async with World(needs_no_claim, **FENCED).running() as world:
         first, _ = await world.start_until(20, "ab")
         first.kill()
         world.failing.clear()
         await world.wait_until(200)
+    assert world.given_up == [0]
     assert [message.alert.kind for message in world.messages if message.alert] == []
 
 

@@ -157,6 +157,11 @@ def _is_owned(tail: Tail, pending: Pending, tries: Sequence[Settled], *, is_stor
     return not was_taken_over and not is_stored and pending not in tail.records
 
 
+def was_taken(tail: Tail, pending: Pending, tries: Sequence[Settled]) -> bool:
+    """Return True if another daemon has taken the attempt over, or has ended it. A lost record proves neither."""
+    return pending in tail.records and not _is_owned(tail, pending, tries, is_stored=True)
+
+
 def take_over(
     seen: RetryRecord, record: Pending, inherited: Sequence[Handoff]
 ) -> Generator[StoreRequest, StoreAnswer, ChangeResult]:

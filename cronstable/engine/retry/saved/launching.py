@@ -70,6 +70,12 @@ class RetryLaunching:
         if retry.launches:
             self._saved.note_closed(retry.planned, retry.launches[-1])
 
+    def drop(self, retry: SavedRetry) -> None:
+        """Stop holding a retry that another daemon owns, has launched or has ended. Nothing is written or reported."""
+        self._saved.pop(retry.job.name)
+        retry.move_to(RetryState.ENDED)
+        self._retry_entries.remove(retry.pending)
+
     def _is_cleared(self, retry: SavedRetry) -> bool:
         """Return True if the retry needs nothing more from a state store before it starts."""
         return retry.state is RetryState.LAUNCHED or not self._retry_log.state.configured
@@ -128,6 +134,4 @@ class RetryLaunching:
             case LaunchVerdict.LATER | LaunchVerdict.UNKNOWN:
                 retry.move_to(RetryState.WAITING)
             case LaunchVerdict.GONE:
-                self._saved.pop(retry.job.name)
-                retry.move_to(RetryState.ENDED)
-                self._retry_entries.remove(retry.pending)
+                self.drop(retry)

@@ -8,9 +8,10 @@ From       To         When                                                Method
 =========  =========  ==================================================  ==============================
 WAITING    LAUNCHING  it is due, and nothing on this node holds it back   RetryLaunching.may_start
 WAITING    STARTED    its run has started, and there is no state store    RetryLaunching.mark_started
+WAITING    ENDED      another leader has taken it over, or has ended it   RetryLaunching.drop
 LAUNCHING  LAUNCHED   the store allows the start                          RetryLaunching._apply_verdict
 LAUNCHING  WAITING    the store cannot allow the start now                RetryLaunching._apply_verdict
-LAUNCHING  ENDED      another daemon owns it, or has launched it          RetryLaunching._apply_verdict
+LAUNCHING  ENDED      another daemon owns it, or has launched it          RetryLaunching.drop
 LAUNCHED   STARTED    its run has started                                 RetryLaunching.mark_started
 LAUNCHED   WAITING    its claim or its start was refused                  SavedRetries.save
 held       ENDED      its sequence ends                                   RetryClosing.close

@@ -19,7 +19,7 @@ from cronstable.engine.retry.rules.decisions import (
     decide_in_scan,
     is_duplicate,
 )
-from cronstable.engine.retry.rules.ownership import Tail
+from cronstable.engine.retry.rules.ownership import Tail, was_taken
 from cronstable.engine.retry.rules.records import (
     Handoff,
     OpenRecord,
@@ -28,11 +28,15 @@ from cronstable.engine.retry.rules.records import (
     get_writer,
     list_open,
 )
+from cronstable.engine.retry.rules.sequence import EndReason
+from cronstable.engine.retry.saved.launching import RetryLaunching
 from cronstable.engine.retry.saved.saving import SavedRetries
+from cronstable.engine.retry.saved.states import RetryState
 from cronstable.engine.retry.scan.agenda import RETRY_DELAY, ScanAgenda
 from cronstable.engine.retry.scan.found import FoundRetries
 from cronstable.engine.retry.scan.inherited import InheritedRetries
 from cronstable.engine.retry.scan.lost_launches import LostLaunches
+from cronstable.engine.retry.sequence_ending import SequenceEnding
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Seconds
 
@@ -51,6 +55,8 @@ class RetryTakeover:
     _lost_launches: LostLaunches
     _agenda: ScanAgenda
     _saved: SavedRetries
+    _launching: RetryLaunching
+    _sequence_ending: SequenceEnding
     _earlier_starts: EarlierStarts
     _job_checks: JobChecks
     _retry_log: RetryLog
@@ -65,10 +71,11 @@ class RetryTakeover:
 
     async def check(self, name: str) -> Seconds | None:
         """Take over or end the job's open retries. Return the delay until the next check, or None."""
+        awaits_takeover = await self._drop_if_taken(name)
         if not self._job_checks.decides_about(name):
             if self._job_checks.has_other_owner(name):
                 self._inherited.release(name)
-            return RETRY_DELAY if self._inherited.has_offers(name) else None
+            return RETRY_DELAY if awaits_takeover or self._inherited.has_offers(name) else None
         inherited = self._inherited.get_offers(name)
         if not inherited and await self._is_still_quiet(name):
             return None
@@ -76,6 +83,20 @@ class RetryTakeover:
         if tail is None and (not inherited or self._retry_log.state.fail_closed):
             return RETRY_DELAY
         return await self._check_records(name, tail, inherited)
+
+    async def _drop_if_taken(self, name: str) -> bool:
+        """Stop holding a retry that another leader has taken. Return True if a leader may still take it."""
+        retry = self._saved.get(name)
+        if retry is None or not retry.is_in_doubt or not self._job_checks.needs_claim(name):
+            return False
+        tail = await self._retry_log.read_tail(name)
+        if retry.state is not RetryState.WAITING:
+            return False  # It is due, so its launch makes the same check. Or it has ended during the read.
+        if tail is None or not was_taken(tail, retry.pending, retry.launches):
+            return True
+        self._launching.drop(retry)
+        self._sequence_ending.end(name, EndReason.GONE)
+        return False
 
     async def _check_records(self, name: str, tail: Tail | None, inherited: Mapping[str, Handoff]) -> Seconds | None:
         """Resolve the open retries in the stream and the offers. ``tail`` is None if the store did not answer."""
@@ -155,6 +176,12 @@ class RetryTakeover:
         if is_offered or record == self._found.get_unconfirmed_takeover(name) or self._job_checks.is_renamed(name):
             # No other daemon will make the retry.
             return decide_in_scan(record, facts, grace=None, now=now)
-        # The daemon that holds the retry goes first, if it can still start it.
-        grace = 0.0 if self._job_checks.is_only_claimant(name) else TAKEOVER_GRACE
-        return decide_in_scan(record, facts, grace=grace, now=now)
+        if not self._job_checks.is_only_claimant(name):
+            # The daemon that holds the retry can still start it, and goes first.
+            return decide_in_scan(record, facts, grace=TAKEOVER_GRACE, now=now)
+        # Take it before it is due, because `status`, `rerun` and `cancel` find only a retry that some node holds.
+        action = decide_in_scan(record, facts, grace=None, now=now)
+        if isinstance(action, Settle):
+            # This node may only be behind with an edit. So its configuration ends a retry only once that is due.
+            return decide_in_scan(record, facts, grace=0.0, now=now)
+        return action
