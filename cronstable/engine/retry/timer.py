@@ -138,6 +138,9 @@ class RetryTimer:
         match verdict:
             case LaunchVerdict.GO:
                 self._sequences.wake()
+            case LaunchVerdict.BUSY:
+                self._reservations.hold(name)
+                self._sequences.wake()
             case LaunchVerdict.LATER:
                 self._sequences.apply(name, RetryDue(GateAnswer.NOT_NOW))
             case LaunchVerdict.GONE:

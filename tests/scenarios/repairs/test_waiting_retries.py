@@ -3,6 +3,8 @@
 import anyio
 import pytest
 
+from cronstable.builtin.memory_state import MemoryStateStore
+from cronstable.model.lease import Holder
 from cronstable.testing.clock import until
 from tests.daemons import DUE, virtual
 from tests.setups import SETUPS, WITH_SERVERS, Guide, SetUp
@@ -75,6 +77,17 @@ async def test_a_retry_starts_on_time_after_its_first_leader_has_returned(first_
             node.request_stop()
         await site.wait_until(130)
         assert [(start.node, round(start.when - DUE)) for start in site.starts] == [(first.name, 0), (first.name, 60)]
+
+
+@virtual
+async def test_a_retry_waits_only_as_long_as_another_daemon_has_its_lock():
+    async with SetUp(CHARGE, election="claims", state="shared").running() as site:
+        await fail_once(site)
+        await site.wait_until(59)
+        lock = MemoryStateStore(site.clock, site.get_contents()).lease("retry-claim/charge")
+        await lock.acquire(Holder("former leader", "token"), 4, nonce="nonce")
+        await site.wait_until(130)
+        assert list_starts(site) == [0, pytest.approx(64, abs=2)]
 
 
 @virtual

@@ -99,7 +99,10 @@ class LaunchVerdict(Enum):
     """The verdict on launching a due attempt."""
 
     GO = "go"
+    BUSY = "busy"
+    """Another daemon holds the lock, usually for a moment. Try again soon."""
     LATER = "later"
+    """The store does not answer in time. The attempt waits for its delay again."""
     GONE = "gone"
     """Another daemon owns, has launched or has ended the attempt. Drop it without a report or a record."""
     UNKNOWN = "unknown"
@@ -122,7 +125,9 @@ def launch(
     """
     fallback = LaunchVerdict.LATER if fail_closed else LaunchVerdict.GO
     locked = yield LockRequest()
-    if locked is LockResult.BUSY or (locked is not LockResult.YES and fail_closed):
+    if locked is LockResult.BUSY:
+        return LaunchVerdict.BUSY
+    if locked is not LockResult.YES and fail_closed:
         return LaunchVerdict.LATER
     tail = yield ReadTail()
     if not isinstance(tail, Tail):

@@ -131,6 +131,9 @@ class RetryLaunching:
         match verdict:
             case LaunchVerdict.GO:
                 retry.move_to(RetryState.LAUNCHED)
+            case LaunchVerdict.BUSY:
+                retry.launches = retry.launches[:-1]  # The record of this try was not sent.
+                retry.move_to(RetryState.WAITING)
             case LaunchVerdict.LATER | LaunchVerdict.UNKNOWN:
                 retry.move_to(RetryState.WAITING)
             case LaunchVerdict.GONE:

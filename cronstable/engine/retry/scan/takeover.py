@@ -85,15 +85,15 @@ class RetryTakeover:
         return await self._check_records(name, tail, inherited)
 
     async def _drop_if_taken(self, name: str) -> bool:
-        """Stop holding a retry that another leader has taken. Return True if a leader may still take it."""
+        """Stop holding a retry that another node has taken. Return True if a leader may take it before it is due."""
         retry = self._saved.get(name)
-        if retry is None or not retry.is_in_doubt or not self._job_checks.needs_claim(name):
+        if retry is None or not retry.is_in_doubt:
             return False
         tail = await self._retry_log.read_tail(name)
         if retry.state is not RetryState.WAITING:
             return False  # It is due, so its launch makes the same check. Or it has ended during the read.
         if tail is None or not was_taken(tail, retry.pending, retry.launches):
-            return True
+            return self._job_checks.needs_claim(name)
         self._launching.drop(retry)
         self._sequence_ending.end(name, EndReason.GONE)
         return False

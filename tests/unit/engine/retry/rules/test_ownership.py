@@ -82,7 +82,7 @@ def drive(move: Generator[StoreRequest, StoreAnswer, Any], *answers: StoreAnswer
 
 TAKES: list[tuple[tuple[StoreAnswer, ...], bool, LaunchVerdict]] = [
     ((LockResult.YES, Tail((OWN,)), WriteResult.YES, None), True, LaunchVerdict.GO),
-    ((LockResult.BUSY,), False, LaunchVerdict.LATER),
+    ((LockResult.BUSY,), False, LaunchVerdict.BUSY),
     ((LockResult.UNKNOWN,), True, LaunchVerdict.LATER),
     ((LockResult.UNKNOWN, Tail((OWN,)), WriteResult.YES), False, LaunchVerdict.GO),
     ((LockResult.UNKNOWN, Tail((OWN, THEIRS))), False, LaunchVerdict.GONE),
@@ -330,7 +330,7 @@ class Node:
                 yield from self._fail(own)
             case LaunchVerdict.GONE:
                 self.own, self.tries = None, ()
-            case LaunchVerdict.LATER:
+            case LaunchVerdict.LATER | LaunchVerdict.BUSY:
                 # Only this process can recognise its unconfirmed write.
                 self.due = store.now + 1
         self.taken = self.taken and self.own is not None and bool(self.tries)
