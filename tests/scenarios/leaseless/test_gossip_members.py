@@ -145,6 +145,46 @@ async def test_only_the_failure_of_a_member_that_has_left_is_to_repair(change, v
         assert not world.list_missed("charge")
 
 
+@pytest.mark.parametrize("fails_as", ["old", "charge"])
+@virtual
+async def test_a_new_job_with_a_former_name_does_not_hide_the_failure_of_a_member_that_has_left(fails_as):
+    job = every("old", "0 8 * * *", onMissed="run-all")
+    world = Gossip(job, state="local", interval=5, timeout=2, lasts=0.1, at=DUE - 30)
+    world.members = "abcd"
+    async with world.running():
+        await world.start_all()
+        await world.wait_until(-15)
+        if fails_as == "charge":
+            await rename(world)
+        world.failing = {"old", "charge"}
+        await world.wait_until(5)
+        await rename(world)
+        await remove(world, world.up[world.starts[0].node])
+        await restart_together(world)
+
+        jobs = world.jobs[0], every("old", "5 8 * * *", onMissed="run-all", command="export")
+        for name in world.members:
+            await world.up[name].reload(*jobs)
+        await world.wait_until(310)
+        # In an orderly restart, a node could write the copies again from its memory.
+        for name in world.members:
+            world.up[name].kill()
+        for name in world.members:
+            await world.start(name)
+        await anyio.sleep(20)
+        assert sorted(await list_commands(world)) == [
+            "rerun charge --scheduled-at 2027-01-15T08:00:00+00:00",
+            "rerun old --scheduled-at 2027-01-15T08:05:00+00:00",
+        ]
+
+        world.failing = set()
+        await type_in(world.up[world.members[0]], "rerun --to-repair")
+        await anyio.sleep(10)
+        for name in world.members:
+            records = [*world.read_stream("undone/old", name)[-1:], *world.read_stream("undone/charge", name)[-1:]]
+            assert [each["rows"] for each in records] == [[], []]
+
+
 @pytest.mark.parametrize("members", ["bcd", again("bc")])
 @virtual
 async def test_the_removal_of_a_running_leader_does_not_repeat_its_last_start(members):
