@@ -76,6 +76,6 @@ def make_unknown_end_row(key: RunKey, *, started_at: float, at: float, reason: s
         exit_code=None,
         started_at=started_at,
         finished_at=at,
-        duration=at - started_at,
+        duration=max(0.0, at - started_at),  # The clock may have been set back.
         fail_reason=reason,
     )
