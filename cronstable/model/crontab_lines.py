@@ -183,6 +183,7 @@ class CrontabLines:
         for row in rows:
             stamped = self.stamp(row)
             if (owner := self.find_job(name, stamped.line_key)) is not None:
+                # A moved row gets its line key now, because `stamp` would look under the new name later.
                 owned = row if owner == name else replace(stamped, key=replace(row.key, job=owner))
                 groups.setdefault(owner, []).append(owned)
         return groups

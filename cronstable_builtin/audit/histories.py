@@ -387,7 +387,7 @@ class ClusterHistories:
         # A job that ran on one node at a time was due on none of them in particular.
         is_its_node = history.node is None or (is_every_node(job) and job.options.runs_on(history.node))
         if job.options.enabled and is_its_node:
-            # An elected job was not due before its cluster began.
+            # An elected job was not due before its cluster began. For any other job, that beginning is 0.
             due_after = max(version.since, share.after, self._own_history.get_cluster_beginning(job))
         else:
             due_after = math.inf  # never due

@@ -26,18 +26,21 @@ class KeyLocator:
 
     def locate(self, job: Job, path: tuple[str, ...]) -> tuple[str, int]:
         """Return the file and line of the key at ``path``, or else of its nearest parent or the job."""
-        if path[0] not in job.options.raw and path[0] in job.options.rule_keys and path[0] in self._section_files:
-            document = self._load_document(self._section_files[path[0]])
-            return document.file, document.locate(path)[0]
+        key = path[0]
+        is_set_by_rule = key in job.options.rule_keys and key not in job.options.raw
+        if is_set_by_rule and key in self._section_files:
+            document = self._load_document(self._section_files[key])
+            key_line, _, _ = document.locate(path)
+            return document.file, key_line
         file, _, line = job.source.rpartition(":")
         place = file, int(line)
         deepest = 0
         for layer in self._list_layers(file, int(line)):
-            found, _, steps = layer.document.locate((*layer.prefix, *_resolve_indexes(layer, path)))
+            key_line, _, steps = layer.document.locate((*layer.prefix, *_resolve_indexes(layer, path)))
             depth = steps - len(layer.prefix)  # how many parts of the path this layer has
             if depth > deepest:
                 deepest = depth
-                place = layer.document.file, found
+                place = layer.document.file, key_line
         return place
 
     def _list_layers(self, file: str, line: int) -> Iterator[Layer]:

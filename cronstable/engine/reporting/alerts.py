@@ -268,22 +268,24 @@ class AlertSender(RunObserver):
 
     def _close_if_settled(self, job: Job) -> None:
         """Close the job's incident if a success or a dismissal has ended its streak, and nothing is undone or held."""
+        undone = self._advisers.undone
         is_store_away = self._state.configured and not self._state.is_open
-        is_waiting = job.name not in self._dismissals and self._advisers.undone.list_for_alert(job.name)
-        if (policy := self._find_policy(job)) is None or is_store_away or is_waiting:
+        if (policy := self._find_policy(job)) is None or is_store_away:
             return
+        if job.name not in self._dismissals and undone.list_for_alert(job.name):
+            return  # While work is undone, only a dismissal can change the incident.
 
         async def change(incident: Incident | None) -> Incident | None:
             if incident is None or not incident.is_open:
                 return incident
             if (dismissal := self._find_dismissal(job, incident)) is not None:
+                # If the incident stays open below, a success for any time can then end its streak.
                 incident = replace(incident, failed_time=None)
             elif not incident.waits_for_repair:
                 return incident
-            undone = self._advisers.undone
-            is_left = self._find_hold(job) is not None or undone.list_for_alert(job.name)
+            has_work_left = self._find_hold(job) is not None or undone.list_for_alert(job.name)
             # This node may not have the latest rows yet.
-            if is_left or await undone.read_for_alert(job.name, int(incident.since)):
+            if has_work_left or await undone.read_for_alert(job.name, int(incident.since)):
                 return incident
             row = incident.run if dismissal is None else encode_run(dismissal, self._loaded.node)
             return add_recovery(incident, row, policy, self._now(), has_undone=False)

@@ -129,7 +129,8 @@ class Launcher:
         """Make an active run of an attempt that ``decision`` allows. Return that decision, or the recorded refusal.
 
         Nothing is awaited between the overlap check and the registration of the run. A scheduled start and a
-        simultaneous manual start therefore cannot both pass the check.
+        simultaneous manual start therefore cannot both pass the check. After a returned refusal, ``claim`` is still
+        held, and the caller releases it or keeps it for a retry.
         """
         job = attempt.job
         self._active.ends.flush(job.name)

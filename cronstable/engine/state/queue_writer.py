@@ -10,7 +10,7 @@ from typing import Final, Protocol, TypeVar, cast
 
 import anyio
 
-from cronstable.engine.state.rules.late_rows import mark_if_late
+from cronstable.engine.state.rules.late_rows import add_stored_at_if_late
 from cronstable.engine.state.write_queue import LIMIT, Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, HasBatches, StateStore, StoredRecord
@@ -110,7 +110,7 @@ class QueueWriter:
             self._settle(write)
 
     def _mark(self, write: Write) -> bytes:
-        return mark_if_late(write.stream, write.data, self._clock.now().wall)
+        return add_stored_at_if_late(write.stream, write.data, self._clock.now().wall)
 
     def _is_hopeless(self, stream: str) -> bool:
         """Note a refused write. Return True if its stream has refused writes for too long, while others took them."""

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 import anyio
 from attrs import define
 
-from cronstable.engine.state.rules.late_rows import mark_if_late
+from cronstable.engine.state.rules.late_rows import add_stored_at_if_late
 from cronstable.engine.state.rules.records import WriteKind
 from cronstable.engine.state.write_queue import Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
@@ -86,7 +86,7 @@ class Reserve:
                 name, _, data = lines[0].partition(b"\t")
                 stream = json.loads(name)
                 with anyio.fail_after(RESTORE_CALL_TIMEOUT):
-                    await self._store.append(stream, mark_if_late(stream, data, self._clock.now().wall))
+                    await self._store.append(stream, add_stored_at_if_late(stream, data, self._clock.now().wall))
                 del lines[0]  # This list is `_inherited`, so no later copy has the line.
         await self.save(lambda write: True)
 

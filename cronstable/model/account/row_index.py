@@ -75,7 +75,7 @@ class RowIndex:
             last = row.skipped_until or first
             if last <= first:
                 by_time.setdefault(first, []).append(row)
-            elif row.key.scheduled_at is not None:
+            elif row.key.scheduled_at is not None:  # Only a damaged row has a range without a scheduled time.
                 self.gaps.append(Gap(row, first, last))
         self.gaps.sort(key=lambda gap: gap.first)
         self.singles = {at: own for at, own in by_time.items() if _is_occurrence(job, at, own)}

@@ -56,6 +56,7 @@ def _describe_view(snapshot: HostSnapshot) -> ClusterJson:
         "peers": [],
     }
     if view.lease is not None:
+        # A backend with a lease has no peers. "fleet" says whether GET /fleet lists the nodes instead.
         document["lease"] = _describe_lease(view.lease)
         document["claims"] = _describe_claims(snapshot.tally)
         document["fleet"] = snapshot.fleet is not None

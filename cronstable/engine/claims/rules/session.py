@@ -153,7 +153,7 @@ class Session:
             if self.is_open:
                 self.due.look_again()
         elif self.is_open and not was_open:
-            self._inherit_work(before, self.correct(now))
+            self._correct_inherited_work(before, self.correct(now))
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
             # The log may stay full for long. Unclaimed occurrences then expire with the window, as in any other outage.
             self._forget_sweep()
@@ -163,16 +163,22 @@ class Session:
         self._resolve_withdrawn(now)
         return commands
 
-    def _inherit_work(self, before: ClaimState, now: Instant) -> None:
-        """Take over the waits and the backlog. After a rollback, skip those that the lost records may have started."""
+    def _correct_inherited_work(self, before: ClaimState, now: Instant) -> None:
+        """At the start of a term, keep a rollback from bringing back waits and backlog that were already handled.
+
+        Neither branch applies to an ordinary takeover from another leader. ``begin_sweep`` then reads the log as it is.
+        """
         ledger = self.state.ledger
         if remembers_all(before, now):
+            # This process has seen every record, so its memory is right wherever the log differs.
             self.waits.restore(ledger, before.remembered.metadata)
-            left = read_backlog(Ledger(metadata=before.remembered.metadata))
+            still_due = read_backlog(Ledger(metadata=before.remembered.metadata))
             for job, times in read_backlog(ledger).items():
-                for at in (at for at in times if at not in left.get(job, ())):
-                    self.gaps.skip(job, at, Reason.STARTED_UNCLAIMED)
+                handled = (at for at in times if at not in still_due.get(job, ()))
+                for at in handled:
+                    self.gaps.skip(job, at, Reason.STARTED_UNCLAIMED)  # A skip with this reason adds no second row.
         elif find_unseen_loss(before, now):
+            # This process has not seen the lost records. They may have started any of this work.
             self.waits.skip_all(ledger, Reason.FATE_UNKNOWN, ROLLED_BACK)
             for job, times in read_backlog(ledger).items():
                 for at in times:

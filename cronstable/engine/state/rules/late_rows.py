@@ -25,7 +25,7 @@ LATE_ROWS: Final = 3
 """So many of the first rows say how far back a read reaches. A row whose own call has hung is late without a mark."""
 
 
-def mark_if_late(stream: str, raw: bytes, now: float) -> bytes:
+def add_stored_at_if_late(stream: str, raw: bytes, now: float) -> bytes:
     """Return the record to append at ``now``. Only a late row of a history changes."""
     record = decode(raw) if stream.startswith("runs/") else None
     if record is None or not 0 < _get_end(record) < now - ON_TIME:

@@ -4,12 +4,12 @@ import random
 
 import pytest
 
-from cronstable.engine.state.rules.late_rows import cut_to_newest, has_newest, mark_if_late, reaches_back
+from cronstable.engine.state.rules.late_rows import add_stored_at_if_late, cut_to_newest, has_newest, reaches_back
 from cronstable.engine.state.rules.records import decode, decode_runs, encode
 
 
 def store(ended, at):
-    return decode(mark_if_late("runs/a", encode({"outcome": "success", "finishedAt": ended}), at))
+    return decode(add_stored_at_if_late("runs/a", encode({"outcome": "success", "finishedAt": ended}), at))
 
 
 def draw_stream(rng):
@@ -42,4 +42,4 @@ def test_a_node_that_is_always_a_little_late_causes_no_longer_read():
     [("runs/a", encode({"finishedAt": 99.5})), ("retries/a", encode({"finishedAt": 1})), ("runs/a", b"damaged")],
 )
 def test_other_records_stay_as_they_are(stream, raw):
-    assert mark_if_late(stream, raw, 100) == raw
+    assert add_stored_at_if_late(stream, raw, 100) == raw
