@@ -101,15 +101,27 @@ class CancelCommands:
             found.silent = [node for node in self._list_silent(job) if node not in covered]
             is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
         if not found.confirmed:
-            # The retry of a node that has gone can wait in the store until it is due.
-            for node in await self._stored_retries.cancel(job):
-                found.add(Cancelled(node, runs=0, retry=True))
+            await self._cancel_stored_retries(job, found)
         if found.confirmed:
             found.stuck = self._describe_stuck(job, {each.node for each in found.confirmed})
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
         if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
             return NoSuchJob(job)
         return Refused(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
+
+    async def _cancel_stored_retries(self, job: str, found: CancelAnswers) -> None:
+        """End the retry of a node that has gone. It can wait in the state store until it is due."""
+        unreached = {*found.silent, *(doubt.node for doubt in found.doubts)}
+        view = self._own.get_view()
+        if view is not None and view.leader in unreached:
+            return  # If the leader returns within its term, it would still show the retry, and accept a rerun of it.
+        for node in await self._stored_retries.cancel(job):
+            if node in unreached:
+                # The node may only be frozen or cut off. Without the store, it does not learn of the cancellation.
+                text = f"no other node will take over the waiting retry, but {node} may still start it"
+                found.doubts.append(Doubt(node, text, has_run=True))
+            else:
+                found.add(Cancelled(node, runs=0, retry=True))
 
     def _describe_stuck(self, name: str, nodes: set[str]) -> list[str]:
         """Describe the job's runs on ``nodes`` that a cancel cannot end."""

@@ -129,10 +129,40 @@ async def test_a_cancel_reaches_a_retry_that_needs_no_claim(election, policy, ho
         leader, other = await fail_once(site)
         await replace_leader(site, leader, how)
         said = await type_in(other, "cancel charge")
-        assert (said.code, "the waiting retry" in said.text) == (0, True), said.text
+        assert "the waiting retry" in said.text
+        # Nobody can tell a killed node from one that is cut off, and that starts the retry without the store.
+        assert (said.code, "may still start" in said.text) == ((1, True) if how == "kill" else (0, False)), said.text
         assert (await type_in(other, "cancel charge")).code == 1
         await site.wait_until(200)
         assert list_starts(site) == [0]
+
+
+@virtual
+async def test_a_former_leader_that_returns_drops_the_retry_that_was_cancelled_meanwhile():
+    async with Guide(CHARGE | {"clusterPolicy": "PreferLeader"}).running() as site:
+        leader, other = await fail_once(site)
+        leader.pause()
+        await site.wait_until(30)
+        assert "may still start" in (await type_in(other, "cancel charge")).text
+        leader.heal()
+        await site.wait_until(55)
+        assert list_holders(site) == []
+        await site.wait_until(200)
+        assert list_starts(site) == [0]
+
+
+@pytest.mark.parametrize(("ttl", "frozen_for"), [(15, 0), (300, 45)])
+@virtual
+async def test_a_cancel_leaves_the_retry_to_a_leader_that_does_not_answer(ttl, frozen_for):
+    async with Guide(CHARGE, ttl=ttl).running() as site:
+        leader, other = await fail_once(site)
+        leader.pause()
+        await anyio.sleep(frozen_for)
+        said = await type_in(other, "cancel charge")
+        assert (said.code, "no cancellation is confirmed" in said.text) == (1, True), said.text
+        leader.heal()
+        await site.wait_until(100)
+        assert list_starts(site) == [0, 60]
 
 
 @pytest.mark.rotate("setup")
