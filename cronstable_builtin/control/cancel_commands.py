@@ -110,7 +110,7 @@ class CancelCommands:
         return Refused(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
 
     async def _cancel_stored_retries(self, job: str, found: CancelAnswers) -> None:
-        """End the retry of a node that has gone. It can wait in the state store until it is due."""
+        """Cancel a retry that a node has left in the state store. That is unconfirmed if the node is unreached."""
         unreached = {*found.silent, *(doubt.node for doubt in found.doubts)}
         view = self._own.get_view()
         if view is not None and view.leader in unreached:

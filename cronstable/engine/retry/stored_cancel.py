@@ -13,7 +13,7 @@ from cronstable.engine.retry.saved.closing import RetryClosing
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class StoredRetryCanceller:
-    """Ends the stored record. A daemon that still holds the retry drops it, provided that it can read that end."""
+    """Stores the cancellation. A daemon that still holds the retry drops it, but only if it can read the store."""
 
     _retry_log: RetryLog
     _closing: RetryClosing
