@@ -18,9 +18,10 @@ from cronstable_builtin.audit.open_alerts import AlertSharer
 from cronstable_builtin.audit.own_history import LongRowReader, OwnHistory
 from cronstable_builtin.audit.pause_watch import PauseWatch
 from cronstable_builtin.audit.peer_repair_copier import PeerRepairCopier
+from cronstable_builtin.audit.peer_versions import PeerVersions
 from cronstable_builtin.audit.rollbacks import RollbackHandler
 from cronstable_builtin.audit.roster_keeper import RosterKeeper
-from cronstable_builtin.audit.rules.messages import AskHistory
+from cronstable_builtin.audit.rules.messages import AskHistory, AskVersions
 from cronstable_builtin.audit.stored_order import StoredOrder
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.undone_copier import UndoneCopier
@@ -111,11 +112,14 @@ class AuditFeature:
         )
 
     def _build_roster(self, core: Components, view: ClusterViewFeature) -> None:
+        peer_versions = PeerVersions(loaded=core.loaded_config, versions=self._versions, undone=self.undone_list)
+        view.request_handlers.serve(AskVersions, peer_versions.answer)
         self._roster = RosterKeeper(
             state=core.state_client,
             snapshots=core.job_set_snapshots,
             replica=view.replica,
             undone=self.undone_list,
+            peer_versions=peer_versions,
             exchange=core.daemon_host.find_exchange,
             clock=core.clock,
             log=core.log,

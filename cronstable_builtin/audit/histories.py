@@ -53,7 +53,7 @@ MAX_PAGES_PER_JOB: Final = 200
 class _Reading(Struct):
     """What one pass over some jobs has found. ``found`` is by job and then by node.
 
-    ``version`` is that of the run table when the pass began.
+    ``version`` is that of the run table when the pass began. ``beginnings`` says when each peer's history begins.
     """
 
     request: AskHistory
@@ -61,6 +61,7 @@ class _Reading(Struct):
     members: Mapping[str, Member]
     found: dict[str, dict[str, ReachedRows]]
     problems: list[str] = []
+    beginnings: list[EpochSeconds] = []
 
 
 class _Link(Struct, frozen=True):
@@ -262,6 +263,8 @@ class ClusterHistories:
                 if page.roster is not None:
                     self._roster.learn(page.roster)
                     listed.update(page.roster.seen)
+                if page.beginning is not None:
+                    reading.beginnings.append(page.beginning)
                 found = [await self._parse_part(job, node, part) for job, part in zip(jobs, page.parts, strict=True)]
             except (OSError, ValueError) as error:
                 problem = f"{node} cannot be asked for its runs: {describe_error(error)}"
@@ -371,13 +374,13 @@ class ClusterHistories:
             until = min((at for at in seen if at > versions[-1].since), default=versions[-1].until)
             versions[-1] = replace(versions[-1], until=until)
         for version in versions:
-            former = _link(self._make_former(history, version, share), former, version.parents, links)
+            former = _link(self._make_former(history, version, share, reading), former, version.parents, links)
         if former is not None and name not in self._loaded.jobs:
             return former
         scopes = self._loaded.config.rules.scopes.get(name, ())
         return _link(history, former, [*dict.fromkeys(each for scope in scopes for each in scope.required)], links)
 
-    def _make_former(self, history: JobHistory, version: JobVersion, share: NodeShare) -> JobHistory:
+    def _make_former(self, history: JobHistory, version: JobVersion, share: NodeShare, reading: _Reading) -> JobHistory:
         """Return ``history`` with the same rows, as a former ``version`` of its job judges them.
 
         ``share`` says from when and until when the history's node has had the job.
@@ -388,7 +391,9 @@ class ClusterHistories:
         is_its_node = history.node is None or (is_every_node(job) and job.options.runs_on(history.node))
         if job.options.enabled and is_its_node:
             # An elected job was not due before its cluster began. For any other job, that beginning is 0.
-            due_after = max(version.since, share.after, self._own_history.get_cluster_beginning(job))
+            # A member that came later has a later beginning, so the earliest counts.
+            beginning = min([self._own_history.get_cluster_beginning(job), *reading.beginnings])
+            due_after = max(version.since, share.after, beginning)
         else:
             due_after = math.inf  # never due
         return replace_fields(
@@ -445,7 +450,7 @@ async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> Hist
             parts += [replace(first, rows=(*begun, *first.rows)), *others]
         begun = parts.pop().rows if page.more and parts else ()
         if len(parts) >= len(request.jobs):
-            return HistoryPage(tuple(parts), roster=page.roster)
+            return replace(page, parts=tuple(parts), more=False)
     raise ValueError("its answer does not end")
 
 

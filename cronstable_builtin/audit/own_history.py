@@ -262,8 +262,8 @@ class OwnHistory:
             parts.append(part)
             room -= len(encode(part))
             if more or room <= 0 or self._clock.now().boot > deadline:
-                return HistoryPage(tuple(parts), more)
-        return HistoryPage(tuple(parts))
+                return HistoryPage(tuple(parts), more, beginning=self._beginning.at)
+        return HistoryPage(tuple(parts), beginning=self._beginning.at)
 
     async def _describe(self, name: str, request: AskHistory, skip: int, room: int) -> tuple[HistoryPart, bool]:
         """Return a job's rows after the newest ``skip``, and whether older ones did not fit into ``room`` bytes."""

@@ -19,6 +19,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.audit.peer_versions import PeerVersions
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage
 from cronstable_builtin.audit.rules.roster import Roster, add_peer, remove_peers
 from cronstable_builtin.audit.undone import UndoneList
@@ -37,6 +38,7 @@ class RosterKeeper(ReplicaObserver):
     _snapshots: JobSetSnapshots
     _replica: Replica
     _undone: UndoneList
+    _peer_versions: PeerVersions
     _exchange: Callable[[], PeerExchange | None]
     _clock: Clock
     _log: logging.Logger
@@ -83,11 +85,20 @@ class RosterKeeper(ReplicaObserver):
         instances = {update.sender.name: update.sender.instance for update in updates}
         for node, instance in sorted(instances.items() - self._greeted.items()):
             with suppress(OSError, ValueError):
-                greeting = AskHistory(jobs=(), since=0, limit=0, roster=self._roster)
-                answer = await exchange.ask(node, encode(greeting))
-                self.learn(decode(answer, HistoryPage).roster or Roster(node))  # A node before 2.8 sends none.
+                await self._greet(exchange, node, roster.created_at)
                 self._greeted[node] = instance
         return instances.items() <= self._greeted.items()
+
+    async def _greet(self, exchange: PeerExchange, node: str, created_at: EpochSeconds) -> None:
+        """Exchange rosters with a peer. If its store is older than this node's, also get its versions of the jobs."""
+        greeting = AskHistory(jobs=(), since=0, limit=0, roster=self._roster)
+        peer: Roster | None = decode(await exchange.ask(node, encode(greeting)), HistoryPage).roster
+        if peer is None:  # A node before 2.8 has no roster, and does not hand out its versions.
+            self.learn(Roster(node))
+            return
+        self.learn(peer)
+        if peer.created_at < created_at:
+            await self._peer_versions.learn_from(exchange, node, created_at)
 
     async def refresh(self) -> Roster | None:
         """Drop the members that have left. Return the roster, or None if it is not in use or cannot be read."""
@@ -140,7 +151,6 @@ class RosterKeeper(ReplicaObserver):
         if roster.lost_until > self.lost_until:
             text = "cluster: a member has left or has lost its store, so the history up to %s lacks its runs"
             self._log.info(text, format_scheduled_at(roster.lost_until))
-            for job in self._undone.watched:
-                self._undone.request(job, 0)
+            self._undone.request_all()
         self._roster = roster
         self._state.write(WriteKind.MANIFEST, STREAM, to_builtins(roster), keep=1)

@@ -248,6 +248,11 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
             self._with_undone.add(job)
         self.requested.set()
 
+    def request_all(self) -> None:
+        """Have the whole history of each watched job read again."""
+        for job in self.watched:
+            self.request(job, 0)
+
     async def read(self, jobs: Sequence[str], since: EpochSeconds) -> None:
         """Have those ``jobs`` read first that are counted or blocked, and wait for that."""
         wanted = [*filter(self._may_be_listed, jobs)]

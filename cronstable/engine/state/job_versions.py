@@ -17,6 +17,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.line_records import LineRecords
+from cronstable.engine.state.rules.earlier_versions import add_earlier_versions
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.rules.rollouts import Arrival, find_arrival, find_deadline, list_edited
 from cronstable.engine.state.rules.versions import (
@@ -175,6 +176,27 @@ class JobVersions:
             for watcher in self._watchers:
                 watcher()
         return is_done
+
+    async def read_record(self) -> StoredVersions | None:
+        """Return the stored versions with the last edit, or None if the store must be tried again."""
+        return self._stored if await self.refresh() else None
+
+    async def add_earlier(self, peer: Sequence[JobVersion], created_at: EpochSeconds) -> bool:
+        """Store what a peer's versions say of the time before this node's store was created.
+
+        Return True if any of that is new. Raise ``OSError`` if the store must be tried again.
+        """
+        if (own := await self.read_record()) is None:
+            raise OSError("the state store does not answer")
+        now = self._clock.now().wall
+        by_owner = [*follow_lines(peer, self._loaded.names.lines.find_job, self._jobs)]
+        versions = add_earlier_versions(own.versions, by_owner, created_at, int(now))
+        if set(versions) == set(own.versions):
+            return False
+        if not self._write(StoredVersions(versions, now)):
+            raise OSError("the state store takes no writes")
+        await self.refresh()
+        return True
 
     def _count_rows_kept(self) -> int:
         """Return how many rows of a job the store keeps, or 0 without a store."""

@@ -1,4 +1,4 @@
-"""The messages in which a node asks a peer for the rows of its store."""
+"""The messages in which a node asks a peer for the rows or the versions in its store."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from cronstable.engine.state.rules.versions import JobVersion
 from cronstable.model.clock import EpochSeconds
 from cronstable_builtin.audit.rules.roster import Roster
 
@@ -43,8 +44,29 @@ class HistoryPart(Struct, frozen=True, omit_defaults=True):
 
 
 class HistoryPage(Struct, frozen=True):
-    """A part for each of the first jobs of an ``AskHistory``. ``more``: the last of them has further rows."""
+    """A part for each of the first jobs of an ``AskHistory``. ``more``: the last of them has further rows.
+
+    ``beginning``: the node's ``HistoryBeginning.at``. Nodes before 2.8 send neither that nor a ``roster``.
+    """
 
     parts: tuple[HistoryPart, ...]
     more: bool = False
     roster: Roster | None = None
+    beginning: EpochSeconds | None = None
+
+
+class AskVersions(Struct, frozen=True, tag="versions"):
+    """A request for a ``VersionsPage``. ``skip``: the versions that the caller already has.
+
+    Nodes before 2.8 refuse it.
+    """
+
+    skip: int = 0
+
+
+class VersionsPage(Struct, frozen=True):
+    """A part of the versions that a node has stored at the wall time ``stored_at``. ``more``: further ones follow."""
+
+    versions: tuple[JobVersion, ...]
+    stored_at: float
+    more: bool = False

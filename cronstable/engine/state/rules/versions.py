@@ -170,12 +170,22 @@ def apply_edit(
         elif (new := loaded.get(old.job)) is None:
             if old.job not in names:  # Otherwise the job is only beyond `MAX_JOBS`, and was not removed.
                 versions.append(replace(old, until=at))
-        elif replace(new, since=old.since, work=old.work, rows_kept=old.rows_kept) == old:
-            # Only the command or the limit of rows can differ, and neither begins a new version.
-            versions.append(replace(added.pop(old.job), since=old.since, rows_kept=min(old.rows_kept, new.rows_kept)))
+        elif (continued := continue_version(old, new)) is not None:
+            versions.append(continued)
+            del added[old.job]
         else:
             versions.append(replace(old, until=at))
-    return _shorten([*versions, *(replace(each, since=at) for each in added.values())])
+    return shorten([*versions, *(replace(each, since=at) for each in added.values())])
+
+
+def continue_version(old: JobVersion, new: JobVersion) -> JobVersion | None:
+    """Return one version for the times of both, or None if ``new`` is another version.
+
+    The command and the limit of rows may differ, because neither begins a new version.
+    """
+    if replace(new, since=old.since, until=old.until, work=old.work, rows_kept=old.rows_kept) != old:
+        return None
+    return replace(new, since=old.since, rows_kept=min(old.rows_kept, new.rows_kept))
 
 
 def find_renames(gone: Mapping[str, Hashable], added: Mapping[str, Hashable]) -> dict[str, str]:
@@ -218,7 +228,7 @@ def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
     return replace(version, job=job, parents=parents, former_name=former_name)
 
 
-def _shorten(versions: Sequence[JobVersion]) -> list[JobVersion]:
+def shorten(versions: Sequence[JobVersion]) -> list[JobVersion]:
     """Return as many versions as fit into a record, with at most ``MAX_FORMER_VERSIONS`` former ones of each job."""
     kept = []
     former_counts = Counter[str]()
