@@ -88,14 +88,15 @@ def find_result(
     """
     own = select_rows(rows, at, given, defaults)
     attempts = [row for row in own if row.key.scheduled_at is not None]
-    last_rerun = max((row.finished_at for row in attempts if _is_rerun(row.key)), default=-math.inf)
+    last_rerun = max((row.finished_at for row in attempts if is_rerun(row.key)), default=-math.inf)
     for row in own:
         if row.key.scheduled_at is None and is_done(row) and last_rerun < row.finished_at:
             return row
     return max(attempts, key=lambda row: (row.key.attempt, OUTCOME_ORDER.index(row.outcome), row.missed), default=None)
 
 
-def _is_rerun(key: RunKey) -> bool:
+def is_rerun(key: RunKey) -> bool:
+    """Return True for a further attempt that no retry policy has planned."""
     return key.attempt > 0 and key.trigger is not Trigger.RETRY
 
 

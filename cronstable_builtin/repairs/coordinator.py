@@ -27,7 +27,7 @@ from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.results import find_interrupted, find_result, is_done, stands_for
-from cronstable.model.runs import RunKey, RunRecord, Trigger
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import Refused, StartRun
 from cronstable.plugin.contract.host import Host
@@ -314,10 +314,18 @@ class RepairCoordinator(RunObserver, RetryAdviser):
             self._end_if_done(name)
 
     def _end_if_done(self, name: str) -> None:
-        if (job := self._loaded.jobs.get(name)) is not None and self._scopes.is_elected(job):
-            for row in self._runs.get_job(job).history:
-                if self._retries.end_if_done(row, is_new=False):
-                    self._admissions.on_recorded(row)
+        """End the job's retry if a manual run on any node has done its work, or a rerun has taken its place."""
+        job = self._loaded.jobs.get(name)
+        if job is None or not self._scopes.is_elected(job):
+            return
+        runs = self._runs.get_job(job)
+        for row in runs.history:
+            if self._retries.end_if_done(row, is_new=False):
+                self._admissions.on_recorded(row)
+            elif row.outcome is not Outcome.SKIPPED:
+                self._retries.end_if_rerun(row.key)
+        for _, run in runs.running:
+            self._retries.end_if_rerun(run.key)
 
     async def _accept(self, report: ReportSuccess) -> bool:
         if report.job in self._loaded.jobs and (row := decode_run(report.job, report.row)) is not None:

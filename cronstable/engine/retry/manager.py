@@ -37,7 +37,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason
 from cronstable.model.job import Job
 from cronstable.model.policies import read_retry_policy
-from cronstable.model.results import stands_for
+from cronstable.model.results import is_rerun, stands_for
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RowKind, RunKey, RunRecord, Trigger
 
 
@@ -287,6 +287,18 @@ class RetryManager(RunObserver):
             return False
         self._sequence_ending.end(name, EndReason.WORK_DONE)
         return True
+
+    def end_if_rerun(self, key: RunKey) -> None:
+        """End the job's sequence if the run ``key`` is a rerun that has taken the place of its waiting attempt.
+
+        With a store on each node, a node that reruns an occurrence cannot see the retry of a node that is down.
+        """
+        sequence = self._sequences.get(key.job)
+        if sequence is None or sequence.waiting is None or not is_rerun(key):
+            return
+        is_same_occurrence = key.scheduled_at is not None and key.scheduled_at == sequence.first.scheduled_at
+        if is_same_occurrence and key.attempt >= sequence.waiting.attempt:
+            self._sequence_ending.end(key.job, EndReason.ALREADY_STARTED)
 
     def resume(self, job: Job, record: Pending, delay: Seconds, failed: RunRecord, *, is_stored: bool) -> None:
         """Continue a sequence from an earlier daemon or another node, in place of an older one.

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from cronstable.cron.expression import Schedule
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, span, subtract
+from cronstable.engine.retry.rules.decisions import ends_sequence
 from cronstable.model.cluster_view import PeerStatus, PeerView
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable_builtin.leaseless.rules.messages import JobAnswer, OpenWork, OrphanedRun, WorkAnswer
@@ -53,13 +54,18 @@ def keep_single_times(ranges: Iterable[TimeRange]) -> list[TimeRange]:
 
 
 def is_over(orphan: OrphanedRun, rows: Iterable[RunRecord], running: Iterable[RunKey]) -> bool:
-    """Return True if the job's ``rows`` or ``running`` runs have the orphan's run, or the retry that it planned."""
+    """Return True if the job's ``rows`` or ``running`` runs have the orphan's run, or the retry that it planned.
+
+    A manual run that has done the work takes the place of that retry.
+    """
     key = orphan.key
     if not orphan.has_failed:
         return any(each.run_id == key.run_id for each in (*running, *(row.key for row in rows)))
     since = orphan.started_at or 0
     runs = list(running)
     for row in rows:
+        if ends_sequence(row, key, since):
+            return True
         if row.outcome is not Outcome.SKIPPED and row.order >= since:
             runs.append(row.key)
     return any(run.scheduled_at == key.scheduled_at and run.attempt > key.attempt for run in runs)
