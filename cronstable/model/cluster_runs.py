@@ -148,7 +148,7 @@ class Cancelled:
 class CancelReport:
     """The ``nodes`` that have confirmed a cancellation.
 
-    ``unconfirmed``: the nodes that had a run of the job and have not confirmed. ``note``: what is known of those and of
+    ``unconfirmed``: the nodes whose run or retry of the job may go on. ``note``: what is known of those and of
     other nodes that were not reached, or None.
     """
 

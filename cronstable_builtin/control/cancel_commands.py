@@ -100,6 +100,9 @@ class CancelCommands:
             covered = {*found.answered, *(doubt.node for doubt in found.doubts)}
             found.silent = [node for node in self._list_silent(job) if node not in covered]
             is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
+        await self._doubt_unstored(job, found)
+        if is_per_node and command.all_nodes:
+            await self._doubt_retries_elsewhere(job, found)
         if not found.confirmed:
             await self._cancel_stored_retries(job, found)
         if found.confirmed:
@@ -108,6 +111,21 @@ class CancelCommands:
         if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
             return NoSuchJob(job)
         return Refused(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
+
+    async def _doubt_unstored(self, job: str, found: CancelAnswers) -> None:
+        """Doubt each dropped retry that still waits in the state store. Only its daemon's memory has the end."""
+        nodes = {each.node for each in found.confirmed if each.retry}
+        for node in sorted(await self._stored_retries.list_unstored(job, nodes)):
+            text = (
+                f"the state store has not confirmed that, so the retry can still start if {node} stops before it does"
+            )
+            found.doubts.append(Doubt(node, text, has_run=True))
+
+    async def _doubt_retries_elsewhere(self, job: str, found: CancelAnswers) -> None:
+        """Doubt each node that has not answered, and that has a retry of a job that each node runs for itself."""
+        holders = {*self._replica.list_last_retrying(job), *await self._stored_retries.list_holders(job)}
+        for node in sorted(holders - {self._replica.node, *found.answered}):
+            found.replace_doubt(Doubt(node, f"{node} was not reached, and may still start its retry", has_run=True))
 
     async def _cancel_stored_retries(self, job: str, found: CancelAnswers) -> None:
         """Cancel a retry that a node has left in the state store. That is unconfirmed if the node is unreached."""

@@ -27,8 +27,8 @@ def cancel_command(job: str, node: NodeClient, all_nodes: bool, as_json: bool) -
     cronstable cancel charge-cards --url http://node-a:8080
     cronstable cancel rotate-logs --all-nodes
 
-    Exit code: 0 on success, 1 if the job is not running, a node with a run does not confirm or the request fails, 2 for
-    wrong usage.
+    Exit code: 0 on success, 1 if the job is not running, the end of a run or a retry is unconfirmed or the request
+    fails, 2 for wrong usage.
     """
     response = node.post(CancelledJson, build_job_path(job, "/cancel?allNodes=true" if all_nodes else "/cancel"))
     if as_json:

@@ -152,7 +152,7 @@ def build_sequences(parts: Components, saved: SavedParts) -> SequenceParts:
         clock=parts.clock,
     )
     parts.stored_retry_canceller = StoredRetryCanceller(
-        retry_log=saved.retry_log, closing=saved.retry_closing, retry_ends=parts.retry_ends
+        retry_log=saved.retry_log, closing=saved.retry_closing, retry_ends=parts.retry_ends, clock=parts.clock
     )
     parts.retry_lookup = RetryLookup(
         retries=parts.retry_manager, outbox_store=parts.outbox_store, retry_log=saved.retry_log

@@ -271,6 +271,15 @@ class Replica:
         update = self.get_update(node)
         return update is not None and self._clock.now().boot > self._deadlines[node] - update.valid_for / 2
 
+    def list_last_retrying(self, job: str) -> set[str]:
+        """Return the other nodes on which a retry of ``job`` waited at their latest update."""
+        nodes = set()
+        for node, waits in self._waits.items():
+            _, _, retries = waits.get_view()
+            if job in retries:
+                nodes.add(node)
+        return nodes
+
     def list_last_running(self, job: str) -> set[str]:
         """Return the other nodes whose latest update has a run of ``job`` that has neither ended nor moved."""
         names = self._loaded.names.list_all(job)

@@ -33,7 +33,7 @@ class AskCancel(Struct, frozen=True, tag="cancel"):
 class Doubt(Struct, frozen=True):
     """A node that has not confirmed a cancellation.
 
-    ``text`` says what is known of it. ``has_run`` is True if it is known to have had a run.
+    ``text`` says what is known of it. ``has_run`` is True if it is known to have had a run or a retry.
     """
 
     node: str
@@ -62,6 +62,12 @@ class CancelAnswers(Struct):
         if cancelled.runs or cancelled.retry or cancelled.waiting:
             self.confirmed.append(cancelled)
 
+    def replace_doubt(self, doubt: Doubt) -> None:
+        """Add a doubt in place of the vaguer ones about its node."""
+        self.doubts = [each for each in self.doubts if each.node != doubt.node or each.has_run]
+        self.silent = [node for node in self.silent if node != doubt.node]
+        self.doubts.append(doubt)
+
     def to_report(self) -> CancelReport:
         """Return the findings in the order of the nodes' names."""
         doubts = sorted(self.doubts, key=lambda doubt: doubt.node)
@@ -73,7 +79,7 @@ class CancelAnswers(Struct):
             self.gap,
         ]
         confirmed = tuple(sorted(self.confirmed, key=lambda cancelled: cancelled.node))
-        unconfirmed = tuple(doubt.node for doubt in doubts if doubt.has_run)
+        unconfirmed = tuple(dict.fromkeys(doubt.node for doubt in doubts if doubt.has_run))
         return CancelReport(confirmed, unconfirmed, "; ".join(filter(None, notes)) or None)
 
     def explain_refusal(self, own_node: str, *, is_unsure: bool) -> str:

@@ -7,7 +7,7 @@ from cronstable.builtin.memory_state import MemoryStateStore
 from cronstable.model.lease import Holder
 from cronstable.testing.clock import until
 from tests.daemons import DUE, virtual
-from tests.setups import SETUPS, WITH_SERVERS, Guide, SetUp
+from tests.setups import SETUPS, WITH_SERVERS, GossipCluster, Guide, OneMachine, SetUp, Split
 from tests.terminal import type_in
 
 RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 60}}
@@ -163,6 +163,43 @@ async def test_a_cancel_leaves_the_retry_to_a_leader_that_does_not_answer(ttl, f
         leader.heal()
         await site.wait_until(100)
         assert list_starts(site) == [0, 60]
+
+
+@pytest.mark.parametrize("setup", [Split, OneMachine])
+@virtual
+async def test_a_cancel_that_the_state_store_lacks_is_unconfirmed(setup):
+    async with setup(CHARGE).running() as site:
+        leader, _ = await fail_once(site)
+        for node in site.running_nodes:
+            node.state_down = True
+        said = await type_in(leader, "cancel charge")
+        assert (said.code, f"can still start if {leader.name} stops" in said.text) == (1, True), said.text
+        await site.restart(leader)
+        for node in site.running_nodes:
+            node.state_down = False
+        await site.wait_until(50)
+        said = await type_in(site.running_nodes[0], "cancel charge")
+        assert said.code == 0, said.text
+        await site.wait_until(200)
+        assert list_starts(site) == [0]
+
+
+@pytest.mark.parametrize(
+    ("setup", "how"),
+    [(Guide, "stays"), (Guide, "pause"), (Guide, "request_stop"), (GossipCluster, "stays"), (GossipCluster, "kill")],
+)
+@virtual
+async def test_a_cancel_on_all_nodes_is_unconfirmed_while_an_unreached_node_has_a_retry(setup, how):
+    async with setup(CHARGE | {"clusterPolicy": "EveryNode"}).running() as site:
+        leader, other = await fail_once(site)
+        if how != "stays":
+            getattr(other, how)()
+        await anyio.sleep(1)
+        said = await type_in(leader, "cancel charge --all-nodes")
+        warns = f"{other.name} was not reached, and may still start its retry" in said.text
+        assert (said.code, warns) == ((0, False) if how == "stays" else (1, True)), said.text
+        await site.wait_until(100)
+        assert list_starts(site) == [0, 0, 0]
 
 
 @pytest.mark.rotate("setup")
