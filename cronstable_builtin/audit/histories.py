@@ -336,6 +336,9 @@ class ClusterHistories:
         if oldest_source is None and node is not None and job.options.on_nodes and job.options.enabled:
             # The node has left, and may not have seen the last edit.
             due_after = max(share.after, self._versions.index.get_start(job.name) or math.inf)
+        lost_until = self._roster.lost_until if node is None else 0
+        if (since := self._versions.index.get_start(job.name)) is not None:
+            due_after = _include_former_members(due_after, since + 1, lost_until)
         active = dict(self._list_active(job, node, reading, {row.key.run_id for row in share.rows}))
         added_at, joined_at = self._versions.index.find_beginnings(job.name)
         complete_after = max((each.complete_after for each in sources), default=math.inf)
@@ -359,7 +362,7 @@ class ClusterHistories:
             joined_at=joined_at,
             repairs_paused_after=self._versions.index.get_repairs_paused_after(job.name),
             paused_after=paused_after,
-            lost_until=self._roster.lost_until if node is None else 0,
+            lost_until=lost_until,
             may_begin_unknown=not (self._roster.is_in_use or self._own_history.get_cluster_beginning(job)),
         )
 
@@ -394,6 +397,7 @@ class ClusterHistories:
             # A member that came later has a later beginning, so the earliest counts.
             beginning = min([self._own_history.get_cluster_beginning(job), *reading.beginnings])
             due_after = max(version.since, share.after, beginning)
+            due_after = _include_former_members(due_after, version.since, history.lost_until)
         else:
             due_after = math.inf  # never due
         return replace_fields(
@@ -460,6 +464,14 @@ def _find_oldest_source(sources: Sequence[ReachedRows]) -> ReachedRows | None:
     removals = (each.edited_at or 0 for each in filter(_has_seen_removal, scheduling))
     removed_at = min(removals, default=-math.inf)
     return min((each for each in scheduling if _get_due_after(each) >= removed_at), key=_get_due_after, default=None)
+
+
+def _include_former_members(due_after: float, since: EpochSeconds, lost_until: EpochSeconds) -> float:
+    """Return since when a version was due, if members that had it before the remaining ones may have left.
+
+    ``due_after`` is what the remaining members say, and ``since`` is the version's own start.
+    """
+    return min(due_after, since) if due_after <= lost_until else due_after
 
 
 def _has_seen_removal(source: ReachedRows) -> bool:

@@ -124,6 +124,20 @@ async def test_a_new_member_counts_the_times_before_an_edit_as_the_others_do(kin
             assert "4 due, 0 done, 0 left out on purpose, 1 not done, 3 unknown" in result.text, result.text
 
 
+@pytest.mark.parametrize(("kind", "change"), [("none", reinstall_all), ("moved", replace_all)])
+@virtual
+async def test_the_old_times_stay_unknown_when_no_first_member_is_left(kind, change):
+    async with (world := make_world(CHARGE, OTHER)).running():
+        await fail_once(world)
+        await edit(world, EDITS.get(kind, world.jobs))
+        await change(world, None)
+        await restart_together(world)
+        for result in await ask_each(world, "audit charge"):
+            assert "4 due, 0 done, 0 left out on purpose, 1 not done, 3 unknown" in result.text, result.text
+        result = await type_in(world.nodes[-1], "rerun charge --scheduled-at 2027-01-15T08:00:02Z --dry-run")
+        assert "may have succeeded" in result.text, result.text
+
+
 @virtual
 async def test_a_new_member_with_old_files_ends_no_job_for_the_others():
     async with (world := make_world(CHARGE, OTHER)).running():
