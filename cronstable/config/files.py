@@ -35,10 +35,14 @@ class Source(Struct):
 
 
 class Reader(Struct):
-    """Reads each file once, identified by its real path. ``watched`` collects all paths read or looked for."""
+    """Reads each file once, identified by its real path. ``watched`` collects all paths read or looked for.
+
+    ``stamps`` has the ``make_stamp`` of each regular file just before it was read.
+    """
 
     findings: Findings
     watched: dict[str, None] = field(default_factory=dict)
+    stamps: dict[str, tuple[int, ...]] = field(default_factory=dict)
     _sources: dict[str, Source] = field(default_factory=dict)
 
     def list_files(self, path: str) -> Iterator[str]:
@@ -65,6 +69,8 @@ class Reader(Struct):
             return self._sources[key]
         self.watched[path] = None
         try:
+            if os.path.isfile(path):  # A pipe changes as it is written, and cannot be read again.
+                self.stamps[path] = make_stamp(os.stat(path))
             text = read_without_timeout(path, MAX_CONFIG_BYTES)
         except OSError as error:
             self._report_unreadable(path, error)
@@ -83,6 +89,11 @@ class Reader(Struct):
 
     def _report_unreadable(self, path: str, error: OSError) -> None:
         self.findings.add(Finding(path, 0, 0, (), f"cannot be read: {error.strerror}"))
+
+
+def make_stamp(info: os.stat_result) -> tuple[int, ...]:
+    """Return the metadata that changes when a file is written or replaced."""
+    return info.st_mtime_ns, info.st_size, info.st_ino, info.st_dev
 
 
 def list_directory(path: str) -> list[str]:

@@ -175,7 +175,7 @@ class _Loader(Struct):
             gaps=tuple(list_gaps(self.job_set, self._unset, self._guessed)),
         )
         uses = list_uses(config, self.job_set, self._section_documents, node, path)
-        return LoadResult(structs.replace(config, plugin_uses=uses), findings, watched)
+        return LoadResult(structs.replace(config, plugin_uses=uses), findings, watched, stamps=self.reader.stamps)
 
     def _apply_log_store(self) -> None:
         sections = [each.descriptor.section for each in log_stores.list_log_stores(self.plugins, self.settings)]

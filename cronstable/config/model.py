@@ -147,7 +147,7 @@ def _list_tokens(web: Mapping[str, Json] | None) -> list[Json]:
 class LoadResult(Struct):
     """The result of a load. ``config`` is None exactly if a finding is an error. ``watched`` is always set.
 
-    ``unanswered`` has the paths that ``shares`` has stopped waiting for.
+    ``unanswered`` has the paths that ``shares`` has stopped waiting for. ``stamps`` is as in ``Reader``.
     """
 
     config: Config | None
@@ -155,6 +155,7 @@ class LoadResult(Struct):
     watched: tuple[str, ...] = ()
     unanswered: tuple[str, ...] = ()
     shares: ShareReads = field(default_factory=ShareReads)
+    stamps: Mapping[str, tuple[int, ...]] = {}
 
 
 class LoadAborted(Exception):

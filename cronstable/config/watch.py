@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.config.files import list_directory
+from cronstable.config.files import list_directory, make_stamp
 from cronstable.plugin.share_reads import read_in_time
 
 _HASH_LIMIT: Final = 64 * 1024
@@ -63,7 +63,7 @@ def _inspect_path(path: str) -> FileState:
         if stat.S_ISDIR(info.st_mode):
             # Compare names instead of timestamps, which change whenever a temporary file comes and goes.
             return FileState(real, entries=tuple(list_directory(path)))
-        stamp = (info.st_mtime_ns, info.st_size, info.st_ino, info.st_dev)
+        stamp = make_stamp(info)
         if not stat.S_ISREG(info.st_mode) or info.st_size > _HASH_LIMIT:
             return FileState(real, stamp)
         with open(path, "rb") as file:

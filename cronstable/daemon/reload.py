@@ -80,6 +80,8 @@ class Reloader:
     async def prime(self) -> None:
         """Record the current state of the files as the baseline for detecting changes."""
         self._seen = self._applied = await self._look() or {}
+        if rules.is_outdated(self._first, self._seen):  # Seconds can pass between the first load and this call.
+            self._must_load = True
 
     async def wait_and_check(self) -> LoadResult | None:
         """Wait until the next check is due, then return the result of ``check``."""

@@ -6,7 +6,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from cronstable.config import Config
+from cronstable.config import Config, LoadResult
 from cronstable.config.watch import FileSnapshot
 from cronstable.cron.edits import find_switch_time, has_new_rules
 from cronstable.model.clock import EpochSeconds
@@ -26,6 +26,12 @@ _NAMES_SHOWN: Final = 5
 def list_changed(before: FileSnapshot, now: FileSnapshot) -> list[str]:
     """Return the paths of ``now`` that had another state ``before``, or none."""
     return [path for path, state in now.items() if before.get(path) != state]
+
+
+def is_outdated(load: LoadResult, now: FileSnapshot) -> bool:
+    """Return True if a file of the configuration has changed since it was read, or a directory has gained one."""
+    has_new_file = not now.keys() <= set(load.watched)
+    return has_new_file or any(path in now and now[path].stamp != stamp for path, stamp in load.stamps.items())
 
 
 def list_lost_keys(old: Config, new: Config) -> list[str]:

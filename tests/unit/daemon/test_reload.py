@@ -10,11 +10,12 @@ from pathlib import Path
 import anyio
 import pytest
 
-from cronstable.config import Config, LoadResult
+from cronstable.config import Config, LoadResult, load
 from cronstable.daemon.reload import Reloader
 from cronstable.model.finding import Finding
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import InlineThreads
+from tests.daemons import get_plugins
 
 LOG = logging.getLogger("test")
 MINUTE_START = 1_800_000_000 - 1_800_000_000 % 60
@@ -68,6 +69,37 @@ def config(tmp_path: Path) -> Path:
     file = tmp_path / "c.yaml"
     file.write_text("one")
     return file
+
+
+@pytest.mark.parametrize(
+    ("files", "names"),
+    [
+        ({}, None),
+        ({"a.yaml": "new"}, ["new", "other"]),
+        ({"c.yaml": "new"}, ["old", "other", "new"]),
+        ({"b.yaml": None}, ["old"]),
+    ],
+)
+def test_an_edit_between_the_first_load_and_the_baseline_applies_at_the_first_check(tmp_path, files, names):
+    def write(files):
+        for file, job in files.items():
+            (tmp_path / file).unlink(missing_ok=True)
+            if job is not None:
+                (tmp_path / file).write_text(f"jobs: [{{name: {job}, command: {job}, schedule: '@daily'}}]")
+
+    def read():
+        return load(str(tmp_path), plugins=get_plugins(), environ={}, hostname="a", now=MINUTE_START)
+
+    async def run():
+        write({"a.yaml": "old", "b.yaml": "other"})
+        clock = VirtualClock.of_loop(wall=MINUTE_START)
+        reloader = Reloader(first=read(), load=read, clock=clock, threads=InlineThreads(clock), log=LOG)
+        write(files)
+        await reloader.prime()
+        return await reloader.wait_and_check()
+
+    result = run_virtual(run)
+    assert (result and [job.name for job in result.config.jobs]) == names
 
 
 def test_unchanged_files_are_not_read_again(config: Path) -> None:
