@@ -16,6 +16,7 @@ from attrs import define
 from cronstable.engine.retry.stored_cancel import StoredRetryCanceller
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Cancelled, describe_unended
+from cronstable.model.runs import Trigger
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import CancelRun, CommandOutcome, Done, NoSuchJob, Refused
 from cronstable.system.shared_call import MIN_INTERVAL
@@ -37,6 +38,7 @@ UPDATE_DELAY: Final[Seconds] = 1.5 * MIN_INTERVAL
 NOT_CONNECTED: Final = (
     "this holds for this node only, because nothing connects the nodes; a shared `state` store is needed"
 )
+UNREAD_RETRY: Final = "the state store may have a waiting retry; repeat the command when the store answers"
 ONLY_LEADER: Final = "only this node and the leader were asked; the others need a shared `state` store"
 
 
@@ -86,6 +88,7 @@ class CancelCommands:
         found = CancelAnswers()
         is_unsure = False
         is_per_node = self._own.is_per_node(job)
+        retrying = self._list_retrying(job)
         found.add(await self._cancel_here(job, None, by))
         is_known = self._own.find_job(job) is not None
         if is_per_node and not command.all_nodes:
@@ -100,7 +103,7 @@ class CancelCommands:
             covered = {*found.answered, *(doubt.node for doubt in found.doubts)}
             found.silent = [node for node in self._list_silent(job) if node not in covered]
             is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
-        await self._doubt_unstored(job, found)
+        await self._doubt_unstored(job, found, retrying)
         if is_per_node and command.all_nodes:
             await self._doubt_retries_elsewhere(job, found)
         if not found.confirmed:
@@ -110,12 +113,31 @@ class CancelCommands:
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
         if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
             return NoSuchJob(job)
+        if not is_unsure and await self._may_have_unread_retry(job):
+            found.doubts.append(Doubt(self._replica.node, UNREAD_RETRY, has_run=False))
+            is_unsure = True
         return Refused(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
 
-    async def _doubt_unstored(self, job: str, found: CancelAnswers) -> None:
-        """Doubt each dropped retry that still waits in the state store. Only its daemon's memory has the end."""
-        nodes = {each.node for each in found.confirmed if each.retry}
-        for node in sorted(await self._stored_retries.list_unstored(job, nodes)):
+    def _list_retrying(self, name: str) -> set[str]:
+        """Return the nodes on which a retry of the job is running."""
+        job = self._own.find_job(name)
+        running = () if job is None else self._cluster_runs.get_job(job).running
+        return {node for node, run in running if run.key.trigger is Trigger.RETRY}
+
+    async def _may_have_unread_retry(self, name: str) -> bool:
+        """Return True if the state store may have a retry of this node that this daemon has not resumed."""
+        job = self._own.find_job(name)
+        if job is None or not job.options.has_retries:
+            return False
+        return bool(await self._stored_retries.wait_until_closed(name, {self._replica.node}))
+
+    async def _doubt_unstored(self, job: str, found: CancelAnswers, retrying: set[str]) -> None:
+        """Doubt each cancelled retry that may still wait in the state store. Only its daemon's memory has the end.
+
+        The ``retrying`` nodes had started theirs, but the store may have missed that too.
+        """
+        nodes = {each.node for each in found.confirmed if each.retry or each.node in retrying}
+        for node in sorted(await self._stored_retries.wait_until_closed(job, nodes)):
             text = (
                 f"the state store has not confirmed that, so the retry can still start if {node} stops before it does"
             )

@@ -44,8 +44,8 @@ class StoredRetryCanceller:
                     nodes.append(get_writer(record))
         return nodes
 
-    async def list_unstored(self, name: str, nodes: Set[str]) -> Set[str]:
-        """Wait briefly until the store has the cancellations by ``nodes``. Return the nodes for which it may not."""
+    async def wait_until_closed(self, name: str, nodes: Set[str]) -> Set[str]:
+        """Wait briefly until the store has no open retry of ``nodes``. Return those for which it may still have one."""
         state = self._retry_log.state
         unstored = nodes if state.shared else nodes & {self._retry_log.node}
         with anyio.move_on_after(STORE_TIMEOUT):

@@ -184,6 +184,21 @@ async def test_a_cancel_that_the_state_store_lacks_is_unconfirmed(setup):
         assert list_starts(site) == [0]
 
 
+@virtual
+async def test_a_cancel_of_a_retry_that_began_without_the_state_store_is_unconfirmed():
+    async with OneMachine(CHARGE).running() as site:
+        node, _ = await fail_once(site)
+        site.lasts, node.state_down = 100, True
+        await site.wait_until(75)
+        said = await type_in(node, "cancel charge")
+        assert (said.code, "1 run" in said.text, "can still start" in said.text) == (1, True, True), said.text
+        said = await type_in(node, "cancel charge")
+        assert (said.code, "may have a waiting retry" in said.text) == (1, True), said.text
+        node.state_down = False
+        await anyio.sleep(40)
+        assert "the job is not running" in (await type_in(node, "cancel charge")).text
+
+
 @pytest.mark.parametrize(
     ("setup", "how"),
     [(Guide, "stays"), (Guide, "pause"), (Guide, "request_stop"), (GossipCluster, "stays"), (GossipCluster, "kill")],
