@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 
 import anyio
@@ -98,6 +98,7 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         self._with_retry: set[str] = set()  # the runs whose work has a retry already
         self._reporting: set[str] = set()
         self._seen_version = 0
+        self._seen_pending: Collection[str] = ()  # the jobs that had a pending retry at that version
         self._calls.serve(AskHold, self._look, acts=False)
         self._calls.serve(ReportSuccess, self._accept, acts=False)
         self._status_exchange.readers.append(self._follow_rows)
@@ -307,10 +308,12 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         pending = self._retries.pending
         previous_version = self._seen_version
         self._seen_version = self._runs.version
+        new_jobs = pending.keys() - self._seen_pending  # After a restart, the rows can arrive before the retry.
+        self._seen_pending = pending
         if not pending:
             return
         changed_jobs = {name for name, _ in self._runs.list_changed(previous_version) if name in pending}
-        for name in sorted(changed_jobs):
+        for name in sorted(changed_jobs | new_jobs):
             self._end_if_done(name)
 
     def _end_if_done(self, name: str) -> None:

@@ -44,6 +44,8 @@ async def test_the_retry_does_not_follow_a_repair(command, back_at, restarts_oth
                 await site.restart(node)
         await site.wait_until(back_at)
         leader = await site.restart(leader)
+        await anyio.sleep(10)
+        assert not leader.snapshot().retries
         await site.wait_until(250)
         assert list_nodes(site) == ["a", "b"]
         assert (await type_in(leader, "audit --to-repair")).code == 0
