@@ -108,6 +108,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
         (programs / name).symlink_to(Path(sys.executable).resolve())
     personal = ("PIPX_", "UV_TOOL_", "XDG_DATA_", "XDG_BIN_", "XDG_STATE_", "KUBE", "HELM_")
     env = {key: value for key, value in clean_environment().items() if not key.startswith(personal)}
+    env.pop("MAKEFLAGS", None)  # It would pass the PYTHON of `make test-install` on to the user's `make install`.
     env.setdefault("XDG_CONFIG_HOME", str(Path.home() / ".config"))
     env.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))
     path = [str(programs), *(folder for folder in os.get_exec_path() if not Path(folder, "cronstable").exists())]
