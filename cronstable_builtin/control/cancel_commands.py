@@ -113,6 +113,10 @@ class CancelCommands:
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
         if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
             return NoSuchJob(job)
+        return await self._refuse(job, found, is_unsure=is_unsure)
+
+    async def _refuse(self, job: str, found: CancelAnswers, *, is_unsure: bool) -> Refused:
+        """Say why nothing was cancelled. The refusal is temporary if a run or a retry may exist all the same."""
         if not is_unsure and await self._may_have_unread_retry(job):
             found.doubts.append(Doubt(self._replica.node, UNREAD_RETRY, has_run=False))
             is_unsure = True
