@@ -30,8 +30,10 @@ def list_changed(before: FileSnapshot, now: FileSnapshot) -> list[str]:
 
 def is_outdated(load: LoadResult, now: FileSnapshot) -> bool:
     """Return True if a file of the configuration has changed since it was read, or a directory has gained one."""
-    has_new_file = not now.keys() <= set(load.watched)
-    return has_new_file or any(path in now and now[path].stamp != stamp for path, stamp in load.stamps.items())
+    new_files = now.keys() - load.watched
+    read_files = now.keys() & load.stamps.keys()
+    has_edit = any(now[path].stamp != load.stamps[path] for path in read_files)
+    return has_edit or bool(new_files)
 
 
 def list_lost_keys(old: Config, new: Config) -> list[str]:

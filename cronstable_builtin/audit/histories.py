@@ -467,9 +467,10 @@ def _find_oldest_source(sources: Sequence[ReachedRows]) -> ReachedRows | None:
 
 
 def _include_former_members(due_after: float, since: EpochSeconds, lost_until: EpochSeconds) -> float:
-    """Return since when a version was due, if members that had it before the remaining ones may have left.
+    """Return the time after which a version of a job was due.
 
-    ``due_after`` is what the remaining members say, and ``since`` is the version's own start.
+    The remaining members say ``due_after``. If a member has left since then, that member may have had the job for
+    longer. The version's own start, ``since``, counts in that case.
     """
     return min(due_after, since) if due_after <= lost_until else due_after
 

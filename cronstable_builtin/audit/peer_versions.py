@@ -31,7 +31,10 @@ class PeerVersions:
     _undone: UndoneList
 
     async def learn_from(self, exchange: PeerExchange, node: str, created_at: EpochSeconds) -> None:
-        """Add a peer's versions from before ``created_at``. Raise ``OSError`` or ``ValueError`` to be called again."""
+        """Add a peer's versions from before ``created_at``, the creation of this node's store.
+
+        Raise ``OSError`` or ``ValueError`` if the peer or the store fails. The caller then tries again later.
+        """
         cluster = self._loaded.config.cluster
         if cluster is None or not cluster.elect_leader:
             return  # Without an election, the peer's jobs need not be this node's.

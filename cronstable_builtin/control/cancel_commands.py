@@ -136,11 +136,14 @@ class CancelCommands:
         return bool(await self._stored_retries.wait_until_closed(name, {self._replica.node}))
 
     async def _doubt_unstored(self, job: str, found: CancelAnswers, retrying: set[str]) -> None:
-        """Doubt each cancelled retry that may still wait in the state store. Only its daemon's memory has the end.
+        """Add a doubt for each cancelled retry that the state store may still have as waiting.
 
-        The ``retrying`` nodes had started theirs, but the store may have missed that too.
+        A restart would start such a retry. That includes a running one, if the store has missed its start.
+        ``retrying`` has the nodes on which a retry was running.
         """
-        nodes = {each.node for each in found.confirmed if each.retry or each.node in retrying}
+        dropped_waiting = {each.node for each in found.confirmed if each.retry}
+        ended_running = retrying.intersection(each.node for each in found.confirmed)
+        nodes = dropped_waiting | ended_running
         for node in sorted(await self._stored_retries.wait_until_closed(job, nodes)):
             text = (
                 f"the state store has not confirmed that, so the retry can still start if {node} stops before it does"

@@ -178,7 +178,7 @@ class JobVersions:
         return is_done
 
     async def read_record(self) -> StoredVersions | None:
-        """Return the stored versions with the last edit, or None if the store must be tried again."""
+        """Store the last edit, and return all versions. Return None if the store is unavailable."""
         return self._stored if await self.refresh() else None
 
     async def add_earlier(self, peer: Sequence[JobVersion], created_at: EpochSeconds) -> bool:

@@ -63,8 +63,9 @@ class CancelAnswers(Struct):
             self.confirmed.append(cancelled)
 
     def replace_doubt(self, doubt: Doubt) -> None:
-        """Add a doubt in place of the vaguer ones about its node."""
-        self.doubts = [each for each in self.doubts if each.node != doubt.node or each.has_run]
+        """Add a doubt in place of those that only say that its node may have a run."""
+        vague = [each for each in self.doubts if each.node == doubt.node and not each.has_run]
+        self.doubts = [each for each in self.doubts if each not in vague]
         self.silent = [node for node in self.silent if node != doubt.node]
         self.doubts.append(doubt)
 
