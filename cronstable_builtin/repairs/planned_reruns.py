@@ -21,7 +21,7 @@ from cronstable.model.account import (
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
-from cronstable.model.runs import INTERRUPTED
+from cronstable.model.runs import INTERRUPTED, Outcome
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.repairs.rules.reruns import explain_pending
 
@@ -179,6 +179,8 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
     remedy = "check its work; then confirm it (dismiss --succeeded), or force the rerun (--force)"
     if status is OccurrenceStatus.INTERRUPTED:
         return f"{root.label} was interrupted, so it may have succeeded; {remedy}"
+    if root.series is not None and root.series.cause == Outcome.FAILURE:
+        return f"{root.label} has failed, but a later attempt may have succeeded; {remedy}"
     if root.rerun.standing is Standing.NOT_DONE:
         return f"{root.label} was missed, but it may have succeeded; {remedy}"
     remedy = (

@@ -23,6 +23,7 @@ STOPPING: Final = "the daemon is stopping"
 NOT_STARTED: Final = "its daemon was lost just before the start"
 NOT_LEFT: Final = "its daemon had another node name, and did not stop in order"
 NODE_GONE: Final = "its node has not returned within gcGraceSeconds"
+RERUN_ELSEWHERE: Final = "another node has rerun the occurrence"
 MAY_HAVE_STARTED: Final = "no store can rule out an earlier start"
 SECRETS_GONE: Final = "only the daemon that started the run had its secret parameters"
 END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(

@@ -298,7 +298,7 @@ class RetryManager(RunObserver):
             return
         is_same_occurrence = key.scheduled_at is not None and key.scheduled_at == sequence.first.scheduled_at
         if is_same_occurrence and key.attempt >= sequence.waiting.attempt:
-            self._sequence_ending.end(key.job, EndReason.ALREADY_STARTED)
+            self._sequence_ending.end(key.job, EndReason.RERUN_ELSEWHERE)
 
     def resume(self, job: Job, record: Pending, delay: Seconds, failed: RunRecord, *, is_stored: bool) -> None:
         """Continue a sequence from an earlier daemon or another node, in place of an older one.

@@ -17,6 +17,7 @@ from cronstable.engine.retry.ends import (
     END_MESSAGES,
     MAY_HAVE_STARTED,
     OWNER_MOVED,
+    RERUN_ELSEWHERE,
     SECRETS_GONE,
     STOPPING,
     ReportFailure,
@@ -100,6 +101,10 @@ class SequenceEnding:
             # No further attempt is wanted.
             case EndReason.NO_KNOWN_FAILURE:
                 pass
+            case EndReason.RERUN_ELSEWHERE:
+                self._retry_ends.announce(name, sequence.next_attempt, RERUN_ELSEWHERE)
+                # After LAUNCHED, the next daemon would miss the run in this node's store, and report it as lost.
+                self._close(job, sequence, SettleReason.CANCELLED)
             case _:
                 self._drop(job, sequence, _STORED_REASONS[reason])
         self._sequences.apply(name, SequenceEnded())

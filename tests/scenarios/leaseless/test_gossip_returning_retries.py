@@ -69,6 +69,34 @@ async def test_a_rerun_takes_the_place_of_the_retry(fate, back_at):
         assert list_nodes(site) == ["a", "b"]
 
 
+@pytest.mark.parametrize("fate", ["succeeds", "fails"])
+@virtual
+async def test_a_retry_that_a_rerun_has_replaced_is_not_lost_at_a_later_restart(fate):
+    async with GossipCluster(CHARGE | {"onlyIfLastSucceeded": True}).running() as site:
+        leader, other = await fail_and_stop_leader(site)
+        if fate == "fails":
+            site.failing.add("charge")
+        await type_in(other, f"rerun charge {NIGHT}")
+        for _ in range(2):
+            await anyio.sleep(30)
+            leader = await site.restart(leader)
+        await anyio.sleep(30)
+        assert not any(node.logged("retry 1 is abandoned") for node in site.nodes)
+        said = await type_in(leader, "status")
+        assert ("held by onlyIfLastSucceeded" in said.text) == (fate == "fails"), said.text
+
+
+@virtual
+async def test_the_failure_of_a_job_that_needs_only_its_last_run_is_not_called_a_miss():
+    async with GossipCluster(CHARGE | {"onMissed": "skip"}).running() as site:
+        _, other = await fail_and_stop_leader(site)
+        said = await type_in(other, f"rerun charge {NIGHT}")
+        assert (said.code, "has failed, but a later attempt may have succeeded" in said.text) == (1, True), said.text
+        (repair,) = (await type_in(other, "audit --to-repair")).commands
+        assert (await type_in(other, repair)).code == 0
+        assert list_nodes(site) == ["a", "b"]
+
+
 @pytest.mark.parametrize("is_repaired", [False, True])
 @virtual
 async def test_an_overdue_retry_with_a_short_delay_starts_only_if_nobody_has_repaired_the_work(is_repaired):

@@ -71,6 +71,8 @@ class EndReason(Enum):
     # No further attempt is wanted.
     ALREADY_STARTED = auto()
     """A later attempt of the same occurrence has started."""
+    RERUN_ELSEWHERE = auto()
+    """Another node has rerun the occurrence, because it could not see this node's retry."""
     WORK_DONE = auto()
     """A run outside the sequence has succeeded in its place."""
     SUPERSEDED = auto()

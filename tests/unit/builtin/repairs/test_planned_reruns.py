@@ -27,6 +27,7 @@ STATES = {
     "interrupted": (Status.INTERRUPTED, Standing.NOT_DONE, "interrupted"),
     "repeatable": (Status.INTERRUPTED, Standing.NOT_DONE, "interrupted"),
     "missed": (Status.UNKNOWN, Standing.NOT_DONE, "no-record"),
+    "unconfirmed": (Status.UNKNOWN, Standing.NOT_DONE, "failure"),
     "unknown": (Status.UNKNOWN, Standing.UNKNOWN, "no-history"),
     "newer": (Status.UNKNOWN, Standing.UNKNOWN, "no-history"),
     "running": (Status.PENDING, Standing.OPEN, "running"),
@@ -92,6 +93,7 @@ def test_which_descendants_follow(states, always, repeated, forced):
         ("dismissed", "a for T was given up", True),
         ("interrupted", "a for T was interrupted", True),
         ("missed", "a for T was missed, but it may have succeeded", True),
+        ("unconfirmed", "a for T has failed, but a later attempt may have succeeded", True),
         ("unknown", "a for T has no known result", True),
     ],
 )
