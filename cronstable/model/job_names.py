@@ -162,7 +162,8 @@ class JobNames:
         name = row.former_name or row.key.job
         if name in self._uses:
             return self._find_user(name, _find_time(row))
-        if name in self.in_use and row.key.job not in self.in_use:
+        is_known_job = row.key.job in self.in_use or row.key.job in self._removed_lines
+        if name in self.in_use and not is_known_job:
             return name  # The row comes from a node that has a rename which this node lacks.
         return self.get_present(row.key.job)
 

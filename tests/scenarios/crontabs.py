@@ -6,6 +6,7 @@ from cronstable.api import Outcome
 from cronstable.config import load
 from cronstable.model.fingerprint import compute_job_set_id
 from tests.daemons import Fleet
+from tests.gossip import Gossip
 
 COPY, PURGE, OTHER = (f"* * * * * echo {word}" for word in ("copy", "purge", "other"))
 
@@ -52,3 +53,7 @@ class Crontabs(Fleet):
             assert {row.key.job for rows in views for row in rows} <= {job.name}
             results[self.commands[node.name][job.name]] = found[0]
         return results
+
+
+class GossipCrontabs(Crontabs, Gossip):
+    """Three peers that load the crontab."""

@@ -7,7 +7,7 @@ import pytest
 
 from tests.audits import ask, count
 from tests.daemons import DUE, virtual
-from tests.scenarios.crontabs import Crontabs
+from tests.scenarios.crontabs import Crontabs, GossipCrontabs
 from tests.terminal import type_in
 
 COPY, PURGE, OTHER = (f"0 8 * * * echo {word}" for word in ("copy", "purge", "other"))
@@ -44,6 +44,24 @@ async def test_the_failed_night_of_a_command_that_is_gone_stays_until_it_is_dism
         (dismissal,) = (await type_in(node, "audit")).commands
         assert [(await type_in(node, each)).code for each in (dismissal, "audit")] == [0, 0]
         assert (count(await ask(node, "/audit")), fleet.ran) == ({"done": 1, "left_out": 1}, [])
+
+
+@pytest.mark.parametrize("lines", [[COPY], [OTHER, COPY], ["", COPY]], ids=str)
+@virtual
+async def test_each_gossip_node_lists_the_failed_night_of_a_command_that_is_gone(lines):
+    async with GossipCrontabs((PURGE, COPY), at=DUE - 30, state="local").running() as fleet:
+        nodes = await fleet.start_all()
+        await fleet.wait_until(20)
+        for node in nodes:
+            await fleet.edit(node, lines, "reload")
+        await anyio.sleep(30)
+        for node in nodes:
+            assert count(await ask(node, "/audit")) == {"done": 1, "not_done": 1}, node.name
+        (dismissal,) = (await type_in(nodes[1], "audit")).commands
+        assert (await type_in(nodes[1], dismissal)).code == 0
+        await anyio.sleep(10)
+        for node in nodes:
+            assert count(await ask(node, "/audit")) == {"done": 1, "left_out": 1}, node.name
 
 
 @virtual

@@ -6,17 +6,10 @@ import pytest
 from cronstable.api import Outcome, Pause, PauseJobs, Resume
 from cronstable_builtin.web.documents.jobs import describe_job_parts
 from tests.daemons import DUE, Fleet, virtual
-from tests.gossip import Gossip
-from tests.scenarios.crontabs import COPY, OTHER, PURGE, Crontabs
+from tests.scenarios.crontabs import COPY, OTHER, PURGE, Crontabs, GossipCrontabs
 
 BEFORE, AFTER = [COPY, PURGE], ["# nightly work", COPY, PURGE]
 LATER = DUE + 86_400
-
-
-class GossipCrontabs(Crontabs, Gossip):
-    """Three peers without a store."""
-
-
 EDITS = [(None, "reload"), ("local", "reload"), ("local", "restart"), ("shared", "restart")]
 
 
