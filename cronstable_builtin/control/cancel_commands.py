@@ -16,7 +16,6 @@ from attrs import define
 from cronstable.engine.retry.stored_cancel import StoredRetryCanceller
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Cancelled, describe_unended
-from cronstable.model.runs import Trigger
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import CancelRun, CommandOutcome, Done, NoSuchJob, Refused
 from cronstable.system.shared_call import MIN_INTERVAL
@@ -28,7 +27,7 @@ from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.store_feed import StoreFeed
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.control.cancellable_work import CancellableWork
-from cronstable_builtin.control.rules.cancelling import AskCancel, AskWork, CancelAnswers, Doubt, Work
+from cronstable_builtin.control.rules.cancelling import AskCancel, AskWork, CancelAnswers, Doubt, Work, may_start_again
 
 ANSWER_TIMEOUT: Final[Seconds] = 4.0
 LOG_TIMEOUT: Final[Seconds] = 2.0
@@ -88,7 +87,7 @@ class CancelCommands:
         found = CancelAnswers()
         is_unsure = False
         is_per_node = self._own.is_per_node(job)
-        retrying = self._list_retrying(job)
+        repeating = self._list_repeating(job)
         found.add(await self._cancel_here(job, None, by))
         is_known = self._own.find_job(job) is not None
         if is_per_node and not command.all_nodes:
@@ -103,7 +102,7 @@ class CancelCommands:
             covered = {*found.answered, *(doubt.node for doubt in found.doubts)}
             found.silent = [node for node in self._list_silent(job) if node not in covered]
             is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
-        await self._doubt_unstored(job, found, retrying)
+        await self._doubt_unstored(job, found, repeating)
         if is_per_node and command.all_nodes:
             await self._doubt_retries_elsewhere(job, found)
         if not found.confirmed:
@@ -117,16 +116,17 @@ class CancelCommands:
 
     async def _refuse(self, job: str, found: CancelAnswers, *, is_unsure: bool) -> Refused:
         """Say why nothing was cancelled. The refusal is temporary if a run or a retry may exist all the same."""
-        if not is_unsure and await self._may_have_unread_retry(job):
+        if await self._may_have_unread_retry(job):
             found.doubts.append(Doubt(self._replica.node, UNREAD_RETRY, has_run=False))
             is_unsure = True
         return Refused(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
 
-    def _list_retrying(self, name: str) -> set[str]:
-        """Return the nodes on which a retry of the job is running."""
-        job = self._own.find_job(name)
-        running = () if job is None else self._cluster_runs.get_job(job).running
-        return {node for node, run in running if run.key.trigger is Trigger.RETRY}
+    def _list_repeating(self, name: str) -> set[str]:
+        """Return the nodes with a run of the job whose work a restart may start again."""
+        if (job := self._own.find_job(name)) is None:
+            return set()
+        running = self._cluster_runs.get_job(job).running
+        return {node for node, run in running if may_start_again(job, run)}
 
     async def _may_have_unread_retry(self, name: str) -> bool:
         """Return True if the state store may have a retry of this node that this daemon has not resumed."""
@@ -135,19 +135,16 @@ class CancelCommands:
             return False
         return bool(await self._stored_retries.wait_until_closed(name, {self._replica.node}))
 
-    async def _doubt_unstored(self, job: str, found: CancelAnswers, retrying: set[str]) -> None:
-        """Add a doubt for each cancelled retry that the state store may still have as waiting.
+    async def _doubt_unstored(self, job: str, found: CancelAnswers, repeating: set[str]) -> None:
+        """Add a doubt for each node whose cancel a restart could undo, because the state store lacks it.
 
-        A restart would start such a retry. That includes a running one, if the store has missed its start.
-        ``retrying`` has the nodes on which a retry was running.
+        ``repeating`` is the result of ``_list_repeating`` from before the cancel.
         """
         dropped_waiting = {each.node for each in found.confirmed if each.retry}
-        ended_running = retrying.intersection(each.node for each in found.confirmed)
+        ended_running = repeating.intersection(each.node for each in found.confirmed)
         nodes = dropped_waiting | ended_running
         for node in sorted(await self._stored_retries.wait_until_closed(job, nodes)):
-            text = (
-                f"the state store has not confirmed that, so the retry can still start if {node} stops before it does"
-            )
+            text = f"the state store has not confirmed that, so an attempt can still start if {node} stops first"
             found.doubts.append(Doubt(node, text, has_run=True))
 
     async def _doubt_retries_elsewhere(self, job: str, found: CancelAnswers) -> None:

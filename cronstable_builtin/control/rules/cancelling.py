@@ -7,6 +7,9 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from cronstable.model.cluster_runs import Cancelled, CancelReport
+from cronstable.model.job import Job
+from cronstable.model.open_run import needs_repeat
+from cronstable.model.runs import LiveRun, Trigger
 
 
 class AskWork(Struct, frozen=True, tag="work"):
@@ -88,6 +91,15 @@ class CancelAnswers(Struct):
         if (note := self.to_report().note) is None:
             return "the job is not running"
         return f"no cancellation is confirmed: {note}" if is_unsure else f"the job is not running on {own_node}; {note}"
+
+
+def may_start_again(job: Job, run: LiveRun) -> bool:
+    """Return True if the next daemon may do a cancelled run's work again, unless the state store has the cancel."""
+    if run.key.trigger is Trigger.RETRY:
+        return True  # The store may have missed the start too, so that the retry still waits there.
+    if run.handle is not None and job.options.has_retries:
+        return True  # The next daemon follows a remote run, and can take its end for a failure.
+    return needs_repeat(job, run.key)
 
 
 def _describe_silent(nodes: Sequence[str]) -> str | None:

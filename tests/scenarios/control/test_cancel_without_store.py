@@ -1,0 +1,73 @@
+"""A run is cancelled while the state store is away. ``cancel`` exits with 0 only if no restart can start it again."""
+
+import anyio
+import pytest
+
+from tests.daemons import virtual
+from tests.scenarios.runners import Engine
+from tests.setups import GossipCluster, Guide, OneMachine, Split
+from tests.terminal import type_in
+
+CHARGE = {"name": "charge", "schedule": "0 8 * * *"}
+REPEATS = {"onUnfinishedClaim": "rerun"}
+RETRIES = {"onFailure": {"retry": {"maximumRetries": 1, "initialDelay": 60}}}
+
+
+def set_stores_down(site, is_down):
+    for server in site.servers:
+        server.is_down = is_down
+    for node in site.running_nodes:
+        node.state_down = is_down
+
+
+async def cancel_and_restart(site, *, is_store_down):
+    """Return the answer to the cancel."""
+    await site.start_all()
+    await site.wait_until(5)
+    leader = await site.wait_for_leader()
+    set_stores_down(site, is_store_down)
+    said = await type_in(leader, "cancel charge")
+    await anyio.sleep(5)
+    await site.restart(leader)
+    await anyio.sleep(40)
+    set_stores_down(site, False)
+    await anyio.sleep(150)
+    return said
+
+
+@pytest.mark.rotate("setup")
+@pytest.mark.parametrize("setup", [OneMachine, GossipCluster, Guide])
+@pytest.mark.parametrize(
+    ("keys", "is_store_down", "starts_again"), [(REPEATS, True, True), (REPEATS, False, False), (RETRIES, True, False)]
+)
+@virtual
+async def test_the_cancel_of_a_command(setup, keys, is_store_down, starts_again):
+    async with setup(CHARGE | {"command": "true"} | keys).running() as site:
+        site.lasts = 1000
+        said = await cancel_and_restart(site, is_store_down=is_store_down)
+        assert len(site.starts) == 1 + starts_again
+        assert (said.code, "can still start" in said.text) == (int(starts_again), starts_again), said.text
+
+
+@pytest.mark.parametrize(("keys", "starts_again"), [(RETRIES, True), ({}, False)])
+@virtual
+async def test_the_cancel_of_a_remote_run(keys, starts_again):
+    site = OneMachine(CHARGE | {"engine": {"lasts": 1000}} | keys)
+    engine = Engine(site)
+    async with site.running():
+        said = await cancel_and_restart(site, is_store_down=True)
+        assert len(engine.list_runs("charge")) == 1 + starts_again
+        assert (said.code, "can still start" in said.text) == (int(starts_again), starts_again), said.text
+
+
+@pytest.mark.parametrize(("keys", "may_have_retry"), [(RETRIES, True), ({}, False)])
+@virtual
+async def test_a_node_of_a_cluster_that_cannot_read_the_stored_retries_says_so(keys, may_have_retry):
+    async with Split(CHARGE | {"command": "true"} | keys).running() as site:
+        site.failing.add("charge")
+        await site.start_all()
+        await site.wait_until(5)
+        leader = await site.wait_for_leader()
+        site.state_server.is_down = True
+        said = await type_in(await site.restart(leader), "cancel charge")
+        assert (said.code, "repeat the command when the store answers" in said.text) == (1, may_have_retry), said.text
