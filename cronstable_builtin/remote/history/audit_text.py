@@ -54,6 +54,14 @@ class Reach(Struct, frozen=True):
     elsewhere: Mapping[str, str]
 
 
+class _Beginnings(Struct):
+    """The jobs that share a line, and the earliest and the latest of their beginnings."""
+
+    first: BeginningJson
+    last: BeginningJson
+    names: list[str] = []
+
+
 def format_account(account: AuditJson, selection: Sequence[str], reach: Reach, *, is_until_now: bool) -> Iterator[str]:
     """Yield the totals, what is not done or left out, and what the account lacks.
 
@@ -141,23 +149,28 @@ def _format_holes(account: AuditJson | ToRepairJson) -> Iterator[str]:
 def _format_beginnings(account: AuditJson | ToRepairJson, zone: tzinfo | None) -> Iterator[str]:
     """Yield a line for each group of jobs whose history does not cover the period."""
     found = [(entry, each) for entry in to_rows(account.get("jobs")) for each in to_rows([entry.get("history")])]
-    groups: list[tuple[BeginningJson, list[str]]] = []
+    groups: list[_Beginnings] = []
     for entry, history in sorted(found, key=lambda pair: (str(pair[1].get("text")), str(pair[1].get("begins")))):
-        if not groups or not _is_same_beginning(groups[-1][0], history):
-            groups.append((history, []))
-        groups[-1][1].append(_name(entry.get("name"), entry.get("node")))
-    for first, names in groups:
+        if not groups or not _is_same_beginning(groups[-1].first, history):
+            groups.append(_Beginnings(first=history, last=history))
+        groups[-1].last = history
+        groups[-1].names.append(_name(entry.get("name"), entry.get("node")))
+    for group in groups:
+        names = sorted(group.names)
         more = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
-        yield sanitize(f"{', '.join(sorted(names)[:MAX_NAMES])}{more}: {_describe_beginning(first, zone)}")
+        yield sanitize(f"{', '.join(names[:MAX_NAMES])}{more}: {_describe_beginning(group, zone)}")
 
 
-def _describe_beginning(beginning: BeginningJson, zone: tzinfo | None) -> str:
-    text, reason = str(beginning.get("text")), str(beginning.get("reason"))
-    begins = beginning.get("begins")
+def _describe_beginning(group: _Beginnings, zone: tzinfo | None) -> str:
+    text, reason = str(group.first.get("text")), str(group.first.get("reason"))
+    begins = group.first.get("begins")
+    when = format_time(begins, zone)
+    if group.last.get("begins") != begins:
+        when = f"{when} or later"
     if reason == "new" and text.endswith(" then"):
-        text = f"{text.removesuffix(' then')} at {format_time(begins, zone)}"
+        text = f"{text.removesuffix(' then')} at {when}"
     elif begins is not None:
-        text = f"the history begins at {format_time(begins, zone)}: {text}"
+        text = f"the history begins at {when}: {text}"
     return f"{text}; {REMEDIES[reason]}" if reason in REMEDIES else text
 
 

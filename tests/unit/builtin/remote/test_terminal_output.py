@@ -49,8 +49,8 @@ def send(monkeypatch):
     return send
 
 
-def make_job(reason):
-    return {"name": "a", "history": {"reason": reason, "begins": AT, "text": "why"}}
+def make_job(reason, begins=AT):
+    return {"name": "a", "history": {"reason": reason, "begins": begins, "text": "why"}}
 
 
 @pytest.mark.parametrize(
@@ -64,6 +64,8 @@ def make_job(reason):
         ({"unknown": 1, "jobs": [make_job("new-cluster") | {"unknown": 1}]}, 0, 0, "1 unknown"),
         ({"unknown": 1, "jobs": [{"name": "child", "unknown": 1}]}, 3, 0, "1 unknown"),
         ({"jobs": [make_job("restart")]}, 3, 0, "add a `state` section"),
+        ({"jobs": [make_job("new"), make_job("new")]}, 0, 0, "Z: why"),
+        ({"jobs": [make_job("new"), make_job("new", AT.replace(":30:", ":45:"))]}, 0, 0, "Z or later: why"),
         ({"jobs": [make_job("new")] * 7}, 0, 0, "a, a, a, a, a and 2 more: the history begins"),
     ],
 )
