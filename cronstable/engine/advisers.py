@@ -106,6 +106,10 @@ class RetryAdviser(Adviser):
         """Return True if a manual run's work has a retry already, maybe on another node. It gets no second one."""
         return False
 
+    async def is_done_elsewhere(self, first: RunKey, since: float) -> bool:
+        """Return True if a run on any node has done the work of this first run after the wall time ``since``."""
+        return False
+
 
 class DateAdviser(Adviser):
     """Knows the date that an occurrence had before an edit of its job."""

@@ -303,6 +303,14 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         self._end_if_done(first.job)
         return self._retries.get_first_run(first.job) is None or self.is_running(first)
 
+    async def is_done_elsewhere(self, first: RunKey, since: float) -> bool:
+        job = self._loaded.find_job(first.job)
+        if job is None or not self._scopes.is_elected(job):
+            return False
+        await self._runs.refresh()
+        later = (row for row in self._runs.get_job(job).history if row.finished_at > since)
+        return any(is_done(row) and stands_for(row.key, first) for row in later)
+
     def _follow_rows(self) -> None:
         """Look for successes that no call has reported, among the shared rows of the jobs with a pending retry."""
         pending = self._retries.pending

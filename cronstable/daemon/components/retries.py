@@ -200,6 +200,7 @@ def build_scan(parts: Components, saved: SavedParts, sequences: SequenceParts) -
         retry_entries=saved.retry_entries,
         history=parts.run_history,
         scopes=parts.job_scopes,
+        advisers=parts.adviser_registry,
     )
     retry_takeover = RetryTakeover(
         found=found_retries,

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from tests.daemons import virtual
+from tests.daemons import REPORT, virtual
 from tests.gossip import every
 from tests.setups import GossipCluster
 from tests.terminal import type_in
@@ -84,6 +84,28 @@ async def test_a_retry_that_a_rerun_has_replaced_is_not_lost_at_a_later_restart(
         assert not any(node.logged("retry 1 is abandoned") for node in site.nodes)
         said = await type_in(leader, "status")
         assert ("held by onlyIfLastSucceeded" in said.text) == (fate == "fails"), said.text
+
+
+@pytest.mark.parametrize("edit", [{"name": "bill"}, {"environment": [{"key": "RATE", "value": "2"}]}], ids=str)
+@pytest.mark.parametrize("command", ["rerun", "run", None])
+@virtual
+async def test_an_edit_after_the_repair_does_not_make_the_failure_permanent(command, edit):
+    job = CHARGE | {"onlyIfLastSucceeded": True, "onPermanentFailure": REPORT}
+    async with GossipCluster(job).running() as site:
+        leader, other = await fail_and_stop_leader(site)
+        if command:
+            assert (await type_in(other, f"{command} charge {NIGHT}")).code == 0
+        await anyio.sleep(5)
+        for node in site.running_nodes:
+            await node.reload(job | edit)
+        for _ in range(2):
+            await anyio.sleep(30)
+            leader = await site.restart(leader)
+        await anyio.sleep(30)
+        said = await type_in(leader, "status")
+        assert ("held by onlyIfLastSucceeded" in said.text) == (command is None), said.text
+        events = [each.event for each in site.list_told()]
+        assert ("onPermanentFailure" in events) == (command is None), events
 
 
 @virtual

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from attrs import define
 from msgspec.structs import replace
 
+from cronstable.engine.advisers import AdviserRegistry
 from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.decisions import Settle, TakeOver, decide_at_startup, is_failure
@@ -39,6 +40,7 @@ class RetryRestore:
     _retry_entries: RetryEntries
     _history: RunHistory
     _scopes: JobScopes
+    _advisers: AdviserRegistry
 
     async def check(self, name: str) -> Seconds | None:
         """Resume or end this node's stored retries of a job. Return the delay until the next try, or None when done."""
@@ -79,7 +81,7 @@ class RetryRestore:
         if isinstance(action, Settle):
             if can_move:
                 return await self._found.end_if_open(name, planned, action.reason, runs)
-            self._end_locally(name, pending, action.reason, runs)
+            await self._end_locally(name, pending, action.reason, runs)
             return True
         assert job is not None
         if isinstance(record, Handoff) and self._scopes.get_retry_rule(job) is OtherRetry.INHERIT:
@@ -90,12 +92,17 @@ class RetryRestore:
         self._found.resume(job, pending, action.delay, runs, is_stored=True)
         return True
 
-    def _end_locally(self, name: str, pending: Pending, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
+    async def _end_locally(self, name: str, pending: Pending, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
         """End a retry that no other node can make. A leader may have reported it already, so only the leader does."""
+        planned = pending.planned
+        first = planned.make_first_key(name)
+        # ``runs`` lack a repair that a node with another store has made while this one was down.
+        if is_failure(reason) and await self._advisers.retries.is_done_elsewhere(first, planned.armed_at):
+            reason = SettleReason.SUCCEEDED
         job = self._found.get_job(name)
         outbox = self._retry_entries
         if job is not None and is_failure(reason) and outbox.is_used_for(job) and outbox.has_other_leader():
             outbox.release(name, pending)
-            self._found.end_reported_by_leader(name, pending.planned)
+            self._found.end_reported_by_leader(name, planned)
         else:
-            self._found.end_unchecked(name, pending.planned, reason, runs)
+            self._found.end_unchecked(name, planned, reason, runs)
