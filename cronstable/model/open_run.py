@@ -46,7 +46,11 @@ class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
     first_run_id: str | None = None  # of attempt 0, if this is the retry of a durable run
     takeovers: int = 0  # how often a durable run without a claim has moved to another daemon
     left: bool = False  # its daemon is stopping and no longer follows it
-    cancelled_by: str | None = None  # the daemon that adopts it cancels it again
+    cancelled_by: str | None = None  # it is not repeated, and the daemon that adopts a remote run cancels it again
+
+    def needs_repeat(self, job: Job) -> bool:
+        """Return True if another attempt follows when this run is interrupted."""
+        return self.cancelled_by is None and needs_repeat(job, self.key)
 
     def make_interrupted_record(self, now: float) -> RunRecord:
         """Return the history row for an interruption that was noticed at wall time ``now``."""
@@ -62,6 +66,7 @@ class OpenRun(Struct, frozen=True, omit_defaults=True, rename="camel"):
             stderr=self.output.get("stderr"),
             node=self.node,
             handle=None if self.handle is None else self.handle[1],
+            cancelled_by=self.cancelled_by,
         )
 
 
@@ -69,7 +74,7 @@ class Fate(Enum):
     """The state of an open run whose daemon is gone."""
 
     FINISHED = auto()
-    """It has a result."""
+    """It has a result, or a caller has cancelled it. No repeat follows."""
     FOLLOWED = auto()
     """This daemon will find out how it ends, for example because it has adopted the process."""
     INTERRUPTED = auto()

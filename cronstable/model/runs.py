@@ -156,7 +156,7 @@ class LiveRun:
     ``handle`` is a runner's name for the run, once the runner has confirmed the start. It is None for a command.
     ``stuck_since`` is when the run was found to have outlived the SIGKILL of a timeout or a cancel.
     ``was_lost`` is True if the run was given up and has a row, but its engine has answered since.
-    ``cancelled_by`` is the label of a caller who has cancelled a run with a handle.
+    ``cancelled_by`` is the label of a caller who has cancelled the run.
     """
 
     key: RunKey

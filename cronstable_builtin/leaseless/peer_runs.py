@@ -20,7 +20,7 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun, needs_repeat
+from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable_builtin.cluster_view.rules.messages import Update
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
@@ -126,6 +126,6 @@ class PeerRuns(RunObserver, ReplicaObserver):
         """Do nothing, because the next update has the handle."""
 
     def give_up(self, job: Job, run: OpenRun, *, has_row: bool) -> None:
-        will_repeat = needs_repeat(job, run.key) and not is_every_node(job)
+        will_repeat = run.needs_repeat(job) and not is_every_node(job)
         if not has_row and self._interruptions.resolve_unlisted(job, run, will_repeat=will_repeat) and will_repeat:
             self._repeats.start(job, run)

@@ -104,9 +104,9 @@ class ActiveRuns:
             self._observers.notify(RunObserver.on_confirmed, active.job, active.run)
 
     def cancel_for(self, active: ActiveRun, by: str) -> None:
-        """Cancel a run for the caller with the label ``by``. A daemon that adopts the run learns of that."""
+        """Cancel a run for the caller with the label ``by``. The next daemon learns of that, if this one is lost."""
         active.cancellation.request("cancelled", by=by)
-        if active.run is not None and active.run.handle is not None:
+        if active.run is not None:
             active.run = replace(active.run, cancelled_by=active.cancellation.by)
             self._live_view = None
             self._observers.notify(RunObserver.on_cancelled, active.run)

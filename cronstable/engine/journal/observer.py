@@ -45,7 +45,7 @@ class RunObserver(Observer):
         """Handle a started or adopted run whose runner has named it in ``run.handle``."""
 
     def on_cancelled(self, run: LiveRun) -> None:
-        """Handle a remote run that a caller has cancelled. It is still active."""
+        """Handle a run that a caller has cancelled. It is still active."""
 
     def on_stuck(self, job: Job, run: LiveRun) -> None:
         """Handle a run that a timeout or a cancel cannot end. It stays active."""

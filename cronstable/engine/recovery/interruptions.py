@@ -28,7 +28,7 @@ from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
 from cronstable.model.job_names import restore_name
 from cronstable.model.log_fields import about_result
-from cronstable.model.open_run import Fate, OpenRun, needs_repeat
+from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 
@@ -55,6 +55,8 @@ class _FoundRun(Struct, frozen=True):
 
 def _choose_fate(interruption: RunRecord) -> Fate:
     """Return the fate of a run with an interrupted row. The row has no start time if only a claim is known."""
+    if interruption.cancelled_by is not None:
+        return Fate.FINISHED
     return Fate.MAY_HAVE_STARTED if interruption.started_at is None else Fate.INTERRUPTED
 
 
@@ -324,7 +326,7 @@ class InterruptionResolver:
 
     def _report(self, job: Job, run: OpenRun, record: RunRecord) -> None:
         log = self._claims.open_log
-        will_repeat = needs_repeat(job, run.key) and (log is None or log.may_repeat(run.key.run_id))
+        will_repeat = run.needs_repeat(job) and (log is None or log.may_repeat(run.key.run_id))
         self._observers.notify(RunObserver.on_interrupted, job, record, will_repeat)
 
     def _record(self, record: RunRecord) -> None:

@@ -1,11 +1,11 @@
-"""A run is cancelled while the state store is away. ``cancel`` exits with 0 only if no restart can start it again."""
+"""A run is cancelled, and then its daemon ends. ``cancel`` exits with 0 only if the work does not start again."""
 
 import anyio
 import pytest
 
 from tests.daemons import virtual
 from tests.scenarios.runners import Engine
-from tests.setups import GossipCluster, Guide, OneMachine, Split
+from tests.setups import SETUPS, GossipCluster, Guide, OneMachine, Split
 from tests.terminal import type_in
 
 CHARGE = {"name": "charge", "schedule": "0 8 * * *"}
@@ -47,6 +47,29 @@ async def test_the_cancel_of_a_command(setup, keys, is_store_down, starts_again)
         said = await cancel_and_restart(site, is_store_down=is_store_down)
         assert len(site.starts) == 1 + starts_again
         assert (said.code, "can still start" in said.text) == (int(starts_again), starts_again), said.text
+
+
+@pytest.mark.rotate("setup")
+@pytest.mark.parametrize("setup", SETUPS)
+@pytest.mark.parametrize(("is_cancelled", "holds"), [(True, False), (True, True), (False, False)])
+@virtual
+async def test_a_cancelled_command_is_not_repeated_if_its_node_dies_before_its_end(setup, is_cancelled, holds):
+    async with setup(CHARGE | {"command": "true", "onlyIfLastSucceeded": holds} | REPEATS).running() as site:
+        site.lasts = 1000
+        await site.start_all()
+        await site.wait_until(5)
+        leader = await site.wait_for_leader()
+        site.starts[0].ignores_sigterm = True
+        if is_cancelled:
+            assert (await type_in(leader, "cancel charge")).code == 0
+        await anyio.sleep(3)
+        leader.kill()
+        await site.wait_until(90)
+        node = await site.restart(leader)
+        await site.wait_until(200)
+        assert len(site.starts) == (1 if is_cancelled else 2)
+        said = await type_in(node, "runs charge")
+        assert "interrupted" in said.text, said.text
 
 
 @pytest.mark.parametrize(("keys", "starts_again"), [(RETRIES, True), ({}, False)])
