@@ -6,6 +6,8 @@ The guest has no network device, and sees this machine's files read-only. Its pr
 import os
 import shlex
 import subprocess
+import sys
+import sysconfig
 from pathlib import Path
 
 KERNEL = os.environ.get("CRONSTABLE_GUEST_KERNEL", "linux-image-amd64")
@@ -31,8 +33,17 @@ def install():
     subprocess.run([Path(__file__).with_name("install.sh"), TOOLS, KERNEL], check=True)
 
 
+def compile_modules():
+    """Write the bytecode of the sources and libraries. The guest cannot, so each daemon would compile for minutes."""
+    project = Path(__file__).parents[2]
+    sources = [project / "cronstable", project / "cronstable_builtin", *project.glob("plugins/*/src")]
+    # Some libraries ship files that do not compile.
+    subprocess.run([sys.executable, "-m", "compileall", "-qq", *sources, sysconfig.get_path("purelib")], check=False)
+
+
 def run(command, scratch, timeout):
     """Return the command's exit code, or None if the guest has crashed. Its output goes to standard output."""
+    compile_modules()
     paths = {"tools": shlex.quote(str(TOOLS)), "directory": shlex.quote(str(Path.cwd()))}
     (scratch / "init").write_text(INIT.format(modules=MODULES, command=shlex.join(command), **paths))
     qemu = [
