@@ -55,7 +55,7 @@ class Reach(Struct, frozen=True):
 
 
 class _Beginnings(Struct):
-    """The jobs that share a line, and the earliest and the latest of their beginnings."""
+    """The jobs that share a line of the output, and the earliest and the latest of their beginnings."""
 
     first: BeginningJson
     last: BeginningJson
