@@ -71,8 +71,6 @@ def test_no_run_is_lost_in_a_power_cut_of_the_database(lab):
     watch_ticks(lab, PERIOD)
     lab.database.cut_power()
     wait_until(lambda: not leader.ask("/cluster")["is_leader"], PATIENCE, "the leader to step down")
-    # A claim that arrives after its leader has stepped down costs its occurrence. So let the last request time out.
-    time.sleep(PERIOD)
     start_postgres(lab.database)
     lab.database.plug_in()
     watch_ticks(lab, PERIOD)
