@@ -56,11 +56,18 @@ class Bug(Struct, frozen=True):
     kinds: tuple[Kind, ...] = ALL_KINDS
     nodes: int = 3
     ttls: Mapping[int, Seconds] = field(default_factory=dict)
+    needs_unseen_leader: bool = False  # the bug shows only if a node has missed a whole term of another
 
     def configure(self, setup: Setup) -> Setup:
         """Return ``setup`` with this bug's store and settings."""
         setup = replace(setup, backend=self.backend, kinds=self.kinds, nodes=self.nodes, ttls=self.ttls)
         return replace(setup, store=self.store, first_only=True)
+
+    def expose(self) -> AbstractContextManager[object]:
+        """Return a context manager inside which a rare but correct path to the bug is taken often."""
+        if not self.needs_unseen_leader:
+            return nullcontext()
+        return patch.object(Session, "follow_other_leader", lambda session, now: None)
 
     def plant(self) -> AbstractContextManager[object]:
         """Return a context manager inside which the faulty function replaces the real one."""
@@ -265,8 +272,14 @@ BUGS: Final[tuple[Bug, ...]] = (
     Bug("rerun-with-the-same-number", claim_log._resolve_unstarted, rerun_with_the_same_number),
     Bug("gives-nothing-back", claim_log._collect_unspawned, return_no_claims),
     Bug("fence-stands-still", claim_log._make_head, keep_fence_constant),
-    Bug("keeps-what-was-decided-since", claim_log._carry_over_claims, keep_decided_claims, nodes=2),
-    Bug("carries-its-old-fence", claim_log._carry_over_claims, keep_old_fence),
+    Bug(
+        "keeps-what-was-decided-since",
+        claim_log._carry_over_claims,
+        keep_decided_claims,
+        nodes=2,
+        needs_unseen_leader=True,
+    ),
+    Bug("carries-its-old-fence", claim_log._carry_over_claims, keep_old_fence, needs_unseen_leader=True),
     Bug(
         "fence-by-the-clock",
         claim_log.compute_min_fence,

@@ -42,7 +42,7 @@ class _Claim(Struct):
     at: EpochSeconds
     attempt: int
     head: Head
-    process_number: int
+    process_number: int  # -1 if the record has arrived after the death of its writer
     stored_at: float
     fence: int
     given_up: bool = False
@@ -197,15 +197,14 @@ class Checker:
             self._head = head
         elif before is None or head.term != before.term:
             self._report("S4", f"{node.name} appended {number} in a term that a newer one had ended")
-        process = node.process
+        process_number = -1 if node.process is None else node.process.number
         label = "opens term" if head.is_opening else "says"
         claims = " ".join(f"{start.job}/{self._format_time(start.at)}" for start in record.starts)
         self._world.log(node.name, f"record {number} is committed: {label} {head.fence} {claims}".rstrip())
         for index, start in enumerate(record.starts):
-            if process is not None:
-                stored_at, fence = self._world.engine.at, self._world.lease.last_fence
-                claim = _Claim(start.job, start.at, start.attempt, head, process.number, stored_at, fence)
-                self._claims[record.derive_run_id(index)] = self._last_claim[start.job, start.at] = claim
+            stored_at, fence = self._world.engine.at, self._world.lease.last_fence
+            claim = _Claim(start.job, start.at, start.attempt, head, process_number, stored_at, fence)
+            self._claims[record.derive_run_id(index)] = self._last_claim[start.job, start.at] = claim
             self.counts.claimed += 1
         for key, waits in record.changes.metadata.items() if record.changes is not None else ():
             if key.startswith(WAIT):
@@ -222,11 +221,9 @@ class Checker:
         if reason != Reason.CLAIMED_NOT_STARTED or claim is None:
             return
         claim.given_up = True
-        # A claim may be given up only if its process died, was paused while another node led, or got no answer to the
-        # append before its term ended.
-        same_term = claim.fence == self._world.lease.last_fence
+        # A claim may be given up only if its process died, or could not return it in time to the node that leads now.
         term, fence = self._released.get(claim.process_number, (None, None))
-        if claim.head.token == head.token and (claim.answered or same_term):
+        if claim.head.token == head.token:
             self._report("L2", f"{node.name} gave up its own claim of {job} {self._format_time(at)}")
         elif term == self.counts.terms - 1 and (claim.answered or claim.fence == fence):
             self._report("L2", f"the claim of {job} {self._format_time(at)} was lost in an orderly stop")

@@ -184,8 +184,17 @@ class ClaimLogClient:
             self.wake()
 
     def forget_retries(self, job: str) -> None:
-        """Withdraw the retries of ``job``. Attempts that are already claimed are logged as skipped."""
-        self.pending.forget_retries(self.session, job, self._clock.now())
+        """Withdraw the retries of ``job``. Attempts that are already claimed are logged as skipped.
+
+        If this node stops or another node leads, the next leader makes the attempt. Its claim is then returned.
+        """
+        self.pending.withdraw_retries(job)
+        if self.session is None or self._loaded.stopping:
+            return
+        if self.other_leader is None:
+            self.pending.drop_retry_claims(self.session, job, self._clock.now())
+        else:
+            self.session.follow_other_leader(self._clock.now())
 
     def defer_requested(self) -> None:
         """Give back the requested attempts that are not being launched, so that they pass the gate again."""

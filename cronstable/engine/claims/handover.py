@@ -62,6 +62,7 @@ class HandoverNotes:
         notes = await self._store.entries()
         if notes is not None:
             to_end = self._handover.record_notes(notes, boot, self._clock.now().boot)
+            self._session.take_returned(self._clock.now())
             if to_end is not None:
                 await self._store.put_entry(self._handover.encode_note(self._ids.token(8), runs={}, cancel=to_end))
         return self._handover.has_read_notes

@@ -263,6 +263,14 @@ class OpenLog(TermView):
         """Return True if no live process has listed the run for one ttl of this term."""
         return self.session.handover.is_abandoned(run_id)
 
+    def has_logged_start(self, run_id: str) -> bool:
+        """Return False if the claim of the run may be unused."""
+        return run_id not in self._ledger.unstarted
+
+    def can_resend(self, run_id: str, now: Instant) -> bool:
+        """Return True if it is not too late to send the start of an open claim to its idempotent runner again."""
+        return self.session.can_resend(self._ledger.open[run_id], now)
+
     def presume_finished_if_awaited(self, run_id: str) -> None:
         """Count a run as finished if its stopping node waited for it, and the store has expired that node's note."""
         claim = self._ledger.open.get(run_id)

@@ -116,6 +116,7 @@ class ClaimWriter:
         if session.term is None:
             if (other := self._claims.other_leader) is not None:
                 session.record_other_leader(other, self._claims.boot, self.log.worst_handover)
+                session.follow_other_leader(self._clock.now())
             self._take_over()
             await self._come_back_if_corrected()
             # The new leader must learn of runs that outlived this node's term.

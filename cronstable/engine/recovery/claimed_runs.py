@@ -104,9 +104,7 @@ class ClaimedRuns(RunObserver):
             is_local = self._runners.is_node_local(job)
             if is_local and log.is_in_live_note(found.key.run_id, boot):
                 continue  # Its node finishes it. The note applies `concurrencyPolicy`, as it does for a command.
-            # A node that has lost the lease gets one ttl to write its note.
-            may_return = is_local and found.node != self._loaded.node and not log.is_abandoned(found.key.run_id)
-            if is_kept or may_return:
+            if is_kept or self._awaits_note(log, job, found):
                 held.append(job)
             else:
                 self._run_claims.adopt(found.key.run_id)
@@ -118,6 +116,20 @@ class ClaimedRuns(RunObserver):
             else:
                 del self._adopted_at[run_id]
         return frozenset(self._loaded.names.get_present(job.name) for job in held if _depends_on_last_run(job))
+
+    def _awaits_note(self, log: OpenLog, job: Job, run: OpenRun) -> bool:
+        """Return True while the run's node may still write that it finishes the run, or that it has not started it.
+
+        A node that has lost the lease gets one ttl to write its note.
+        """
+        run_id = run.key.run_id
+        if run.node == self._loaded.node or log.is_abandoned(run_id):
+            return False
+        if self._runners.is_node_local(job):
+            return True
+        if self._runners.is_idempotent(job) and log.can_resend(run_id, self._clock.now()):
+            return False  # If the engine lacks the run, this leader starts it without a note.
+        return not log.has_logged_start(run_id)
 
     def is_findable(self, run: DurableRun) -> bool:
         is_restarting = self._cluster.elects and self._cluster.view() is None

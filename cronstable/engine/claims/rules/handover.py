@@ -56,12 +56,13 @@ class Handover:
         results: Mapping[str, RunResult] = MappingProxyType({}),
         outbox: Mapping[str, Json] = MappingProxyType({}),
         pools: Mapping[str, tuple[str, ...]] = MappingProxyType({}),
+        returned: tuple[str, ...] = (),
     ) -> bytes:
         """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
-        self._has_note = bool(runs or cancel or spawned or active or results or outbox)
+        self._has_note = bool(runs or cancel or spawned or active or results or outbox or returned)
         self._blocking = frozenset(runs)
         note = HandoverNote(
-            self._token, nonce, dict(runs), cancel, spawned, active, dict(results), dict(outbox), dict(pools)
+            self._token, nonce, dict(runs), cancel, spawned, active, dict(results), dict(outbox), dict(pools), returned
         )
         return handover_notes.encode(note) if self._has_note else b""
 
@@ -201,6 +202,11 @@ class Handover:
         """The run ids that other processes report as started, including finished runs."""
         return frozenset(run for each in self._notes.values() for run in (*each.note.runs, *each.note.spawned))
 
+    @property
+    def returned_runs(self) -> frozenset[str]:
+        """The run ids that other processes have given back. A note that is no longer refreshed still counts."""
+        return frozenset(run for each in self._notes.values() for run in each.note.returned)
+
     def is_awaiting_cancel(self, job: Job, boot: float) -> bool:
         """Return True while a Replace job waits for its run on another node to end. The first call requests the end."""
         if job.options.concurrency_policy is not ConcurrencyPolicy.REPLACE or not self.runs_elsewhere(job.name, boot):
@@ -227,7 +233,7 @@ class Handover:
     def begin_refresh_if_due(self, has_content: bool, boot: float) -> bool:
         """Return True if a former leader must write or remove its note now, and restart the refresh interval if so.
 
-        ``has_content`` is True if it has a run, a result or an outbox entry to list.
+        ``has_content`` is True if it has a run, a claim, a result or an outbox entry to list.
         """
         if self._refreshed_at is not None and boot < self._refreshed_at + self.refresh_interval:
             return False

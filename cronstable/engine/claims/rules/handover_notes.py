@@ -55,6 +55,7 @@ class HandoverNote(Struct, frozen=True, omit_defaults=True):
     results: dict[str, RunResult] = field(name="e", default={})  # ends that this process could not log, by run id
     outbox: dict[str, Any] = field(name="m", default={})  # by key; None if finished
     pools: dict[str, tuple[str, ...]] = field(name="p", default={})  # of the `runs`, by run id
+    returned: tuple[str, ...] = field(name="u", default=())  # run ids of claims that this process will never start
 
 
 def encode(note: HandoverNote) -> bytes:

@@ -24,6 +24,7 @@ from cronstable.engine.claims.rules.types import (
     Append,
     AppendAnswered,
     Claim,
+    ClaimsReturned,
     ClaimState,
     ClockRead,
     Command,
@@ -89,14 +90,26 @@ def list_unspawned(state: ClaimState) -> tuple[Claim, ...]:
 
 
 def give_back(state: ClaimState) -> tuple[ClaimState, tuple[str, ...]]:
-    """Drop the unspawned claims of a stopping process and return their run ids for the next leader.
-
-    The run ids of an unanswered append are included. If that append was never written, the next leader ignores them.
-    """
+    """End the term, and give up the unspawned claims for good. Return their run ids for the next leader."""
+    state = _abandon_append(state)
     ids = _collect_unspawned(state)
-    if (sent := state.pending_append) is not None:
-        ids += tuple(sent.record.derive_run_id(index) for index in range(len(sent.record.starts)))
-    return replace(state, term=None, pending_append=None, pending=(), returning=()), ids
+    return replace(state, term=None, pending=(), returning=ids), ids
+
+
+def list_unanswered(state: ClaimState) -> tuple[Claim, ...]:
+    """Return the claims of the pending append that are still wanted."""
+    claims = () if state.pending_append is None else state.pending_append.record.list_claims()
+    return tuple(claim for claim in claims if claim.run_id not in state.dropped)
+
+
+def _abandon_append(state: ClaimState) -> ClaimState:
+    """Stop resending the pending append, and give back its claims, because the store may have taken it all the same.
+
+    If the append was never written, no leader finds these run ids in the log, and they have no effect.
+    """
+    returning = (*state.returning, *(claim.run_id for claim in list_unanswered(state)))
+    # A log that stays full refuses one append after another.
+    return replace(state, pending_append=None, returning=returning[-IDS_PER_APPEND:])
 
 
 def _collect_unspawned(state: ClaimState) -> tuple[str, ...]:
@@ -121,10 +134,12 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
                 returned = ()
             highest = max(state.fence, compute_min_fence(fence, now) - 1)
             term = Term(returned=frozenset(returned), others=others)
-            return replace(state, term=term, pending_append=None, known=None, fence=highest), ()
+            return replace(_abandon_append(state), term=term, known=None, fence=highest), ()
         case TermEnded():
-            # The claims of an unanswered append end with the term. Claims that were won stay pending.
-            return replace(state, term=None, pending_append=None, known=None), ()
+            # Claims that were won stay pending, because this process may win the lease again.
+            return replace(_abandon_append(state), term=None, known=None), ()
+        case ClaimsReturned(run_ids):
+            return replace(state, returning=(*state.returning, *run_ids)), ()
         case Ready():
             return _handle_ready(state, event, now)
         case SpanReceived():
@@ -288,6 +303,8 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
     starts, skips = _resolve_unstarted(state, term, wants)
     started_elsewhere = _find_started_elsewhere(state, wants)
     wanted, refused = _split_claimable(ledger, wants.starts, now)
+    # A retry may ask for the attempt of a returned claim. It then gets the new claim.
+    refused = tuple(start for start in refused if start not in starts)
     starts = (*wants.resent, *starts, *wanted)[: state.chunk]
     skips = (*skips, *_list_new_skips(ledger, wants.skips, starts))[: min(IDS_PER_APPEND, 3 * state.chunk)]
     commands: tuple[Command, ...] = (StartsRefused(refused, Reason.CLAIM_TAKEN),) if refused else ()
@@ -365,11 +382,13 @@ def _find_started_elsewhere(state: ClaimState, wants: SweepResult) -> tuple[str,
 
 
 def collect_returned(state: ClaimState) -> frozenset[str]:
-    """Return the run ids that earlier holders gave back.
+    """Return the run ids that earlier terms gave back: in the log, in the lease, in a handover note or in this process.
 
-    They were never spawned, even if a handover note lists them.
+    They were never spawned, even if a handover note lists them as active.
     """
-    return state.ledger.returned | (state.term.returned if state.term is not None else frozenset())
+    in_lease = state.term.returned if state.term is not None else frozenset()
+    unlogged = (run for run in state.returning if run in state.ledger.unstarted)
+    return state.ledger.returned.union(in_lease, unlogged)
 
 
 def _split_claimable(
@@ -415,9 +434,12 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
             skips.append(Skip(job, at, state.dropped[run_id]))
         elif run_id in returned and run_id in wants.expired:
             skips.append(Skip(job, at, wants.expired[run_id]))
+        elif run_id in wants.unresolved:
+            continue
         elif run_id in returned:
-            starts.append(Start(job, at, attempt, late=True))
-        elif not wants.settled or run_id in wants.unresolved:
+            is_requested_retry = attempt > 0 and Start(job, at, attempt) in wants.starts
+            starts.append(Start(job, at, attempt, late=not is_requested_retry))
+        elif not wants.settled:
             continue
         elif job in wants.repeat:
             starts.append(Start(job, at, attempt + 1, late=True))
@@ -463,10 +485,10 @@ def _handle_answer(state: ClaimState, event: AppendAnswered, now: Instant) -> Re
                 return _handle_won(state, term, pending_append, now)
             # Another process wrote this number. Read the log and open the term again before starting anything.
             after = replace(term, phase=TermPhase.READ_SPAN, last=max(term.last, pending_append.number), peek=None)
-            return replace(state, pending_append=None, known=None, term=after), ()
+            return replace(_abandon_append(state), known=None, term=after), ()
         case Fenced():
             refused = StartsRefused(pending_append.record.starts, Reason.FENCED)
-            return replace(state, pending_append=None, term=replace(term, phase=TermPhase.OVER)), (refused,)
+            return replace(_abandon_append(state), term=replace(term, phase=TermPhase.OVER)), (refused,)
         case Full(at):
             return _handle_full(clocks.record_store_time(state, at, now), pending_append, now)
         case Unknown():
@@ -487,7 +509,7 @@ def _handle_full(state: ClaimState, pending_append: PendingAppend, now: Instant)
         # An earlier, unanswered try of this append may have been written before the log filled up.
         return replace(state, full=True), commands
     known = state.known and known_jobs.record_refusal(state.known)
-    state = replace(state, pending_append=None, known=known, full=True, chunk=max(1, state.chunk // 2))
+    state = replace(_abandon_append(state), known=known, full=True, chunk=max(1, state.chunk // 2))
     return state, (StartsRefused(record.starts, Reason.LOG_FULL), *commands)
 
 
@@ -499,12 +521,16 @@ def is_own_record(data: bytes, pending_append: PendingAppend) -> bool:
 def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, now: Instant) -> Result:
     """Apply this process's accepted record to the ledger, and have the claims that are now won spawned."""
     record = pending_append.record
+    claims = list_unanswered(state)
     ledger = claim_records.apply(state.ledger, pending_append.number, record)
     # A record that only allows a trim does not show that larger ones fit.
     chunk = state.chunk if state.full and not record.starts else min(CLAIMS_PER_APPEND, 2 * state.chunk)
     changes = record.changes or RunChanges()
     known = state.known and known_jobs.record_append(state.known, changes.metadata.get(metadata.JOB_SNAPSHOT))
-    state = replace(state, ledger=ledger, pending_append=None, full=False, chunk=chunk, known=known)
+    returning = tuple(run for run in state.returning if run in ledger.unstarted)
+    state = replace(
+        state, ledger=ledger, pending_append=None, returning=returning, full=False, chunk=chunk, known=known
+    )
     if record.head.is_opening or changes.rewind:
         state = replace(state, remembered=Remembered(), forgot_until=None)
     if record.head.is_opening:
@@ -515,9 +541,6 @@ def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, no
         if waiting := list_unspawned(state):
             return state, (Spawn(waiting),)
         return state, ()
-    claims = tuple(
-        Claim(record.derive_run_id(index), start, record.head.fence) for index, start in enumerate(record.starts)
-    )
     spawned = tuple(run for run in state.spawned if run not in record.spawned)
     dropped = {run: reason for run, reason in state.dropped.items() if run in ledger.unstarted}
     state = replace(

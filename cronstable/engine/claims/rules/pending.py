@@ -85,7 +85,6 @@ class PendingClaims:
         self._due: dict[tuple[str, EpochSeconds], None] = {}
         self._unclaimed: dict[str, list[TimeRange]] = {}
         self._requested: dict[ClaimKey, Attempt] = {}
-        self._cancelled: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
         self._launching: dict[str, None] = {}
         self._unpaused: set[tuple[ClaimKey, int]] = set()  # the last plan's starts from a sweep, with their fence
         self._forgotten_in = 0
@@ -112,26 +111,27 @@ class PendingClaims:
         """Queue a retry or a missed occurrence for the next append, or for launch if it is already claimed."""
         key = (attempt.job.name, at, attempt.number)
         self._requested[key] = attempt
-        self._cancelled.discard(key)
         session.swept_at = float("-inf")
         for claim in session.state.pending:
             if make_claim_key(claim.start) == key and claim.run_id not in self._launching:
                 session.feed(WaitingInLauncher(claim.run_id, waits=False), now)
 
-    def forget_retries(self, session: Session | None, job: str, now: Instant) -> None:
-        """Cancel the requested retries of ``job``. Those already claimed are logged as skipped."""
+    def withdraw_retries(self, job: str) -> None:
+        """Remove the requested retries of ``job``."""
         for key in self._list_requested(Cause.RETRY):
             if key[0] == job:
                 del self._requested[key]
-        if session is None:
-            return
-        unanswered = session.state.pending_append
-        sent = set() if unanswered is None else {make_claim_key(start) for start in unanswered.record.starts}
-        self._cancelled &= sent
-        self._cancelled |= {(name, at, attempt) for name, at, attempt in sent if name == job}
-        for claim in session.state.pending:
-            if claim.start.job == job and is_retry(claim.start) and claim.run_id not in self._launching:
+
+    def drop_retry_claims(self, session: Session, job: str, now: Instant) -> None:
+        """Have the claimed retries of ``job`` logged as skipped."""
+        for claim in self._list_unlaunched(session):
+            if claim.start.job == job and is_retry(claim.start):
                 session.feed(Dropped(claim.run_id, Reason.RETRY_SETTLED), now)
+
+    def _list_unlaunched(self, session: Session) -> list[Claim]:
+        """Return the claims that are not launching, including those whose append has no answer yet."""
+        claims = (*session.state.pending, *claim_log.list_unanswered(session.state))
+        return [claim for claim in claims if claim.run_id not in self._launching]
 
     def withdraw_all(self, session: Session | None) -> list[Attempt]:
         """Remove and return the requested attempts that are not launching, when a term ends."""
@@ -193,6 +193,7 @@ class PendingClaims:
             waiting=_find_oldest(rest, session.state.ledger),
             durable=session.durable,
             expired=session.find_expired(now.wall),
+            unresolved=_find_held_returns(session, now),
         )
 
         if wants.starts:
@@ -321,9 +322,6 @@ class PendingClaims:
             session.feed(Dropped(run_id, Reason.STARTED_UNCLAIMED), now)
             return None
         requested = self._requested.get(make_claim_key(start))
-        if requested is None and is_retry(start) and make_claim_key(start) in self._cancelled:
-            session.feed(Dropped(run_id, Reason.RETRY_SETTLED), now)
-            return None
         if requested is None and is_retry(start):
             # The retry sequence was deferred and will request this attempt again. Other claims need not wait for it.
             session.feed(WaitingInLauncher(run_id), now)
@@ -439,9 +437,9 @@ class PendingClaims:
         return occurrences
 
     def record_unclaimed_start(self, session: Session, job: Job, at: EpochSeconds, now: Instant) -> None:
-        """Record that an occurrence starts without a claim, and drop any claim already won for it."""
-        for claim in session.state.pending:
-            if (claim.start.job, claim.start.at) == (job.name, at) and claim.run_id not in self._launching:
+        """Record that an occurrence starts without a claim, and drop any claim that was sent for it."""
+        for claim in self._list_unlaunched(session):
+            if (claim.start.job, claim.start.at) == (job.name, at):
                 session.feed(Dropped(claim.run_id, Reason.STARTED_UNCLAIMED), now)
         self._remember_unclaimed(job, at)
 
@@ -486,10 +484,16 @@ def _is_blocked(job: Job, session: Session, facts: LocalFacts, now: Instant) -> 
 
 
 def _follows_former_leader(session: Session, name: str, now: Instant) -> bool:
-    """Return True if a retry has to wait for a run on a former leader. For ``Replace``, that run is asked to end."""
+    """Return True if a start has to wait for a run on a former leader. For ``Replace``, that run is asked to end."""
     job = session.jobs.get(name)
     handover = session.handover
     return job is not None and (handover.is_awaiting_cancel(job, now.boot) or handover.is_blocked(job, now.boot))
+
+
+def _find_held_returns(session: Session, now: Instant) -> frozenset[str]:
+    """Return the run ids of the returned claims that wait for an earlier run of their job on a former leader."""
+    returned = session.find_returned().items()
+    return frozenset(run for run, (name, _) in returned if _follows_former_leader(session, name, now))
 
 
 def _list_admitted(session: Session, local: LocalChecks) -> list[Start]:

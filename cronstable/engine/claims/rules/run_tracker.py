@@ -255,7 +255,7 @@ class RunTracker:
             wants,
             starts=(*foreign.repeats.values(), *wants.starts),
             spawned=wants.spawned | own_starts | foreign.spawned,
-            unresolved=frozenset(foreign.unresolved),
+            unresolved=wants.unresolved | foreign.unresolved,
             ended=(*foreign.ended, *self.iter_ends()),
             confirmed=tuple(self.confirmed),
             resent=tuple(foreign.resent),

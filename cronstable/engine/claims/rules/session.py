@@ -31,6 +31,7 @@ from cronstable.engine.claims.rules.types import (
     Alarm,
     Append,
     AppendAnswered,
+    ClaimsReturned,
     ClaimState,
     Command,
     Event,
@@ -71,8 +72,8 @@ TRIM_BATCH_RECORDS: Final = 100
 LARGE_RECORD_BYTES: Final = 10 * 1024
 """A larger record is trimmed as soon as possible. Two copies of all metadata would not fit a Kubernetes Lease."""
 TERMS_WATCHED: Final = 64
-ANNOUNCE_STARTS_FOR: Final[Seconds] = 30.0
-"""Seconds after the end of a term during which its unlogged starts are listed in the handover note."""
+ANNOUNCE_CLAIMS_FOR: Final[Seconds] = 30.0
+"""Seconds after the end of a term during which the handover note lists its unlogged starts and returned claims."""
 
 
 class Session:
@@ -119,7 +120,7 @@ class Session:
         self.term: HeldTerm | None = None
         self.handover = handover
         self._over_since: float | None = None  # boot time since which the term is over, although the lease is held
-        self._ended_at = float("-inf")  # boot time at which this node's last term ended
+        self._ended_at = float("-inf")  # boot time at which this node's last term ended, or its claims were returned
         self._other_terms: dict[object, tuple[float, float]] = {}
         """By leader and fence: the boot times from and until which another node led. The log omits idle times."""
 
@@ -189,6 +190,21 @@ class Session:
         self.state, ids = claim_log.give_back(self.state)
         self._forget_term()
         return ids
+
+    def follow_other_leader(self, now: Instant) -> None:
+        """End the term, and leave the claims that were not started to the node that leads now."""
+        self.follow_term(None, now)
+        if self.state.pending:
+            self.give_back()
+            self._ended_at = now.boot
+
+    def take_returned(self, now: Instant) -> None:
+        """Accept the unstarted claims that the handover notes give back."""
+        listed = self.handover.returned_runs.intersection(self.state.ledger.unstarted)
+        # An adopted run is settled by the answer of its engine.
+        new = sorted(run for run in listed if run not in self.state.returning and not self.runs.knows(run))
+        if new:
+            self.feed(ClaimsReturned(tuple(new)), now)
 
     def _forget_term(self) -> None:
         self._forget_sweep()
@@ -276,10 +292,17 @@ class Session:
         self.left = SweepResult()
         return had_term or term is None
 
+    def _is_announcing(self, boot: float) -> bool:
+        """Return True while the handover note must say what became of claims, because this process cannot log it."""
+        return self.closing or (self.term is None and boot < self._ended_at + ANNOUNCE_CLAIMS_FOR)
+
     def list_unlogged_starts(self, boot: float) -> tuple[str, ...]:
-        """Return the started run ids that belong in the handover note because this process can no longer log them."""
-        announces = self.closing or (self.term is None and boot < self._ended_at + ANNOUNCE_STARTS_FOR)
-        return (*self.state.spawned, *self.state.spawning)[:IDS_PER_APPEND] if announces else ()
+        """Return the started run ids that belong in the handover note."""
+        return (*self.state.spawned, *self.state.spawning)[:IDS_PER_APPEND] if self._is_announcing(boot) else ()
+
+    def _list_returned(self, boot: float) -> tuple[str, ...]:
+        """Return the run ids that the handover note gives back."""
+        return self.state.returning[:IDS_PER_APPEND] if self._is_announcing(boot) else ()
 
     def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
         """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
@@ -300,11 +323,12 @@ class Session:
             results=self.runs.results,
             outbox=outbox,
             pools=pools,
+            returned=self._list_returned(boot),
         )
 
     def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now."""
-        unlogged = bool(self.list_unlogged_starts(boot)) or not self.runs.is_idle
+        unlogged = bool(self.list_unlogged_starts(boot) or self._list_returned(boot)) or not self.runs.is_idle
         return self.handover.begin_refresh_if_due(unlogged or any(starmap(self._can_block, active.items())), boot)
 
     def _can_block(self, run_id: str, job: Job) -> bool:
@@ -327,12 +351,16 @@ class Session:
         wants = self.add_progress(wants, now)
         return replace(wants, metadata={**wants.metadata, **runs.outbox.plan_changes(self.state.ledger, self.handover)})
 
+    def find_returned(self) -> dict[str, tuple[str, EpochSeconds]]:
+        """Return the job and the scheduled time of each returned claim that is not decided again yet, by run id."""
+        unstarted = self.state.ledger.unstarted
+        return {run: unstarted[run] for run in sorted(unstarted.keys() & claim_log.collect_returned(self.state))}
+
     def find_expired(self, wall: float) -> dict[str, str]:
         """Return why the returned claims that have waited too long are skipped, by run id."""
         ledger = self.state.ledger
         expired: dict[str, str] = {}
-        for run_id in sorted(ledger.unstarted.keys() & claim_log.collect_returned(self.state)):
-            name, at = ledger.unstarted[run_id]
+        for run_id, (name, at) in self.find_returned().items():
             job = self.jobs.get(name) if ledger.get_last_attempt(name, at) == 0 else None
             # An occurrence that has waited for admission is late only from its claim on.
             waited = ledger.decisions[at][name].at - at if name in self.runs.ruled else 0
@@ -347,9 +375,10 @@ class Session:
     def record_gone(self, run_id: str, now: Instant, *, may_resend: bool) -> None:
         """Record that an adopted run cannot be followed. Its start is sent again, or else its claim is abandoned."""
         if (claim := self.state.ledger.open.get(run_id)) is not None:
-            self.runs.gone[run_id] = may_resend and run_id not in self.runs.confirmed and self._can_resend(claim, now)
+            self.runs.gone[run_id] = may_resend and run_id not in self.runs.confirmed and self.can_resend(claim, now)
 
-    def _can_resend(self, claim: OpenClaim, now: Instant) -> bool:
+    def can_resend(self, claim: OpenClaim, now: Instant) -> bool:
+        """Return True if it is not too late to send the start of a durable run to its idempotent runner again."""
         job = self.jobs.get(claim.job)
         if job is None or claim.confirmed or claim.kind is RunKind.OVERDUE or self.mode is CatchUpMode.NONE:
             return False

@@ -347,11 +347,17 @@ def find_expiry(job: Job, at: EpochSeconds, ledger: Ledger, wall: float, window:
     boundary = int(wall - window)
     if deadline is not None and wall - at > deadline:
         return Reason.STARTING_DEADLINE
+    if job.options.concurrency_policy is ConcurrencyPolicy.REPLACE and _has_newer_claim(ledger, job.name, at):
+        return Reason.COALESCED  # Its start would replace the newer run.
     if at > boundary or on_missed is OnMissed.RUN_ALL:
         return None
     newest = job.schedule.prev_before(int(wall) + 1) or at
     is_picked = on_missed is OnMissed.RUN_ONCE and (newest <= at or _is_paused(ledger, job.name, newest))
     return None if is_picked else Reason.OUTSIDE_WINDOW
+
+
+def _has_newer_claim(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
+    return any(claim.job == job and claim.at > at for claim in ledger.open.values())
 
 
 def _is_paused(ledger: Ledger, job: str, at: EpochSeconds) -> bool:

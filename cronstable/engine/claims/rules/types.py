@@ -135,6 +135,11 @@ class Record(Struct, frozen=True):
         """Return the run id of ``starts[index]``, derived from the record's nonce."""
         return hashlib.sha256(f"{self.head.nonce}:{index}".encode("utf-8", "surrogatepass")).hexdigest()[:16]
 
+    def list_claims(self) -> tuple[Claim, ...]:
+        """Return the claims that the writer wins if the store takes this record."""
+        starts = enumerate(self.starts)
+        return tuple(Claim(self.derive_run_id(index), start, self.head.fence) for index, start in starts)
+
 
 # -- the ledger -------------------------------------------------------------------------------------------------------
 
@@ -329,7 +334,7 @@ class ClaimState(Struct, frozen=True):
     pending_append: PendingAppend | None = None
     pending: tuple[Claim, ...] = ()  # won but not spawned; kept across terms
     dropped: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))  # run id to unlogged skip reason
-    returning: tuple[str, ...] = ()  # run ids that a stopping process is giving back
+    returning: tuple[str, ...] = ()  # run ids that this process or a handover note has given back
     spawning: tuple[str, ...] = ()  # run ids whose process is being created
     spawned: tuple[str, ...] = ()  # run ids that are spawned but not logged
     spawned_at: float | None = None  # boot time since which they have waited
@@ -366,6 +371,12 @@ class TermEnded(Struct, frozen=True):
     """Event: this process no longer holds the lease."""
 
 
+class ClaimsReturned(Struct, frozen=True):
+    """Event: a former leader's handover note gives back these run ids."""
+
+    run_ids: tuple[str, ...]
+
+
 class SweepResult(Struct, frozen=True):
     """The result of a sweep: the starts and skips to append, most urgent first."""
 
@@ -377,7 +388,7 @@ class SweepResult(Struct, frozen=True):
     settled: bool = True  # former holders had time to report, so any other unstarted claim is abandoned
     ended: tuple[str, ...] = ()  # run ids that have a result or are recorded as interrupted
     urgent: bool = False  # `ended` must not wait for another append
-    unresolved: frozenset[str] = frozenset()  # other processes' run ids that must be neither skipped nor repeated yet
+    unresolved: frozenset[str] = frozenset()  # run ids that must be neither skipped nor claimed again yet
     draining: tuple[str, ...] = ()  # run ids that this stopping process waits for
     durable: frozenset[str] = frozenset()  # jobs whose runs the next leader can follow
     confirmed: tuple[str, ...] = ()  # run ids whose start an engine has confirmed
@@ -452,6 +463,7 @@ Event: TypeAlias = (
     JobsLoaded
     | TermBegan
     | TermEnded
+    | ClaimsReturned
     | Ready
     | SpanReceived
     | ClockRead

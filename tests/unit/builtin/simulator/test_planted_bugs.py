@@ -42,13 +42,14 @@ def seeds_for(bug: Bug) -> range:
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_the_simulator_finds(bug: Bug, make_setup: Callable[..., Setup]) -> None:
-    with bug.plant():
+    with bug.expose(), bug.plant():
         found = next(
             (result for seed in seeds_for(bug) if (result := simulate(bug.configure(make_setup(seed)))).violations),
             None,
         )
     assert found is not None
-    clean = simulate(Bug("none", kinds=bug.kinds, nodes=bug.nodes, ttls=bug.ttls).configure(found.setup))
+    with bug.expose():
+        clean = simulate(Bug("none", kinds=bug.kinds, nodes=bug.nodes, ttls=bug.ttls).configure(found.setup))
     assert not clean.violations, "the violation also occurs without the bug"
 
 
