@@ -271,7 +271,9 @@ class ClaimsDriver:
             self._claims.wake()
 
     def _give_back(self, writer: ClaimWriter) -> None:
-        if returned := writer.give_back():
+        returned = writer.give_back()
+        # A former leader has returned its claims when it lost the lease.
+        if returned and writer.session.term is not None:
             self._log.info("cluster: %d claimed runs are returned for the next leader", returned)
 
     async def drain(self) -> None:
