@@ -118,6 +118,17 @@ async def test_trimmed_rows_are_unknown_and_the_end_of_the_history_is_named(setu
         assert to_seconds(entry["history"]["begins"]) == DUE + 2 * account["unknown"]
 
 
+@virtual
+async def test_the_history_of_a_rare_job_does_not_begin_in_the_future():
+    async with running("alone", job("a", "0 8 * * *"), kept=2) as (fleet, node):
+        for second in range(10, 400, 10):
+            await fleet.wait_until(second)
+            await node.do(StartRun("a"))
+        await fleet.wait_until(900)
+        history = (await audit(node))["jobs"][0]["history"]
+        assert (history["reason"], to_seconds(history["begins"])) == ("trimmed", DUE + 1)
+
+
 @pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["alone", "alone without a store", "shared store"])
 @virtual

@@ -162,16 +162,12 @@ def _explain_unknown(snapshot: HostSnapshot, history: JobHistory, unknown: Seque
     """Return the beginning after the occurrences whose result is unknown, or None if no beginning explains them."""
     if not unknown:
         return None
-    schedule = history.job.schedule
 
     without_row = [each for each in unknown if each.row is None]
     if without_row and not history.problems:  # After a failed read, the rows may still exist.
         last_lost = without_row[-1].last
         reason = _name_loss(snapshot, history, last_lost)
-        begins = schedule.next_after(last_lost)
-        if reason == "member-left" and begins is not None:
-            begins = min(begins, history.lost_until + 1)  # A rare job's next time may be in the future.
-        return _make_beginning(reason, begins)
+        return _make_beginning(reason, _find_known_from(snapshot, history, last_lost))
 
     before_cluster = [each for each in unknown if each.cause == Reason.FATE_UNKNOWN]
     if before_cluster:
@@ -180,8 +176,16 @@ def _explain_unknown(snapshot: HostSnapshot, history: JobHistory, unknown: Seque
     last_unknown = unknown[-1].last
     parent_begins_later = any(last_unknown < parent.due_after < math.inf for parent in history.parents)
     if parent_begins_later:
-        return _make_beginning("edited", schedule.next_after(last_unknown))
+        return _make_beginning("edited", _find_known_from(snapshot, history, last_unknown))
     return None
+
+
+def _find_known_from(snapshot: HostSnapshot, history: JobHistory, last_unknown: int) -> int:
+    """Return the time of the occurrence after ``last_unknown``, or the next second if none has been due since."""
+    following = history.job.schedule.next_after(last_unknown)
+    if following is None or following > snapshot.at:
+        return last_unknown + 1
+    return following
 
 
 def _explain_not_due(history: JobHistory, first: int, last: int) -> BeginningJson | None:
