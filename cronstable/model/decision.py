@@ -78,7 +78,7 @@ class Reason(StrEnum):
     REBOOT_DEFERRED = "reboot-deferred", "it is an @reboot job, and the node that is to run it is not known yet"
     REBOOT_ALREADY_RAN = "reboot-already-ran", "it is an @reboot job, and it ran in this cluster already"
     START_FAILED = "start-failed", "its process could not be started"
-    CATCH_UP = "catch-up", "it was started late, after a change of leadership or an outage"
+    CATCH_UP = "catch-up", "it was started late, as a rerun or after a change of leadership or an outage"
     TAKEN_OVER = "taken-over", "another daemon started it in an engine, and this one took it over"
     CATCH_UP_OFF = "catch-up-off", "it would have been a late start, and cluster.catchUp.mode is none"
     CLAIM_TAKEN = "claim-taken", "the claim log has a decision about it already"
