@@ -106,8 +106,12 @@ class RetryAdviser(Adviser):
         """Return True if a manual run's work has a retry already, maybe on another node. It gets no second one."""
         return False
 
+    def is_known_done(self, first: RunKey, since: float) -> bool:
+        """Return True if a run that any node has shared did the work of this first run after the time ``since``."""
+        return False
+
     async def is_done_elsewhere(self, first: RunKey, since: float) -> bool:
-        """Return True if a run on any node has done the work of this first run after the wall time ``since``."""
+        """Like ``is_known_done``, but first fetch the other nodes' runs."""
         return False
 
 

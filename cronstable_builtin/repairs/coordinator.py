@@ -303,13 +303,22 @@ class RepairCoordinator(RunObserver, RetryAdviser):
         self._end_if_done(first.job)
         return self._retries.get_first_run(first.job) is None or self.is_running(first)
 
-    async def is_done_elsewhere(self, first: RunKey, since: float) -> bool:
-        job = self._loaded.find_job(first.job)
-        if job is None or not self._scopes.is_elected(job):
+    def is_known_done(self, first: RunKey, since: float) -> bool:
+        job = self._find_elected(first.job)
+        if job is None:
             return False
-        await self._runs.refresh()
         later = (row for row in self._runs.get_job(job).history if row.finished_at > since)
         return any(is_done(row) and stands_for(row.key, first) for row in later)
+
+    async def is_done_elsewhere(self, first: RunKey, since: float) -> bool:
+        if self._find_elected(first.job) is not None:
+            await self._runs.refresh()
+        return self.is_known_done(first, since)
+
+    def _find_elected(self, name: str) -> Job | None:
+        """Return the job that has or had this name, if an election decides where it runs."""
+        job = self._loaded.find_job(name)
+        return job if job is not None and self._scopes.is_elected(job) else None
 
     def _follow_rows(self) -> None:
         """Look for successes that no call has reported, among the shared rows of the jobs with a pending retry."""

@@ -327,9 +327,20 @@ class RetryManager(RunObserver):
         """
         for job in self._sequences.list_jobs():
             change = self._job_checks.detect_change(job)
-            has_failed = self._sequences.get_failure(job.name) is not None
-            if change is not None and (has_failed or change is not EndReason.JOB_REMOVED):
+            if change is None:
+                continue
+            if self._is_repaired(job.name):
+                self._sequence_ending.end(job.name, EndReason.WORK_DONE)
+            elif self._sequences.get_failure(job.name) is not None or change is not EndReason.JOB_REMOVED:
                 self._sequence_ending.end(job.name, change)
+
+    def _is_repaired(self, name: str) -> bool:
+        """Return True if another node has done the failed work, maybe under a name that this node has just loaded."""
+        sequence = self._sequences.get(name)
+        failed = self._sequences.get_failure(name)
+        if sequence is None or failed is None:
+            return False
+        return self._advisers.retries.is_known_done(sequence.first, failed.finished_at)
 
     def follow_leadership(self) -> None:
         """After a change of leadership, abandon the waiting attempts that the new leader reports."""

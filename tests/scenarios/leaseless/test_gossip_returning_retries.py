@@ -108,6 +108,29 @@ async def test_an_edit_after_the_repair_does_not_make_the_failure_permanent(comm
         assert ("onPermanentFailure" in events) == (command is None), events
 
 
+@pytest.mark.parametrize("command", ["rerun", "run", None])
+@virtual
+async def test_a_node_that_gets_a_rename_last_counts_a_repair_under_the_new_name(command):
+    job = CHARGE | {"onFailure": {"retry": {"maximumRetries": 1, "initialDelay": 600}}, "onPermanentFailure": REPORT}
+    renamed = job | {"name": "bill"}
+    async with GossipCluster(job).running() as site:
+        leader, other = await fail_and_stop_leader(site)
+        for node in site.running_nodes:
+            await node.reload(renamed)
+        await anyio.sleep(20)
+        if command:
+            said = await type_in(other, f"{command} bill {NIGHT}")
+            assert said.code == 0, said.text
+        site.jobs = [job]
+        leader = await site.restart(leader)
+        await anyio.sleep(20)
+        await leader.reload(renamed)
+        await site.wait_until(700)
+        events = [each.event for each in site.list_told()]
+        assert ("onPermanentFailure" in events) == (command is None), events
+        assert list_nodes(site) == (["a", "b"] if command else ["a"])
+
+
 @virtual
 async def test_the_failure_of_a_job_that_needs_only_its_last_run_is_not_called_a_miss():
     async with GossipCluster(CHARGE | {"onMissed": "skip"}).running() as site:
