@@ -21,6 +21,7 @@ from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.reports import ClaimReports
 from cronstable.engine.claims.rules import pause_metadata
 from cronstable.engine.claims.rules.handover import Handover
+from cronstable.engine.claims.rules.log import list_unreturned
 from cronstable.engine.claims.rules.pending import Admitter
 from cronstable.engine.claims.rules.session import SWEEP_INTERVAL, Session
 from cronstable.engine.claims.rules.sweep import CatchUpMode, compute_auto_window
@@ -271,9 +272,13 @@ class ClaimsDriver:
             self._claims.wake()
 
     def _give_back(self, writer: ClaimWriter) -> None:
+        unreturned = list_unreturned(writer.session.state)
         returned = writer.give_back()
-        # A former leader has returned its claims when it lost the lease.
-        if returned and writer.session.term is not None:
+        if writer.session.term is None:
+            return  # A former leader has returned its claims when it lost the lease.
+        for job, at in unreturned:
+            self._reports.warn_unreturned(job, at)
+        if returned and not unreturned:
             self._log.info("cluster: %d claimed runs are returned for the next leader", returned)
 
     async def drain(self) -> None:

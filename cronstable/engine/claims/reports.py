@@ -57,6 +57,11 @@ class ClaimReports:
             key = RunKey("", skip.job, skip.at, skip.attempt)
             self._recorder.add_row(make_skipped_row(key, at=self._clock.now().wall, reason=Reason.DISABLED.value))
 
+    def warn_unreturned(self, name: str, at: EpochSeconds) -> None:
+        """Log that a claim was not used. Only this line tells the operator that a rerun is safe."""
+        risk = "the claim log does not answer, so the next leader may report it as interrupted"
+        self._log.warning("job %s: this node has not started its run for %s; %s", name, format_scheduled_at(at), risk)
+
     def warn(self, kind: str, text: str) -> None:
         boot = self._clock.now().boot
         if boot - self._warned_at.get(kind, -LOG_INTERVAL) >= LOG_INTERVAL:

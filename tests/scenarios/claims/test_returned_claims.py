@@ -136,6 +136,7 @@ async def test_a_stop_returns_the_claim_of_a_retry_whose_append_is_in_progress()
         a.may_answer.set()
         await f.wait_until(30)
         assert f.attempts() == [("a", 0), ("b", 1)]
+        assert (bool(a.logged("1 claimed runs are returned")), bool(a.logged("has not started"))) == (True, False)
 
 
 @each_successor
@@ -188,6 +189,21 @@ async def test_keep_claims_rule_returns_a_won_claim_once_another_node_leads():
         await anyio.sleep(30)
         assert f.attempts() == [("b", 0)]
         assert f.messages == []
+
+
+@pytest.mark.parametrize("stop_at", [1, 12])
+@virtual
+async def test_a_leader_that_stops_during_the_outage_names_the_run_that_it_has_not_started(stop_at):
+    async with UnluckyCluster(job(NIGHTLY, onFailure=REPORT)).running() as f:
+        a, b = await f.start_two()
+        await f.wait_until(stop_at)
+        await a.stop()
+        b.election_down = False
+        await f.wait_until(60)
+        assert a.logged("job job: this node has not started its run for 2027-01-15T08:00:00Z; the claim log does not")
+        assert not a.logged("claimed runs are returned")
+        assert f.starts == []
+        assert [message.record.fail_reason for message in f.messages] == ["interrupted: may have started"]
 
 
 @virtual

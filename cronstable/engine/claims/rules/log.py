@@ -96,6 +96,14 @@ def give_back(state: ClaimState) -> tuple[ClaimState, tuple[str, ...]]:
     return replace(state, term=None, pending=(), returning=ids), ids
 
 
+def list_unreturned(state: ClaimState) -> list[tuple[str, EpochSeconds]]:
+    """Return the job and the time of each unspawned claim that the log does not show as returned."""
+    ledger = state.ledger
+    unlogged = ledger.unstarted.keys() - ledger.returned
+    won = [ledger.unstarted[run] for run in _collect_unspawned(state) if run in unlogged]
+    return [*won, *((claim.start.job, claim.start.at) for claim in list_unanswered(state))]
+
+
 def list_unanswered(state: ClaimState) -> tuple[Claim, ...]:
     """Return the claims of the pending append that are still wanted."""
     claims = () if state.pending_append is None else state.pending_append.record.list_claims()
