@@ -180,6 +180,7 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
     if status is OccurrenceStatus.INTERRUPTED:
         return f"{root.label} was interrupted, so it may have succeeded; {remedy}"
     if root.series is not None and root.series.cause == Outcome.FAILURE:
+        remedy = f"`cronstable audit --to-repair` may have a safe repair; otherwise {remedy}"
         return f"{root.label} has failed, but a later attempt may have succeeded; {remedy}"
     if root.rerun.standing is Standing.NOT_DONE:
         return f"{root.label} was missed, but it may have succeeded; {remedy}"

@@ -35,7 +35,7 @@ END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
         SettleReason.EXHAUSTED: "no retries are left",
         SettleReason.OWNER_MOVED: OWNER_MOVED,
         SettleReason.SUPERSEDED_BY_RUN: "a newer run has started",
-        SettleReason.JOB_REMOVED: "the job was removed",
+        SettleReason.JOB_REMOVED: "the job was removed or renamed",
         SettleReason.CONFIG_CHANGED: "the job was changed",
         SettleReason.DISABLED: "the job was disabled",
         SettleReason.STARTING_DEADLINE: "it is later than startingDeadlineSeconds allows",

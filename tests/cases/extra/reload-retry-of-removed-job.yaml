@@ -13,6 +13,6 @@ input:
         backoffMultiplier: 1
   action: remove the job while it waits for the next attempt
 expected:
-  log_says: retry 1 will not be made (the job was removed)
+  log_says: retry 1 will not be made (the job was removed or renamed)
   no_traceback: true
 why: A retry of a job that is gone must neither run nor crash.
