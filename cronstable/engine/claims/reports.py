@@ -58,7 +58,7 @@ class ClaimReports:
             self._recorder.add_row(make_skipped_row(key, at=self._clock.now().wall, reason=Reason.DISABLED.value))
 
     def warn_unreturned(self, name: str, at: EpochSeconds) -> None:
-        """Log that a claim was not used. Only this line tells the operator that a rerun is safe."""
+        """Log that a claim was not used, because the next leader cannot know that."""
         risk = "the claim log does not answer, so the next leader may report it as interrupted"
         self._log.warning("job %s: this node has not started its run for %s; %s", name, format_scheduled_at(at), risk)
 
