@@ -391,7 +391,7 @@ class SimScheduler:
         else:
             self._sequences[name] = sequence
         if before is not None and (sequence is None or sequence.first != before.first):
-            self._claims.forget_retries(name)
+            self._claims.forget_retries(name, is_passed_on=False)
         if sequence is not None and sequence.waiting is not None:
             self._retry_wake.set()
         return action

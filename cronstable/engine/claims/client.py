@@ -183,18 +183,20 @@ class ClaimLogClient:
             self.session.swept_at = -math.inf
             self.wake()
 
-    def forget_retries(self, job: str) -> None:
+    def forget_retries(self, job: str, *, is_passed_on: bool) -> None:
         """Withdraw the retries of ``job``. Attempts that are already claimed are logged as skipped.
 
-        If this node stops or another node leads, the next leader makes the attempt. Its claim is then returned.
+        ``is_passed_on`` says that another node continues the retries. Their claims are then returned instead.
         """
         self.pending.withdraw_retries(job)
-        if self.session is None or self._loaded.stopping:
+        if self.session is None:
             return
-        if self.other_leader is None:
-            self.pending.drop_retry_claims(self.session, job, self._clock.now())
-        else:
+        if is_passed_on and self._loaded.stopping:
+            return  # The stop returns all claims that are left.
+        if is_passed_on and self.other_leader is not None:
             self.session.follow_other_leader(self._clock.now())
+        else:
+            self.pending.drop_retry_claims(self.session, job, self._clock.now())
 
     def defer_requested(self) -> None:
         """Give back the requested attempts that are not being launched, so that they pass the gate again."""

@@ -48,6 +48,8 @@ _STORED_REASONS: Final[Mapping[EndReason, SettleReason]] = MappingProxyType(
     }
 )
 """The reason to store, for each reason after which no daemon should make the next attempt."""
+_DEPARTURES: Final = frozenset({EndReason.OWNER_MOVED, EndReason.STOPPING, EndReason.FAILED_DURING_STOP})
+"""The reasons for which the job leaves this daemon, although its next attempt is still wanted."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -107,7 +109,8 @@ class SequenceEnding:
                 self._close(job, sequence, SettleReason.CANCELLED)
             case _:
                 self._drop(job, sequence, _STORED_REASONS[reason])
-        self._sequences.apply(name, SequenceEnded())
+        is_passed_on = reason in _DEPARTURES and self._scopes.can_move_retry(job)
+        self._sequences.apply(name, SequenceEnded(is_passed_on))
 
     def can_pass_on(self, name: str, reason: EndReason) -> bool:
         """Return True if another daemon continues a sequence that ends as OWNER_MOVED or FAILED_DURING_STOP."""

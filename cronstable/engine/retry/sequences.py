@@ -29,6 +29,7 @@ from cronstable.engine.retry.rules.sequence import (
     RetryEvent,
     RetrySequence,
     RunDropped,
+    SequenceEnded,
     Succeeded,
     step,
 )
@@ -153,7 +154,8 @@ class RetrySequences:
             self._closing.close(name, why, None, is_owner=True)
         del self._sequences[name], self._jobs[name]
         self._failures.pop(name, None)
-        self._claims.forget_retries(name)
+        is_passed_on = isinstance(event, SequenceEnded) and event.is_passed_on
+        self._claims.forget_retries(name, is_passed_on=is_passed_on)
 
     def _update_pending(self, name: str, sequence: RetrySequence | None) -> None:
         wait = sequence.waiting if sequence is not None else None

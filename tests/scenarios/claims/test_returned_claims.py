@@ -124,17 +124,33 @@ async def test_the_claim_of_the_last_retry_is_started_once(successor, state):
         assert f.messages == []
 
 
+async def stop_during_claim_of_retry(f):
+    """Stop the leader while it waits for the answer to the claim of a retry. Return that node."""
+    a, _ = await f.start_two()
+    await f.wait_until(2.9)
+    a.may_answer = anyio.Event()
+    await until(lambda: (0, 1) in f.claims(), within=5)
+    a.request_stop()
+    await anyio.sleep(0.1)
+    a.may_answer.set()
+    await f.wait_until(30)
+    return a
+
+
+@pytest.mark.parametrize("state", [None, "local"])
+@virtual
+async def test_a_retry_that_a_stop_has_given_up_does_not_start_on_the_next_leader(state):
+    charge = job(NIGHTLY, onFailure=ONE_RETRY, onPermanentFailure=REPORT)
+    async with Cluster(charge, state=state, failing=["job"]).running() as f:
+        await stop_during_claim_of_retry(f)
+        assert f.attempts() == [("a", 0)]
+        assert [message.event for message in f.messages] == ["onPermanentFailure"]
+
+
 @virtual
 async def test_a_stop_returns_the_claim_of_a_retry_whose_append_is_in_progress():
     async with Cluster(job(NIGHTLY, onFailure=ONE_RETRY), state="shared", failing=["job"]).running() as f:
-        a, _ = await f.start_two()
-        await f.wait_until(2.9)
-        a.may_answer = anyio.Event()
-        await until(lambda: (0, 1) in f.claims(), within=5)
-        a.request_stop()
-        await anyio.sleep(0.1)
-        a.may_answer.set()
-        await f.wait_until(30)
+        a = await stop_during_claim_of_retry(f)
         assert f.attempts() == [("a", 0), ("b", 1)]
         assert (bool(a.logged("1 claimed runs are returned")), bool(a.logged("has not started"))) == (True, False)
 

@@ -159,6 +159,8 @@ class AlreadyClaimed(Struct, frozen=True):
 class SequenceEnded(Struct, frozen=True):
     """Event: the sequence ends for one of the reasons in ``EndReason``."""
 
+    is_passed_on: bool = False  # another node continues it
+
 
 RetryEvent: TypeAlias = (
     Admitted
