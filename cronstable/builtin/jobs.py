@@ -81,6 +81,13 @@ _FILES: Final = ConfigFragment(
             "description": "Other files to read first, relative to this one.",
             "examples": [["common.yaml"]],
         },
+        # The host adds the keys of `defaults`, because plugins provide some of them.
+        "sharedDefaults": {
+            "type": "object",
+            "description": "Default values for the jobs of all files. A file's `defaults` override them.",
+            "additionalProperties": False,
+            "examples": [{}],
+        },
         "requiredPlugins": {
             "type": "array",
             "items": {"type": "string"},
@@ -107,6 +114,6 @@ _FILES: Final = ConfigFragment(
 
 @hookimpl
 def cronstable_config_fragments() -> Iterable[ConfigFragment]:
-    """Provide the job keys, ``include``, ``requiredPlugins``, ``calendars`` and ``logging``."""
+    """Provide the job keys, and the top-level keys that need no other plugin."""
     yield _JOB
     yield _FILES

@@ -23,11 +23,11 @@ PORTS: Final = range(8080, 8100)
 
 _STARTER: Final = """\
 # cronstable configuration. Check it with: cronstable -v -c THIS_FILE
-# Times are UTC unless a job or the defaults say otherwise.
 # docs/recipes/ in the repository has whole files for a backup, a billing chain, a sync and a morning audit.
 
-defaults:
-  # timezone: Europe/Berlin
+# These apply to the jobs of all files in this directory. A file's own `defaults` override them.
+sharedDefaults:
+  # timezone: Europe/Berlin     # times are UTC without it, and imported crontabs keep the machine's zone
   captureStdout: true           # `cronstable logs` and reports show both streams
   captureStderr: true
   # One message when a job fails, a daily reminder, and one message when it recovers.

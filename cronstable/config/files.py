@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import os
 import os.path
+import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.crontabs.reader import looks_like_crontab
+from cronstable.config.crontabs.reader import has_crontab_entry, looks_like_crontab
 from cronstable.config.document import Map, YamlDocument, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_without_timeout, split_lines
+from cronstable.plugin.share_reads import check_in_time
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently, read_without_timeout, split_lines
 
 _YAML_SUFFIXES: Final = (".yml", ".yaml")
 _FILE_PATTERNS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")
+_SET_ASIDE: Final = re.compile(r"[_.#].*|.*(~|\.(bak|old|orig|off|disabled|sample|example|md|dpkg-\w+|rpm\w+))")
+"""Matches the name of a file that is meant to be ignored."""
+_MAX_SNIFFED_BYTES: Final = 256 * 1024
 
 
 class Source(Struct):
@@ -44,6 +50,7 @@ class Reader(Struct):
     watched: dict[str, None] = field(default_factory=dict)
     stamps: dict[str, tuple[int, ...]] = field(default_factory=dict)
     _sources: dict[str, Source] = field(default_factory=dict)
+    _directory: str | None = None
 
     def list_files(self, path: str) -> Iterator[str]:
         """Yield ``path`` itself or, for a directory, its configuration files in name order."""
@@ -56,6 +63,7 @@ class Reader(Struct):
         except OSError as error:
             self._report_unreadable(path, error)
             return
+        self._directory = path
         if not files:
             # This is valid, but it usually means an unmounted volume or a wrong path.
             message = "no configuration file is in this directory, so there are no jobs"
@@ -83,6 +91,15 @@ class Reader(Struct):
             self.findings.add(finding)
         return source
 
+    def warn_of_ignored_crontabs(self) -> None:
+        """Name each crontab in the directory that has not been read. Call this last, because a file may include one."""
+        for path in _list_ignored(self._directory) if self._directory else ():
+            if path not in self.watched and _is_crontab_by_content(path):
+                message = "this file looks like a crontab, but it is ignored because of its name"
+                name = os.path.basename(path)
+                hint = f"rename it to {name}.crontab, or convert it with `cronstable import crontab` and remove it"
+                self.findings.add(Finding(path, 0, 0, (), message, Severity.ADVISORY, hint=hint))
+
     def clear_cache(self) -> None:
         """Drop the parsed documents to free memory. ``watched`` is kept."""
         self._sources.clear()
@@ -100,6 +117,20 @@ def list_directory(path: str) -> list[str]:
     """Return the paths of a directory's configuration files in name order, or raise ``OSError``."""
     entries = (os.path.join(path, name) for name in sorted(os.listdir(path)) if _is_configuration(name))
     return [entry for entry in entries if not os.path.isdir(entry)]
+
+
+def _list_ignored(directory: str) -> Iterator[str]:
+    with suppress(OSError):
+        for name in sorted(os.listdir(directory)):
+            if not _is_configuration(name) and not _SET_ASIDE.fullmatch(name):
+                yield os.path.join(directory, name)
+
+
+def _is_crontab_by_content(path: str) -> bool:
+    try:
+        return check_in_time(os.path.isfile, path) and has_crontab_entry(read_leniently(path, _MAX_SNIFFED_BYTES))
+    except OSError:
+        return False
 
 
 def _is_configuration(name: str) -> bool:

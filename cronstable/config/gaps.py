@@ -25,7 +25,7 @@ def list_gaps(
         path = finding.path
         if path[:1] == ("jobs",):
             depth = 2  # The job's index is part of its layer's prefix.
-        elif path[:1] == ("defaults",):
+        elif job_set.composed.is_in_defaults(path):
             depth = 1
         else:
             depth = 0

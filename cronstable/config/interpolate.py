@@ -115,12 +115,10 @@ class Interpolator(Struct):
         self._expand_mapping(job, path, has_command=True)
 
     def expand_section(self, key: str, root: Map) -> None:
-        """Expand the values under a top-level key other than ``jobs``."""
+        """Expand the values under a top-level key that holds no job keys."""
         value = root[key]
         if isinstance(value, str):
             root[key] = self.expand(value, (key,))
-        elif key == "defaults" and isinstance(value, Map):
-            self.expand_job(value, (key,))
         elif not self.is_verbatim((key,)):
             self._expand_node(key, value, (key,))
 

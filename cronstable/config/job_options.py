@@ -56,6 +56,13 @@ class FileDefaults(Struct):
     layers: tuple[Layer, ...] = ()
     key: bytes = b""
 
+    def put_over(self, below: FileDefaults) -> FileDefaults:
+        """Return these defaults merged over those that have a lower priority."""
+        if not below.layers:
+            return self
+        merged = deep_merge(below.merged, self.merged)
+        return FileDefaults(merged, (*self.layers, *below.layers), digest(merged))
+
 
 class JobSettings(Struct, frozen=True):
     """A job's options and time zone. The paths of ``problems`` are relative to the job."""

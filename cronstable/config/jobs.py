@@ -27,6 +27,8 @@ from cronstable.model.printable import is_printable
 
 _MACHINE_KEYS: Final = (("user",), ("group",), ("env_file",))
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
+_NO_OWN_KEYS: Final = Layer(YamlDocument(""), ())
+"""The first layer of a crontab's job."""
 
 
 class _Action(Struct, frozen=True):
@@ -38,7 +40,10 @@ class _Action(Struct, frozen=True):
 
 
 class JobCollector(Struct):
-    """Collects the jobs of all files. ``unscheduled`` names those that wait for a plugin to supply their schedule."""
+    """Collects the jobs of all files. ``unscheduled`` names those that wait for a plugin to supply their schedule.
+
+    ``shared`` is the section ``sharedDefaults``. Set it before the first job is added.
+    """
 
     options: OptionsBuilder
     composed: ComposedSchema
@@ -46,6 +51,7 @@ class JobCollector(Struct):
     now: int
     calendars: Calendars
     unscheduled: dict[str, None] = field(default_factory=dict)
+    shared: FileDefaults = field(default_factory=FileDefaults)
     _files: list[tuple[YamlDocument, FileDefaults]] = field(default_factory=list)
     _origins: dict[str, tuple[int, int]] = field(default_factory=dict)  # indexes into `_files`, and into its jobs
     _jobs: dict[str, Job] = field(default_factory=dict)
@@ -98,16 +104,16 @@ class JobCollector(Struct):
         return () if origin is None else origin[0].keys()
 
     def list_layers(self, name: str) -> Sequence[Layer]:
-        """Return a YAML job and the ``defaults`` that it inherits, highest priority first."""
+        """Return a job's own keys and the defaults that it inherits, highest priority first."""
         origin = self._find_origin(name)
-        return () if origin is None else origin[1]
+        return (_NO_OWN_KEYS, *self.shared.layers) if origin is None else origin[1]
 
     def list_unused_defaults(self) -> list[Layer]:
         """Return the ``defaults`` sections that no job inherits."""
         used, unused = set[str](), {}
         for document, defaults in self._files:
             if document.root and document.root.get("jobs"):
-                used.update(layer.document.file for layer in defaults.layers)
+                used.update(layer.document.file for layer in defaults.layers if layer.prefix == ("defaults",))
             elif document.root and document.root.get("defaults"):
                 unused[document.file] = Layer(document, ("defaults",))
         return [layer for file, layer in unused.items() if file not in used]
@@ -121,11 +127,17 @@ class JobCollector(Struct):
         """Report a problem of a usable job. The problem's path starts at the job."""
         job, origin = self._jobs[name], self._find_origin(name)
         problem = problem if job.options.enabled else excuse_disabled(problem)
-        if origin is None:
+        if origin is not None:
+            self._report(origin[1], problem, owner)
+        elif self.is_in_shared_defaults(problem):
+            self._report(self.shared.layers, problem, owner)
+        else:
             file, _, line = job.source.rpartition(":")
             self.findings.add_problem(replace(problem, path=()), file, int(line), 1, owner)
-        else:
-            self._report(origin[1], problem, owner)
+
+    def is_in_shared_defaults(self, problem: Problem) -> bool:
+        """Return True if ``sharedDefaults`` has the job key that the problem is about."""
+        return bool(problem.path) and problem.path[0] in self.shared.merged
 
     def _find_origin(self, name: str) -> tuple[Mapping[str, Json], tuple[Layer, ...]] | None:
         """Return a YAML job as it is written, with its layers."""
@@ -155,13 +167,20 @@ class JobCollector(Struct):
             if not problems and "except" not in prepared.options.raw:
                 continue
             layers = (Layer(document, ("jobs", i)), *defaults.layers)
-            for problem in problems if prepared.options.enabled else map(excuse_disabled, problems):
-                if prepared.options.on_nodes and (problem.path[:1] in _MACHINE_KEYS or _is_variable_file(problem)):
-                    self._pinned.append((prepared.options, layers, problem))
-                else:
-                    self._report(layers, problem)
-            if names := prepared.options.calendars:
-                self._calendar_uses.setdefault(names, []).append((str(job.get("name")), prepared.options, layers))
+            self.report_options(prepared.options, layers, problems)
+            self._note_calendars(str(job.get("name")), prepared.options, layers)
+
+    def report_options(self, options: JobOptions, layers: tuple[Layer, ...], problems: Iterable[Problem]) -> None:
+        """Report the problems of a job's keys, each in the layer that has the key."""
+        for problem in problems if options.enabled else map(excuse_disabled, problems):
+            if options.on_nodes and (problem.path[:1] in _MACHINE_KEYS or _is_variable_file(problem)):
+                self._pinned.append((options, layers, problem))
+            else:
+                self._report(layers, problem)
+
+    def _note_calendars(self, name: str, options: JobOptions, layers: tuple[Layer, ...]) -> None:
+        if options.calendars:
+            self._calendar_uses.setdefault(options.calendars, []).append((name, options, layers))
 
     def check_pinned(self, node: str) -> None:
         """Report the missing accounts and files of the pinned jobs that run on ``node``."""
@@ -214,6 +233,7 @@ class JobCollector(Struct):
                 hint = "rename one of the files" if job.name.endswith(f":{line}") else "give each job a unique name"
                 self.findings.add(Finding(file, int(line), 1, (), message, hint=hint))
             self._jobs.setdefault(job.name, job)
+            self._note_calendars(job.name, job.options, self.shared.layers)
 
     def _add(
         self, document: YamlDocument, i: int, job: Mapping[str, Json], prepared: JobSettings, *, complete: bool

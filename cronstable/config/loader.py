@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os.path
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
@@ -37,6 +38,7 @@ from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import compose, fill_defaults
 from cronstable.config.typed_variables import TypedVariables
 from cronstable.config.validation import all_jobs, no_effect, peers, set_up
+from cronstable.config.validation.alerts import check_alerts
 from cronstable.config.validation.balanced_starts import check_balanced_starts
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.host_zone import check_host_zone
@@ -50,7 +52,7 @@ from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import Job, Json
 from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
-from cronstable.plugin.hints import REQUIRED_PLUGINS
+from cronstable.plugin.hints import REQUIRED_PLUGINS, SHARED_DEFAULTS
 from cronstable.plugin.manager import PluginInfo, Plugins
 
 _NOT_SECTIONS = frozenset({"jobs", "defaults", "include"})
@@ -95,14 +97,30 @@ def load(
         for entry in reader.list_files(path):
             source = reader.read(entry)
             if source is not None:
-                loader.load_file(source, ())
+                loader.check_file(source, ())
+        loader.load_files()
         return loader.finish(path)
     except LoadAborted:
         return LoadResult(None, findings.sorted(), tuple(reader.watched))
 
 
+class _CheckedFile(Struct, frozen=True):
+    """A YAML file that has been validated and interpolated. ``invalid`` and ``unset`` have not been reported yet."""
+
+    source: Source
+    root: Map
+    checked: Validation
+    selections: Mapping[str, Selection]
+    defaults: FileDefaults
+    invalid: list[Problem]
+    unset: list[Problem]
+
+
 class _Loader(Struct):
-    """The state of one call to ``load``."""
+    """The state of one call to ``load``.
+
+    All files are checked before the first job is built, because any file can have ``sharedDefaults``.
+    """
 
     plugins: Plugins
     environ: Mapping[str, str]
@@ -121,9 +139,11 @@ class _Loader(Struct):
     settings: dict[str, object] = field(default_factory=dict)
     _section_documents: dict[str, YamlDocument] = field(default_factory=dict)
     _done: dict[int, FileDefaults] = field(default_factory=dict)
+    _files: list[_CheckedFile | Source] = field(default_factory=list)  # in the order of their jobs; crontabs are bare
     _job_variables: set[str] = field(default_factory=set)
     _job_name_variables: set[str] = field(default_factory=set)
     _file_keys: dict[str, set[str]] = field(default_factory=dict)
+    _includes: defaultdict[str, list[str]] = field(default_factory=lambda: defaultdict(list))  # by including file
     _empty_files: set[str] = field(default_factory=set)
     _unset: dict[str, list[KeyPath]] = field(default_factory=dict)  # by file, and only offline
     _guessed: dict[str, list[KeyPath]] = field(default_factory=dict)  # those of them that have got a stand-in
@@ -142,8 +162,10 @@ class _Loader(Struct):
         rules = self._build_rules(path)
         if not self.findings.has_errors:
             self._check_effects()
+            check_alerts(self.job_set, self.plugins)
             all_jobs.check_all_jobs(self.job_set, self.plugins, path, self.sections, self._section_documents)
         all_jobs.warn_of_unseen_crontabs(self.job_set, self.plugins)
+        self.reader.warn_of_ignored_crontabs()
         if "state" not in self._section_documents:
             set_up.check_jobs_without_state(self.job_set, self.cluster)
         if self.cluster is not None and peers.has_peers(self.cluster) and not self.findings.has_errors:
@@ -235,8 +257,8 @@ class _Loader(Struct):
     def _get_env_file_names(self, job: Job) -> frozenset[str]:
         return self.options.env_names.get(job.options.env_file or "", frozenset())
 
-    def load_file(self, source: Source, parents: tuple[str, ...]) -> FileDefaults:
-        """Load a file, its includes first. Return the defaults that an including file inherits.
+    def check_file(self, source: Source, parents: tuple[str, ...]) -> FileDefaults:
+        """Validate and interpolate a file and its includes. Return the defaults that an including file inherits.
 
         Only a file without jobs passes on its defaults. ``parents`` is the chain of including files.
         """
@@ -247,14 +269,9 @@ class _Loader(Struct):
         self._file_keys[source.path] = set(root or ()) - {"jobs"}
         if source.is_empty:
             self._empty_files.add(source.path)
-        if source.crontab is not None:
-            # Imported late, because most configurations have only YAML.
-            from cronstable.config.crontabs.jobs import CrontabJobs
-
-            jobs = list(CrontabJobs(source.path, source.crontab, self.options, self.findings, self.job_set.now))
-            self._count_jobs(source, len(jobs))
-            self.job_set.add_jobs(jobs)
         if root is None:
+            self.findings.add_file(source.path)
+            self._files.append(source)
             return self._done.setdefault(id(source), FileDefaults())
         self._count_jobs(source, len(_list_jobs(root)))
         typed = self._expand_typed(source)
@@ -268,16 +285,51 @@ class _Loader(Struct):
             raise LoadAborted
         unset = self._interpolate(source, root, checked, typed.interpolator)
         defaults = self._load_defaults(source, root, checked, parents)
-        invalid = [_excuse_if_disabled(problem, root, defaults) for problem in invalid]
-        self._report(source, [*invalid, *(_excuse_if_disabled(problem, root, defaults) for problem in unset)])
+        self.findings.add_file(source.path)
+        self._files.append(_CheckedFile(source, root, checked, selections, defaults, invalid, unset))
         inherited = self._done[id(source)] = FileDefaults() if root.get("jobs") else defaults
-        self.job_set.add_file(document, checked, defaults)
-        self._load_sections(source, root, checked, selections)
+        return inherited
+
+    def load_files(self) -> None:
+        """Build the jobs and sections of all checked files."""
+        self.job_set.shared = self._find_shared_defaults()
+        for file in self._files:
+            if isinstance(file, _CheckedFile):
+                self._load_yaml(file)
+            elif file.crontab is not None:
+                self._load_crontab(file, file.crontab)
+        self._files.clear()
+
+    def _find_shared_defaults(self) -> FileDefaults:
+        """Return the first ``sharedDefaults``. A second one is reported like any repeated section."""
+        if SHARED_DEFAULTS in self.validator.composed.defaults_sections:
+            for file in self._files:
+                if isinstance(file, _CheckedFile) and SHARED_DEFAULTS in file.root:
+                    return _read_defaults(file.source.document, SHARED_DEFAULTS, file.checked)
+        return FileDefaults()
+
+    def _load_crontab(self, source: Source, text: str) -> None:
+        # Imported late, because most configurations have only YAML.
+        from cronstable.config.crontabs.jobs import CrontabJobs
+
+        jobs = list(CrontabJobs(source.path, text, self.job_set))
+        self._count_jobs(source, len(jobs))
+        self.job_set.add_jobs(jobs)
+
+    def _load_yaml(self, file: _CheckedFile) -> None:
+        source, root, checked = file.source, file.root, file.checked
+        defaults = file.defaults.put_over(self.job_set.shared)
+        invalid = [_excuse_if_disabled(problem, root, defaults) for problem in file.invalid]
+        self._report(source, [*invalid, *(_excuse_if_disabled(problem, root, defaults) for problem in file.unset)])
+        self.job_set.add_file(source.document, checked, defaults)
+        for included in self._includes[source.path]:
+            self._file_keys[source.path] |= self._file_keys[included]
+        self._load_sections(source, root, checked, file.selections)
         if self._has_calendars and isinstance(section := root.get(CALENDARS), dict):
-            self.calendars.add_file(document, section, [*checked.invalid_paths, *(problem.path for problem in unset)])
+            unusable = [*checked.invalid_paths, *(problem.path for problem in file.unset)]
+            self.calendars.add_file(source.document, section, unusable)
         if all(problem.severity is Severity.ADVISORY for problem in invalid):
             self._run_plugin_checks(source, root, defaults, checked)
-        return inherited
 
     @property
     def _has_calendars(self) -> bool:
@@ -299,8 +351,7 @@ class _Loader(Struct):
         # Imported late, because most files pass the schema.
         from cronstable.config.validation.unknown_keys import add_plugin_hint, name_plugin_user
 
-        owners = self.validator.composed.owners
-        problem = add_plugin_hint(problem, self.plugins, owners, has_calendars=self._has_calendars)
+        problem = add_plugin_hint(problem, self.plugins, self.validator.composed, has_calendars=self._has_calendars)
         return name_plugin_user(problem, _list_jobs(root))
 
     def _check_required_plugins(self, source: Source, entries: Json) -> None:
@@ -340,9 +391,12 @@ class _Loader(Struct):
         return typed
 
     def _interpolate(self, source: Source, root: Map, checked: Validation, interpolator: Interpolator) -> list[Problem]:
+        defaults_sections = self.validator.composed.defaults_sections
         if checked.interpolate_sections:
-            for key in root:
-                if key != "jobs":
+            for key, value in root.items():
+                if key in defaults_sections and isinstance(value, Map):
+                    interpolator.expand_job(value, (key,))
+                elif key != "jobs":
                     interpolator.expand_section(key, root)
         jobs = _list_jobs(root)
         for i in checked.jobs_to_interpolate:
@@ -352,7 +406,7 @@ class _Loader(Struct):
         self.findings.add_references(source.path, interpolator.references)
         self.variables.add_file(source.path, interpolator.references)
         for path, name in interpolator.references:
-            if path[0] in ("jobs", "defaults"):
+            if path[0] == "jobs" or path[0] in defaults_sections:
                 self._job_variables.add(name)
             if path[0] == "jobs" and path[2:] == ("name",):
                 self._job_name_variables.add(name)
@@ -380,13 +434,8 @@ class _Loader(Struct):
             if len(layers) > MAX_DEFAULTS:
                 message = f"this file inherits more than {MAX_DEFAULTS} `defaults` sections"
                 self._abort(source, Problem(("include", i), message, hint="include each file once"))
-        own = root.get("defaults")
-        if isinstance(own, dict):
-            paths = (*checked.invalid_paths, *(problem.path for problem in checked.problems))
-            bad = {path[1] for path in paths if len(path) > 1 and path[0] == "defaults"}
-            merged = deep_merge(merged, {key: value for key, value in own.items() if key not in bad})
-            layers = (Layer(source.document, ("defaults",)), *layers)
-        return FileDefaults(merged, layers, digest(merged) if merged else b"")
+        included = FileDefaults(merged, layers)
+        return _read_defaults(source.document, "defaults", checked).put_over(included)
 
     def _include(self, source: Source, i: int, target: str, chain: tuple[str, ...]) -> FileDefaults:
         path: KeyPath = ("include", i)
@@ -407,9 +456,8 @@ class _Loader(Struct):
             return FileDefaults()
         if (included := self.reader.read(target)) is None:
             return FileDefaults()
-        inherited = self.load_file(included, chain)
-        self._file_keys[source.path] |= self._file_keys[included.path]
-        return inherited
+        self._includes[source.path].append(included.path)
+        return self.check_file(included, chain)
 
     def _load_sections(
         self, source: Source, root: Map, checked: Validation, selections: Mapping[str, Selection]
@@ -428,6 +476,8 @@ class _Loader(Struct):
                 )
                 self._report(source, [Problem((key,), message)])
                 continue
+            if key in self.validator.composed.defaults_sections:
+                continue  # Its values are checked in each job that inherits them.
             selection = selections.get(key)
             if isinstance(value, dict) and selection is not None and isinstance(selection.backend, ElectionBackend):
                 self._report(source, backends.check_election_mode(value, selection.backend))
@@ -525,6 +575,18 @@ class _Loader(Struct):
             line, column, _ = source.document.locate(problem.path)
             owner = plugin or self.validator.composed.find_owner(problem.path)
             self.findings.add_problem(problem, source.path, line, column, owner)
+
+
+def _read_defaults(document: YamlDocument, section: str, checked: Validation) -> FileDefaults:
+    """Return the valid keys of a file's ``defaults`` or ``sharedDefaults``."""
+    assert document.root is not None
+    written = document.root.get(section)
+    if not isinstance(written, dict):
+        return FileDefaults()
+    paths = (*checked.invalid_paths, *(problem.path for problem in checked.problems))
+    bad = {path[1] for path in paths if len(path) > 1 and path[0] == section}
+    valid = {key: value for key, value in written.items() if key not in bad}
+    return FileDefaults(valid, (Layer(document, (section,)),), digest(valid))
 
 
 def _list_jobs(root: Map) -> list[Json]:

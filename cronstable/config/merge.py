@@ -47,6 +47,11 @@ class Layer(Struct, frozen=True):
     prefix: KeyPath
 
     @property
+    def is_defaults(self) -> bool:
+        """True for a section that jobs inherit, and False for a job's own keys."""
+        return len(self.prefix) == 1
+
+    @property
     def keys(self) -> Mapping[str, Any]:
         """The mapping as it is written."""
         node: Any = self.document.root

@@ -29,7 +29,7 @@ DISABLED: Final = " (the job is disabled)"
 """The end of each error that is only an advisory for this reason."""
 UNREAD_HORIZON: Final = date(1970, 1, 1)
 """The horizon of a calendar whose file has never answered. Any day may be excluded, so none counts as free."""
-_READ_AGAIN: Final = frozenset({"jobs", "defaults", "notify", "heartbeat"})
+_READ_AGAIN: Final = frozenset({"jobs", "defaults", "sharedDefaults", "notify", "heartbeat"})
 """The sections whose files are read for each run or message, so the daemon can start without them."""
 
 
@@ -183,14 +183,20 @@ class Findings(Struct):
     _above_unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
     _found: dict[Finding, None] = field(default_factory=dict)
     _counts: Counter[Severity] = field(default_factory=Counter)
+    _file_order: dict[str, int] = field(default_factory=dict)
 
     @property
     def has_errors(self) -> bool:
         """True if a finding is an error."""
         return self._counts[Severity.ERROR] > 0
 
+    def add_file(self, file: str) -> None:
+        """Give a file its place in the order of the findings, unless it has one."""
+        self._file_order.setdefault(file, len(self._file_order))
+
     def add(self, finding: Finding) -> None:
         """Record a finding unless it is a duplicate. Raise ``LoadAborted`` if there are too many errors."""
+        self.add_file(finding.file)
         severity = finding.severity
         if finding in self._found or self._counts[severity] > MAX_FINDINGS:
             return
@@ -261,9 +267,7 @@ class Findings(Struct):
 
     def sorted(self) -> tuple[Finding, ...]:
         """Return the findings sorted by file (in order of first appearance), line and column."""
-        order: dict[str, int] = {}
-        for finding in self._found:
-            order.setdefault(finding.file, len(order))
+        order = self._file_order
         return tuple(sorted(map(self._add_count, self._found), key=lambda f: (order[f.file], f.line, f.column)))
 
     def _add_count(self, finding: Finding) -> Finding:

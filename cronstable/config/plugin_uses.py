@@ -80,11 +80,11 @@ def _list_section_keys(config: Config, plugins: Plugins) -> _Keys:
 
 
 def _list_distinct_jobs(config: Config, node: str) -> Iterator[Job]:
-    """Yield the YAML jobs that can run on ``node``, but only one of those that share the keys of plugins."""
+    """Yield the jobs that can run on ``node``, but only one of those that share the keys of plugins."""
     seen = set[int]()
     for job in config.jobs:
         options = job.options
-        if id(options.raw) in seen or options.from_crontab:
+        if id(options.raw) in seen:
             continue
         if options.enabled and options.runs_on(node):
             seen.add(id(options.raw))

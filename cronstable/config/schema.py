@@ -16,7 +16,7 @@ from cronstable.cron.lengths import LENGTH_PATTERN, SECONDS_FORMAT
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import MASK_KEY, Json
 from cronstable.plugin.descriptors import JsonSchema
-from cronstable.plugin.hints import REPORTING_SECTIONS
+from cronstable.plugin.hints import REPORTING_SECTIONS, SHARED_DEFAULTS
 from cronstable.plugin.manager import Plugins
 
 JOB: Final = "jobs[]"
@@ -44,7 +44,8 @@ class ComposedSchema(Struct, frozen=True):
 
     ``owners`` maps dotted key paths to distributions. ``conflicts`` has a message for each path with two owners. A
     schema with conflicts is unusable. ``schema`` requires ``command``; a key in ``runners`` lifts that requirement.
-    A key in ``schedule_keys`` does the same for ``schedule``.
+    A key in ``schedule_keys`` does the same for ``schedule``. ``defaults_sections`` are the top-level keys that hold
+    job keys.
     """
 
     schema: Schema
@@ -52,10 +53,27 @@ class ComposedSchema(Struct, frozen=True):
     conflicts: tuple[str, ...] = ()
     runners: frozenset[str] = frozenset()
     schedule_keys: frozenset[str] = frozenset()
+    defaults_sections: tuple[str, ...] = ("defaults",)
+
+    def is_in_defaults(self, path: KeyPath) -> bool:
+        """Return True if ``path`` begins with one of the ``defaults_sections``."""
+        return bool(path) and path[0] in self.defaults_sections
+
+    def to_dotted_path(self, path: KeyPath) -> str:
+        """Convert a document path to a fragment path such as ``jobs[].name``. ``defaults`` becomes ``jobs[]``."""
+        steps: list[str] = []
+        for part in path:
+            if isinstance(part, str):
+                steps.append(part)
+            elif steps:
+                steps[-1] += "[]"
+        if self.is_in_defaults(path):
+            steps[0] = JOB
+        return ".".join(steps)
 
     def find_owner(self, path: KeyPath) -> str:
         """Return the distribution that owns ``path`` or its nearest parent."""
-        steps = to_dotted_path(path).split(".")
+        steps = self.to_dotted_path(path).split(".")
         if len(path) > 2 and (source := self.owners.get(f"{path[0]}.*.{path[2]}")) is not None:
             return source
         for end in range(len(steps), 0, -1):
@@ -92,6 +110,10 @@ def compose(plugins: Plugins) -> ComposedSchema:
     for key, part in tree.keys.items():
         if key != "jobs":
             properties[key] = _render(key, part, conflicts)
+    defaults_sections = ["defaults"]
+    if SHARED_DEFAULTS in properties and SHARED_DEFAULTS not in plugins.overridden:
+        properties[SHARED_DEFAULTS] = properties["defaults"] | properties[SHARED_DEFAULTS]
+        defaults_sections.append(SHARED_DEFAULTS)
     if "calendars" in properties and "calendars" not in plugins.overridden:
         sources = {name: source.descriptor.schema for name, source in plugins.calendar_sources.items()}
         calendar = {**properties["calendars"]["additionalProperties"], "properties": sources}
@@ -106,20 +128,8 @@ def compose(plugins: Plugins) -> ComposedSchema:
         "additionalProperties": False,
     }
     schedule_keys = {rule.descriptor.schedule_key.removeprefix(f"{JOB}.") for rule in plugins.rules.values()} - {""}
-    return ComposedSchema(root, owners, tuple(conflicts), frozenset(plugins.runners), frozenset(schedule_keys))
-
-
-def to_dotted_path(path: KeyPath) -> str:
-    """Convert a document path to a fragment path such as ``jobs[].name``. ``defaults`` becomes ``jobs[]``."""
-    steps: list[str] = []
-    for part in path:
-        if isinstance(part, str):
-            steps.append(part)
-        elif steps:
-            steps[-1] += "[]"
-    if steps and steps[0] == "defaults":
-        steps[0] = JOB
-    return ".".join(steps)
+    runners = frozenset(plugins.runners)
+    return ComposedSchema(root, owners, tuple(conflicts), runners, frozenset(schedule_keys), tuple(defaults_sections))
 
 
 def compose_schema(plugins: Plugins) -> dict[str, Json]:

@@ -18,6 +18,7 @@ _LOSSES: Final = {
     "state": "drop the state store",
     "web": "close its web API",
     "jobs": "remove all jobs",
+    "sharedDefaults": "run its jobs without `sharedDefaults`",
 }
 """The top-level keys that a file cannot take away by being empty or gone, and what their loss would do."""
 _NAMES_SHOWN: Final = 5
@@ -37,7 +38,7 @@ def is_outdated(load: LoadResult, now: FileSnapshot) -> bool:
 
 
 def list_lost_keys(old: Config, new: Config) -> list[str]:
-    """Return those of ``cluster``, ``state``, ``web`` and ``jobs`` that only the old configuration has."""
+    """Return the keys of ``_LOSSES`` that only the old configuration has."""
     lost = _collect_keys(old) - _collect_keys(new)
     return [key for key in _LOSSES if key in lost]
 

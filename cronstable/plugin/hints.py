@@ -69,12 +69,14 @@ YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker",
 """The entries of ``PATHS`` that were free in an earlier release. A third-party plugin that provides one keeps it."""
 
 REQUIRED_PLUGINS: Final = "requiredPlugins"
+SHARED_DEFAULTS: Final = "sharedDefaults"
 
 OVERRIDABLE_KEYS: Final = frozenset(
     {
         "heartbeat",
         "calendars",
         REQUIRED_PLUGINS,
+        SHARED_DEFAULTS,
         "notify.minDuration",
         "notify.minNodes",
         "jobs[].alert.groupInterval",
@@ -87,6 +89,7 @@ OVERRIDABLE_KEYS: Final = frozenset(
 OVERRIDABLE_FROM_BELOW: Final = (
     "calendars",
     REQUIRED_PLUGINS,
+    SHARED_DEFAULTS,
     "notify.minDuration",
     "notify.minNodes",
     "jobs[].alert.groupInterval",

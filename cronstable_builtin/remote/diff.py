@@ -236,7 +236,7 @@ def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]
     others = [_is_reported(job) for job in jobs if job.name not in new]
     if others.count(True) > len(others) / 2:
         for name in (job.name for job in added if not _is_reported(job)):
-            yield f"{name}: it has no alert, unlike most other jobs; `include` the file that has their `defaults`"
+            yield f"{name}: it has no alert, unlike most other jobs; put `alert` under `sharedDefaults`"
 
 
 def _is_reported(job: Job) -> bool:

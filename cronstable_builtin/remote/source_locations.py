@@ -10,6 +10,7 @@ from cronstable.config.files import list_includes
 from cronstable.config.merge import Layer
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Job, Json
+from cronstable.plugin.hints import SHARED_DEFAULTS
 from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
 
 
@@ -54,6 +55,8 @@ class KeyLocator:
         if number is not None:
             yield Layer(document, ("jobs", number))
             yield from self._list_defaults(document, {file})
+        if SHARED_DEFAULTS in self._section_files:
+            yield Layer(self._load_document(self._section_files[SHARED_DEFAULTS]), (SHARED_DEFAULTS,))
 
     def _list_defaults(self, document: YamlDocument, seen: set[str]) -> Iterator[Layer]:
         if document.root is None:

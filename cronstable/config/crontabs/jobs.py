@@ -17,8 +17,9 @@ from cronstable.config.crontabs.reader import (
     CronLine,
     CrontabReader,
 )
-from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
-from cronstable.config.model import SKIPPED, Findings, MachineProblem
+from cronstable.config.job_options import JobSettings
+from cronstable.config.jobs import JobCollector
+from cronstable.config.model import SKIPPED, MachineProblem
 from cronstable.config.shell_text import uses_relative_path
 from cronstable.config.validation.host_zone import HOST_ZONE
 from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offsets
@@ -33,12 +34,14 @@ _SWITCH_HINT: Final = f"add {LIKE_CRON}=1 at the end of the file"
 class CrontabJobs:
     """Builds the jobs of one user crontab, each named ``<file name>:<line>`` unless a comment names it."""
 
-    def __init__(self, file: str, text: str, options: OptionsBuilder, findings: Findings, now: int) -> None:
+    def __init__(self, file: str, text: str, job_set: JobCollector) -> None:
         self._file = file
         self._text = text
-        self._options = options
-        self._findings = findings
-        self._now = now
+        self._job_set = job_set
+        self._options = job_set.options
+        self._findings = job_set.findings
+        self._now = job_set.now
+        self._shared = job_set.shared
         self._advised: set[str] = set()
 
     def __iter__(self) -> Iterator[Job]:
@@ -74,9 +77,11 @@ class CrontabJobs:
         keys: dict[str, Json] = {
             "environment": [{"key": key, "value": value} for key, value in line.variables.items()],
             "failsWhen": {"producesStderr": False},
-            "timezone": line.zone,
-            "utc": not like_cron,
         }
+        if line.zone is not None:
+            keys["timezone"] = line.zone
+        if like_cron:
+            keys["utc"] = False
         if at_each_start and "jobs[].atEachStart" not in self._options.plugins.overridden:
             keys["atEachStart"] = True
         if captures is not None:
@@ -84,16 +89,20 @@ class CrontabJobs:
         if line.shell is not None:
             keys["shell"] = line.shell
         home = line.variables.get("HOME")
-        if like_cron and not home:
+        if like_cron and not home and "workingDirectory" not in self._shared.merged:
             home = self._options.environ.get("HOME") or os.path.expanduser("~")
         if home and check_in_time(_can_enter, home):
             keys["workingDirectory"] = home
         elif home:
             message = f"HOME ({home}) is not a usable directory, so jobs start in the daemon's working directory"
             self._advise_once(line, message, "create it and reload, or correct HOME", f"the directory {home}")
-        settings = self._options.prepare(keys, FileDefaults())
+        settings = self._options.prepare(keys, self._shared)
         for problem in settings.problems:
-            self._report(line.number, problem.message, problem.hint, problem.severity)
+            is_own_zone = problem.path == ("timezone",) and line.zone is not None
+            if self._job_set.is_in_shared_defaults(problem) and not is_own_zone:
+                self._job_set.report_options(settings.options, self._shared.layers, [problem])
+            else:
+                self._report(line.number, problem.message, problem.hint, problem.severity)
         return JobSettings(replace(settings.options, from_crontab=True), settings.zone)
 
     def _check_job(self, line: CronLine, job: Job, like_cron: bool) -> None:
@@ -102,14 +111,14 @@ class CrontabJobs:
                 "}`", "}` in a YAML job"
             )
             self._report(line.number, remark.message, hint, Severity.NOTE if remark.is_note else Severity.ADVISORY)
-        if line.zone is None and job.schedule.timed and (host := self._host_zone) is not None:
+        if job.options.timezone is None and job.schedule.timed and (host := self._host_zone) is not None:
             name, is_known = host
             if not is_known:
                 message = f"TZ={name} is not an IANA time zone, so the times of this crontab do not follow it"
                 self._advise_once(
                     line, message, "write a line such as CRON_TZ=Europe/Berlin or CRON_TZ=UTC above", HOST_ZONE
                 )
-            elif not like_cron:
+            elif not like_cron and "utc" not in self._shared.merged:
                 message = f"the times of this crontab are UTC, but cron would use the host's time zone ({name})"
                 own = f", or write CRON_TZ={name} above" if name != "localtime" else ""
                 self._advise_once(line, message, f"{_SWITCH_HINT}{own}; CRON_TZ=UTC keeps the times", HOST_ZONE)
@@ -117,7 +126,7 @@ class CrontabJobs:
             return
         if line.delay is not None:
             self._advise_once(line, "`RANDOM_DELAY` is only passed on as a variable, and delays no job", _SWITCH_HINT)
-        if not line.variables.get("HOME") and uses_relative_path(line.command):
+        if not line.variables.get("HOME") and not job.options.working_directory and uses_relative_path(line.command):
             message = "a relative path starts in the daemon's working directory, but cron would start in HOME"
             hint = f"{_SWITCH_HINT}, or write HOME={self._options.environ.get('HOME', '/directory')} above"
             self._report(line.number, message, hint, Severity.ADVISORY)

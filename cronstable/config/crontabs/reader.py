@@ -44,6 +44,7 @@ _PERCENT: Final = re.compile(r"(?<!\\)%")
 _DAYS: Final = "mon|tue|wed|thu|fri|sat|sun"
 _EXTRA_COLUMN: Final = rf"(?i)(?:[0-9*?]|{_DAYS})(?:[-0-9*,/#L]|{_DAYS})*"
 _ENTRY_IN_VALUE: Final = r"""(?:[^\s"'*@\d]\S*|\d|"[^"]*"|'[^']*')\s+(?:@[a-z]+|(?:[-0-9*,/~H]+\s+){3}\S+\s+\S+)\s+\S"""
+_PLAIN_ENTRY: Final = r"\s*-?(?:@[a-z]+|(?:[-0-9*,/~H]+\s+){3}\S+\s+\S+)\s+[^\s\d]"
 _USER_NAME: Final = r"[A-Za-z_][\w.@-]*"
 _SYSTEM_HINT: Final = (
     "if it is a program, write its full path; if it is a user, remove the column, or convert the file to YAML with "
@@ -59,6 +60,12 @@ def looks_like_crontab(text: str) -> bool:
         if line.strip() and not line.lstrip().startswith("#"):
             return bool(_FIRST_COLUMN.match(line) or _VARIABLE.fullmatch(line))
     return False
+
+
+def has_crontab_entry(text: str) -> bool:
+    """Return True if the text begins like a crontab and has a job. A file of variables only begins like one."""
+    entries = (line for line in split_lines(text) if _FIRST_COLUMN.match(line))
+    return looks_like_crontab(text) and any(re.match(_PLAIN_ENTRY, line) for line in entries)
 
 
 _SHELLS: Final = frozenset({"", "sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"})

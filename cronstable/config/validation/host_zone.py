@@ -38,12 +38,12 @@ def check_host_zone(job_set: JobCollector, jobs: Sequence[Job], environ: Mapping
             continue
         if unknown is not None:
             message = f"TZ={unknown} is not an IANA time zone, so this job runs in {job.schedule.zone}"
-            report(job, message, "set `timezone` under `defaults` to a name such as Europe/Berlin, or UTC")
+            report(job, message, "set `timezone` under `sharedDefaults` to a name such as Europe/Berlin, or UTC")
             return
         if job.options.utc and _differs_in_zone(job.schedule, offsets):
             message = f"jobs without `timezone` run in UTC, not in {HOST_ZONE} ({zone})"
             own = "`utc: false`" if str(zone) == "localtime" else f"`timezone: {zone}`"
-            report(job, message, f"write {own} under `defaults`; `timezone: UTC` keeps the times")
+            report(job, message, f"write {own} under `sharedDefaults`; `timezone: UTC` keeps the times")
             return
 
 

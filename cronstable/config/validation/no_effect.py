@@ -232,7 +232,7 @@ def check_jobs(job_set: JobCollector, jobs: Sequence[Job], sections: Collection[
     _check_reports(job_set, jobs, plugins)
     if job_set.by_name:
         for layer in job_set.list_unused_defaults():
-            hint = "move it to the files of the jobs, or `include` a file with only `defaults` in each of them"
+            hint = "rename it to `sharedDefaults` to reach the jobs of all files, or move it to the file of its jobs"
             job_set.report_once(layer, _advise((), "`defaults` has no effect, because no job inherits it", hint))
 
 
@@ -276,7 +276,7 @@ def _check_process_defaults(job_set: JobCollector, jobs: Sequence[Job]) -> None:
         if key not in inherited:
             continue
         layers = ((job, _find_layer(job_set, job, (key,))) for job in remote if key not in job.options.overridden)
-        affected = [job for job, layer in layers if layer is not None and layer.prefix == ("defaults",)]
+        affected = [job for job, layer in layers if layer is not None and layer.is_defaults]
         hint = "write the variables under `environment`" if key == "env_file" else "set it where the runner works"
         _report(job_set, _advise((key,), f"`{key}` has no effect on a job with a runner", hint), affected, jobs)
 
@@ -330,21 +330,23 @@ def _report(
     job_set: JobCollector, problem: Problem, affected: Sequence[Job], jobs: Sequence[Job], *, in_defaults: bool = True
 ) -> None:
     """Report a key where it is written. A key of ``defaults`` is left out if it has an effect on one of ``jobs``."""
-    inherited: dict[str, Layer] = {}
+    inherited: dict[tuple[str, KeyPath], Layer] = {}
     for job in affected:
         if (layer := _find_layer(job_set, job, problem.path)) is None:
             continue
-        if layer.prefix != ("defaults",):
+        if not layer.is_defaults:
             job_set.report_once(layer, problem)
         elif in_defaults:
-            inherited[layer.document.file] = layer
+            inherited[layer.document.file, layer.prefix] = layer
     if not inherited:
         return
     names = {job.name for job in affected}
-    unaffected = (job for job in jobs if job.name not in names)
+    unaffected = [job for job in jobs if job.name not in names]
+    # The jobs of crontabs are not checked, so an inherited key may have an effect on them.
+    unaffected += (job for job in job_set.jobs if job.options.from_crontab)
     for job in unaffected:
         for layer in job_set.list_layers(job.name)[1:]:
-            inherited.pop(layer.document.file, None)
+            inherited.pop((layer.document.file, layer.prefix), None)
     for layer in inherited.values():
         job_set.report_once(layer, problem)
 
@@ -368,7 +370,7 @@ def check_notify(
             yield _advise(("notify",), "has no reporter, so nobody is told of the events", "add `report`")
     elif events is None and "cluster" not in sections and jobs and not any(map(_has_reporter, jobs)):
         message = "sends nothing, because its default events need `cluster`, and it reports no jobs"
-        yield _advise(("notify",), message, "for the failures of jobs, use `alert` under `defaults`")
+        yield _advise(("notify",), message, "for the failures of jobs, use `alert` under `sharedDefaults`")
     if not isinstance(events, list):
         return
     for i, event in enumerate(events):

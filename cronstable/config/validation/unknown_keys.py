@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.document import Map
-from cronstable.config.schema import to_dotted_path
+from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.foreign_keys import explain_foreign_key
 from cronstable.config.validation.messages import UNKNOWN_KEY, quote
 from cronstable.model.finding import Problem
@@ -17,11 +17,11 @@ from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, YIELDING_KEYS
 from cronstable.plugin.manager import KEY, Plugins
 
 
-def add_plugin_hint(problem: Problem, plugins: Plugins, owners: Container[str], *, has_calendars: bool) -> Problem:
+def add_plugin_hint(problem: Problem, plugins: Plugins, composed: ComposedSchema, *, has_calendars: bool) -> Problem:
     """Explain an unknown key that is a misplaced runner, is another project's, or lacks its plugin."""
-    if problem.path[:-1] == ("defaults",) and problem.path[-1] in plugins.runners:
+    if len(problem.path) == 2 and composed.is_in_defaults(problem.path) and problem.path[1] in plugins.runners:
         hint = "move it into each job; a YAML anchor and `<<` can share its keys"
-        return Problem(problem.path, "a runner cannot be set in `defaults`", hint=hint)
+        return Problem(problem.path, f"a runner cannot be set in `{problem.path[0]}`", hint=hint)
     if not problem.message.startswith(UNKNOWN_KEY):
         return problem
     if problem.path[2:3] == ("schedule",) and problem.path[-1] in ("except", "timezone"):
@@ -37,8 +37,10 @@ def add_plugin_hint(problem: Problem, plugins: Plugins, owners: Container[str], 
         name = str(problem.path[2]) if plugins.calendar_sources else "dates"
         if missing := plugins.explain_missing(CALENDAR_SOURCE, name):
             return replace(problem, allowed=(), hint=missing)
-    if (dotted := to_dotted_path(problem.path)) in owners and dotted in YIELDING_KEYS:
-        return Problem(problem.path, f"`{problem.path[-1]}` cannot be set in `defaults`", hint="move it into each job")
+    dotted = composed.to_dotted_path(problem.path)
+    if dotted in composed.owners and dotted in YIELDING_KEYS:
+        message = f"`{problem.path[-1]}` cannot be set in `{problem.path[0]}`"
+        return Problem(problem.path, message, hint="move it into each job")
     if dotted in YIELDING_KEYS:
         return replace(problem, allowed=(), hint=plugins.explain_missing(KEY, dotted))
     foreign = explain_foreign_key(problem.path)

@@ -70,7 +70,7 @@ class VariableChecks(Struct):
             return
         for name, _ in job.options.secret_files:
             found = find_variable(self.job_set.list_layers(job.name), name)
-            if found is not None and found[0].prefix == ("defaults",):
+            if found is not None and found[0].is_defaults:
                 message = f"{name} does not reach the jobs of `{job.runner}`, which takes no secret variable"
                 problem = _advise(("environment", found[1]), message, "move the entry to the jobs that use it")
                 self.job_set.report_once(found[0], problem)

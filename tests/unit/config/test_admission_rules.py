@@ -101,8 +101,8 @@ def test_the_factory_sees_all_files_and_its_problems_are_located_in_them(load, e
     assert errors(result) == [
         ("d/../base.yaml", 2, "defaults.gate"),
         ("d/a.yaml", 4, "jobs[1].gate"),
-        ("d/tab.crontab", 1, ""),
         ("d/b.yaml", 2, "gates.x"),
+        ("d/tab.crontab", 1, ""),
     ], format_findings(result.findings)
     assert {finding.owner for finding in result.findings} == {"acme-rule"}
 

@@ -36,3 +36,10 @@ def test_alerts_stay_on_and_are_not_grouped(load_with_key, below, value):
 @pytest.mark.parametrize("key", ["minDuration", "minNodes"])
 def test_a_key_below_a_number_of_notify_keeps_the_name(load_with_key, key):
     assert load_with_key(f"notify.{key}.unit", f"notify: {{{key}: {{unit: day}}}}") is not None
+
+
+@pytest.mark.parametrize("path", ["sharedDefaults", "sharedDefaults.killTimeout"])
+def test_shared_defaults_of_a_plugin_reach_no_job(load_with_key, path):
+    config = load_with_key(path, "sharedDefaults: {killTimeout: 7}\njobs: [{name: a, command: a, schedule: '@daily'}]")
+    assert config.jobs[0].options.kill_timeout == 30
+    assert config.sections["sharedDefaults"] == {"killTimeout": 7}

@@ -1,0 +1,66 @@
+"""Names the jobs whose failures reach nobody, if other jobs have an alert."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from typing import Final
+
+from cronstable.config.jobs import JobCollector
+from cronstable.config.report_sections import parse_notifier_settings
+from cronstable.model.finding import Problem, Severity
+from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.printable import format_names
+from cronstable.plugin.manager import Plugins
+
+_FAILURE_HOOKS: Final = ("alert", "onFailure", "onPermanentFailure")
+_NAMES_SHOWN: Final = 10
+_HINT: Final = "put `alert` under `sharedDefaults`, or write `alert: {enabled: false}` in a job that needs none"
+
+
+def check_alerts(job_set: JobCollector, plugins: Plugins) -> None:
+    """Report one advisory for each file with such jobs."""
+    if "jobs[].alert" in plugins.overridden:
+        return
+    enabled = [job for job in job_set.jobs if job.options.enabled]
+    distinct = {id(job.options.raw): job.options for job in enabled}  # Most jobs share their keys with others.
+    if not any(_has_recipient(options.raw.get("alert"), plugins) for options in distinct.values()):
+        return
+    covered = {key for key, options in distinct.items() if _is_covered(options, plugins)}
+    unreported = defaultdict[str, list[Job]](list)
+    for job in enabled:
+        if id(job.options.raw) not in covered:
+            file = job.source.rpartition(":")[0]
+            unreported[file].append(job)
+    for jobs in unreported.values():
+        names = format_names([job.name for job in jobs], _NAMES_SHOWN)
+        message = f"other jobs have an alert, but nobody is told of a failure of {names}"
+        job_set.report_at(jobs[0].name, Problem((), message, Severity.ADVISORY, hint=_HINT), "cronstable")
+
+
+def _is_covered(options: JobOptions, plugins: Plugins) -> bool:
+    """Return True if a failure is reported, a monitoring service gets check-ins, or the alert is off on purpose."""
+    alert = options.raw.get("alert")
+    if isinstance(alert, Mapping) and alert.get("enabled") is False:
+        return True
+    if options.raw.get("monitor"):
+        return True
+    return any(_has_recipient(options.raw.get(key), plugins) for key in _FAILURE_HOOKS)
+
+
+def _has_recipient(hook: Json, plugins: Plugins) -> bool:
+    if not isinstance(hook, Mapping) or hook.get("enabled") is False:
+        return False
+    reporters = hook.get("report")
+    if not isinstance(reporters, Mapping):
+        return False
+    return any(_is_on(name, section, plugins) for name, section in reporters.items())
+
+
+def _is_on(name: str, section: Json, plugins: Plugins) -> bool:
+    if name not in plugins.notifiers or not isinstance(section, Mapping):
+        return False
+    try:
+        return parse_notifier_settings(plugins.notifiers[name].descriptor, section) is not None
+    except Exception:  # noqa: BLE001 - the check of the section has reported it, or has skipped it offline
+        return True
