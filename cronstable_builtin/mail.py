@@ -1,4 +1,8 @@
-"""The ``mail`` reporter, which sends reports over SMTP with optional TLS and login."""
+"""The ``mail`` reporter, which sends reports over SMTP with optional TLS and login.
+
+``mailto`` is a second reporter with the same keys, for the mail that cron has sent. As one more ``mail`` section, it
+would be merged with the site's own in ``sharedDefaults``, and would replace the site's address and server.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from datetime import UTC, datetime
 from email.utils import format_datetime, getaddresses
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from cronstable.api import (
     InvalidSettings,
@@ -36,7 +40,11 @@ if TYPE_CHECKING:
 SMTP_TIMEOUT: Final[Seconds] = 30.0
 """Timeout of each SMTP step (connect, greeting, login, each command), in seconds."""
 SEND_TIMEOUT: Final[Seconds] = 90.0
+SENDMAIL: Final = "/usr/sbin/sendmail"
+_NOT_FOUND: Final = 127  # the exit code of a shell that cannot find a program
 _MAX_SUBJECT_LENGTH: Final = 200
+_PART_LENGTH: Final = 30_000
+"""So many characters always fit into one environment variable, which Linux limits to 128 KiB."""
 
 SCHEMA = reporter(
     "mail",
@@ -56,8 +64,16 @@ SCHEMA = reporter(
 )
 
 
+_MAILTO_SCHEMA = reporter(
+    "mailto",
+    "Mail the job's owner, beside `mail` and with its keys. Needs only `to`. Without `smtpHost`, it uses sendmail.",
+    [{"to": "alice"}],
+    **{**SCHEMA["properties"], "smtpHost": text(f"The mail server. Without it, {SENDMAIL} gets the mail.")},
+)
+
+
 class MailSettings(Struct, frozen=True):
-    """The parsed ``mail`` section."""
+    """The parsed ``mail`` or ``mailto`` section. An empty ``server`` means sendmail."""
 
     sender: str
     receivers: tuple[str, ...]
@@ -74,7 +90,7 @@ class MailSettings(Struct, frozen=True):
 
 @hookimpl
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
-    """Provide the ``mail`` reporter."""
+    """Provide the reporters ``mail`` and ``mailto``."""
     yield NotifierBackend(
         name="mail",
         factory="cronstable_builtin.mail:make",
@@ -83,6 +99,15 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:
         review_secret=review_password,
         check=check,
         list_variables=list_variables,
+    )
+    # It gets no groups, because a group lacks the output that cron has mailed.
+    yield NotifierBackend(
+        name="mailto",
+        factory="cronstable_builtin.mail:make",
+        schema=_MAILTO_SCHEMA,
+        parse=parse_mailto,
+        review_secret=_review_mailto_password,
+        check=check,
     )
 
 
@@ -132,6 +157,29 @@ def parse(section: Section) -> MailSettings | None:
         password=password,
         templates=texts,
     )
+
+
+def parse_mailto(section: Section) -> MailSettings | None:
+    """Parse a ``mailto`` section, whose addresses may be the names of local users."""
+    settings = parse(_add_sender(section))
+    if settings is None:
+        return None
+    if not section.get("smtpHost"):
+        return structs.replace(settings, server="")
+    # A mail server refuses an address without a domain. Only sendmail adds one.
+    return structs.replace(settings, sender=_qualify(settings.sender), receivers=(*map(_qualify, settings.receivers),))
+
+
+def _review_mailto_password(section: Section, problem: Problem, is_empty: bool) -> Problem | None:
+    return review_password(_add_sender(section), problem, is_empty)
+
+
+def _add_sender(section: Section) -> Section:
+    return {**section, "from": section.get("from") or "root"}
+
+
+def _qualify(address: str) -> str:
+    return address if "@" in address else f"{address}@localhost"
 
 
 def check(settings: MailSettings) -> Iterator[Problem]:
@@ -220,7 +268,9 @@ class Mail:
 
         variables = template_variables(message, os.environ)
         mail = self.compose(variables)
-        return "no mail is sent for a success with an empty body" if mail is None else await self._send(mail)
+        if mail is None:
+            return "no mail is sent for a success with an empty body"
+        return await self._send(mail) if self._settings.server else await self._pass_to_sendmail(mail)
 
     def compose(self, variables: Mapping[str, Json]) -> EmailMessage | None:
         """Build the mail. Return None for a success with an empty body."""
@@ -262,6 +312,30 @@ class Mail:
             return self._plain.render("body", variables, self._host, text)
         plain = f"<pre>{escape(text)}</pre>\n" if text else ""
         return self._html.render("body", variables, self._host, plain)
+
+    async def _pass_to_sendmail(self, mail: EmailMessage) -> str:
+        """A plugin's process has no standard input, so a shell feeds the mail to sendmail from its environment."""
+        from cronstable.api import NotDelivered
+
+        content = mail.as_bytes(policy=mail.policy.clone(linesep="\n")).decode()
+        starts = range(0, len(content), _PART_LENGTH)
+        parts = {f"CRONSTABLE_MAIL_{start}": content[start : start + _PART_LENGTH] for start in starts}
+        script = "printf %s " + " ".join(f'"${name}"' for name in parts) + ' | "$@"'
+        sender = getaddresses([self._settings.sender])[0][1]
+        # Without -f, the mail system chooses the address for bounces, as it does for cron.
+        sender_option = ["-f", sender] if "@" in sender else []
+        argv = ["/bin/sh", "-c", script, "sh", SENDMAIL, "-i", "-t", *sender_option]
+        try:
+            end = await self._host.processes.run(argv, env=parts, timeout=SMTP_TIMEOUT)
+        except OSError as error:
+            raise NotDelivered(str(error)) from None
+        if end.timed_out:
+            raise NotDelivered(f"{SENDMAIL} has not taken the mail within {SMTP_TIMEOUT:g} s")
+        if end.exit_code == _NOT_FOUND:
+            raise NotDelivered(f"{SENDMAIL} is not installed; install a mail system, or set `smtpHost`")
+        if end.exit_code != 0:
+            raise NotDelivered(f"{SENDMAIL} ended with {end.exit_code}\n{end.output.decode('utf-8', 'ignore')}".strip())
+        return f"{SENDMAIL} took the mail for {', '.join(self._recipients)}"
 
     async def _send(self, mail: EmailMessage) -> str:
         import aiosmtplib

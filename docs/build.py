@@ -72,11 +72,11 @@ class Row(NamedTuple):
 
 
 def list_keys(schema: Mapping[str, Any]) -> Iterator[Row]:
-    """Yield a row per key. Report keys appear once, and the keys of defaults are omitted, which repeat ``jobs[]``."""
+    """Yield a row per key. Report keys appear once. The keys below defaults and ``mailto`` only repeat others."""
     seen: set[str] = set()
     for key, part in _walk("", schema):
         key = REPORT.sub("report", key)
-        if key not in seen and not key.startswith(("defaults", "sharedDefaults.")) and key != "jobs":
+        if key not in seen and not key.startswith(("defaults", "sharedDefaults.", "report.mailto.")) and key != "jobs":
             seen.add(key)
             yield Row(
                 key, _format_type(part), _format_default(key, part), " ".join(str(part.get("description", "")).split())

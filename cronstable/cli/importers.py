@@ -6,7 +6,7 @@ import os
 
 import click
 
-from cronstable.cli.import_crontab import crontab_command
+from cronstable.cli.crontab_import.command import crontab_command
 from cronstable.plugin.descriptors import IMPORT_PREFIX
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.manager import load_factory, load_plugins

@@ -1,20 +1,22 @@
-"""Finds the program or script that does the work of a shell command. It may guess, for a name or a warning."""
+"""Finds the program that does the work of a shell command, and how the command starts it. It may guess."""
 
 from __future__ import annotations
 
 import re
 import shlex
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 _WORD: Final = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\((?:[^()]|\([^()]*\))*\)|[^\s;&|()<>])++"""
-_TOKEN: Final = re.compile(rf"#.*|<<(?s:.*)|[\d&]?[<>]+&? *{_WORD}|(?P<end>[;&|()\n])|(?P<word>{_WORD})")
+_TOKEN: Final = re.compile(rf"#.*|<<(?s:.*)|[\d&]?[<>]+&? *{_WORD}|(?P<end>&&|\|[|&]|[;&|()\n])|(?P<word>{_WORD})")
 """A comment, a here-document, a redirection, the end of a command, or a word. ``shlex`` would split ``$(a b)``."""
 _QUOTING: Final = re.compile(r"""(['"])(.*?)\1|\\(.)""")
 _MAX_LENGTH: Final = 2000
 _MAX_DEPTH: Final = 20
 _BEFORE_PROGRAM: Final = re.compile(r"\w+=.*|[{}!]|if|then|elif|else|fi|while|until|do|done|esac", re.DOTALL)
-_TEST_OR_DELAY: Final = r"\[\[?|test|command -v|which|type|hash|sleep|exit|wait|(perl -l?e|python[\d.]* -c) .*sleep.*"
+_TEST: Final = r"\[\[?|test|command -v|which|type|hash"
+_TEST_OR_DELAY: Final = rf"{_TEST}|sleep|exit|wait|(perl -l?e|python[\d.]* -c) .*sleep.*"
 _PROBE: Final = r"true|false|pgrep|pidof|ps|grep|mountpoint|ping|on_ac_power|systemctl .*is-active"
 _PREPARATION: Final = (
     rf"{_TEST_OR_DELAY}|[.:]|cd|pushd|popd|source|export|set|unset|umask|ulimit|for|case"
@@ -23,6 +25,13 @@ _PREPARATION: Final = (
 _SIDE_WORK: Final = (
     rf"{_PROBE}|echo|printf|date|logger|tee|ts|cat|yes|mkdir|touch|git (pull|fetch)|(curl|wget) .*/start"
 )
+
+
+class _Step(NamedTuple):
+    """A command, and the operator that follows it, such as ``&&``."""
+
+    words: list[str]
+    operator: str
 
 
 class _Launcher(NamedTuple):
@@ -59,6 +68,10 @@ _LAUNCHERS: Final = (
     _Launcher(r"java", "-cp -classpath"),
 )
 _TAKES_SCRIPT: Final = r"(ba|da|a|k|z)?sh|su|runuser|flock|ssh|tmux"
+_DETACHES: Final = (
+    r"daemonize|setsid( -\w+)* (-f|--fork)|screen .*-\w*d.*|tmux new(-session)? .*-\w*d.*|start-stop-daemon"
+)
+_FLOCK_WITHOUT_WAIT: Final = r"flock( -\S+| \d+)* (-[a-z]*n[a-z]*|--nonblock|--nb|-w ?0)"
 _INLINE_CODE: Final = r"(python[\d.]* -c|php[\d.]* -r|(perl|ruby|node) -l?e)"
 
 
@@ -98,9 +111,59 @@ def is_guard(words: list[str]) -> bool:
     return all(_match_start(f"{_TEST_OR_DELAY}|{_PROBE}", inner) for inner in commands)
 
 
+def has_guard(text: str) -> bool:
+    """Return True if a test before the work can end the command with an exit code other than 0."""
+    for step, following in pairwise(_split_steps(text)):
+        if step.words[0] in ("if", "while", "until"):
+            return False  # The result of a condition is not that of the command.
+        commands = list_commands(shlex.join(step.words))
+        if any(map(_is_test, commands)):
+            exits_with_error = following.words[0] == "exit" and following.words[1:] != ["0"]
+            if step.operator == "&&" or (step.operator == "||" and exits_with_error):
+                return True
+        elif step.operator != "|" and not all(map(_is_preparation, commands)):
+            return False
+    return False
+
+
+def skips_if_locked(text: str) -> bool:
+    """Return True if the command takes a lock with ``flock``, and gives up if the lock is held."""
+    return any(_match_start(_FLOCK_WITHOUT_WAIT, words) for words in _list_layers(text, 0))
+
+
+def leaves_program(text: str) -> bool:
+    """Return True if the command starts a program in the background, and does not wait for it."""
+    layers = _list_layers(text, 0)
+    if any(_match_start(_DETACHES, words) for words in layers):
+        return True
+    scripts = [text, *(word for words in layers if _match_start(_TAKES_SCRIPT, words) for word in words)]
+    has_ampersand = any(step.operator == "&" for script in scripts for step in _split_steps(script))
+    return has_ampersand and not any(words[0] == "wait" for words in layers)
+
+
+def _split_steps(text: str) -> list[_Step]:
+    """Work like ``split_commands``, but keep the operators."""
+    steps: list[_Step] = []
+    words: list[str] = []
+    for token in _TOKEN.finditer(text[:_MAX_LENGTH]):
+        if token["word"]:
+            words.append(_QUOTING.sub(r"\2\3", token["word"]))
+        elif token["end"] and token["end"] not in "()" and words:
+            steps.append(_Step(words, token["end"]))
+            words = []
+    return [*steps, _Step(words, "")] if words else steps
+
+
+def _is_test(words: Sequence[str]) -> bool:
+    return not _is_own_script(words) and _match_start(f"{_TEST}|{_PROBE}", words) > 0
+
+
+def _is_own_script(words: Sequence[str]) -> bool:
+    return words[0].rpartition("/")[0] not in ("", "/bin", "/usr/bin")
+
+
 def _is_preparation(words: Sequence[str]) -> bool:
-    is_own_script = words[0].rpartition("/")[0] not in ("", "/bin", "/usr/bin")
-    return not is_own_script and _match_start(_PREPARATION, words) > 0
+    return not _is_own_script(words) and _match_start(_PREPARATION, words) > 0
 
 
 def _match_start(pattern: str, words: Sequence[str]) -> int:

@@ -403,8 +403,9 @@ def _explain_whole(expression: str) -> FieldError | None:
 def _to_schedule_error(error: FieldError, expression: str, job_name: str) -> ScheduleError:
     error = _explain_whole(expression) or error
     hint = error.hint
-    if error.column == "year" and hint is not None and len(expression.split()) == 6:
-        hint = f"{hint}; the sixth column is the year, seconds need seven columns"
+    if error.column in COLUMNS and len(expression.split()) == 6:
+        seconds = "the sixth column is the year, seconds need seven columns"
+        hint = f"{hint}; {seconds}" if hint else seconds
     prefix = f"job {job_name!r}: " if job_name else ""
     message = f"{prefix}schedule {expression!r}: {error.column}: {error}"
     return ScheduleError(message, expression=expression, field=error.column, hint=hint)

@@ -21,6 +21,7 @@ ColumnName: TypeAlias = Literal["second", "minute", "hour", "day of month", "mon
 COLUMNS: tuple[ColumnName, ...] = ("second", "minute", "hour", "day of month", "month", "day of week", "year")
 """The column names in the order of a seven-column line."""
 
+WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 FIRST_YEAR = 1970
 LAST_YEAR = 2099
 MAX_LENGTH = 10_000
@@ -237,7 +238,7 @@ def _explain_bad_item(column: ColumnName, item: str, written: str, whole: str) -
         return FieldError(column, f"{written!r}: a random value would differ between restarts and nodes", hint)
     if column == "day of week":
         if found := _QUARTZ_LAST.fullmatch(item):
-            return FieldError(column, f"{written!r} is the Quartz spelling", f"write L{found['day']}")
+            return FieldError(column, f"{written!r} is the Quartz spelling", _suggest_last_weekday(found["day"]))
         if item == "l":
             return FieldError(column, f"{written!r} needs a weekday", "L5 is the last Friday, 6 is every Saturday")
         if item.endswith("w"):
@@ -253,6 +254,14 @@ def _explain_bad_item(column: ColumnName, item: str, written: str, whole: str) -
     if step := re.fullmatch(r"(?:/|\*\\?)([0-9]+)", item):
         return FieldError(column, f"{written!r} is not a step", f"write */{step[1]}")
     return FieldError(column, f"{written!r} is not a value, range, list or step", _suggest_values(column))
+
+
+def _suggest_last_weekday(day: str) -> str:
+    """Quartz counts the weekdays from Sunday as 1. Other schedulers have its spelling, but count as cron does."""
+    if not day.isdigit() or not 1 <= int(day) <= 7:
+        return f"write L{day}"
+    in_quartz, in_cron = WEEKDAYS[int(day) - 1], WEEKDAYS[int(day) % 7]
+    return f"write L{int(day) - 1} for the last {in_quartz}, as in Quartz, or L{day} for the last {in_cron}"
 
 
 def _suggest_values(column: ColumnName) -> str:

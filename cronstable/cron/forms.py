@@ -12,11 +12,10 @@ from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import EARLIEST, LATEST, to_instant
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError, SchedulePart
-from cronstable.cron.fields import FieldError, shorten
+from cronstable.cron.fields import WEEKDAYS, FieldError, shorten
 from cronstable.cron.interval import Interval
 from cronstable.cron.lengths import DAY
 from cronstable.cron.moments import DateOrTime, parse_duration, parse_moment
-from cronstable.cron.phrases import WEEKDAYS
 
 MAX_ITEMS: Final = 100
 """Maximum items of a list."""

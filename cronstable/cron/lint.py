@@ -11,12 +11,13 @@ from msgspec import Struct
 
 from cronstable.cron.calendar import MONTH_LENGTHS, Calendar
 from cronstable.cron.clock_changes import ClockChange, find_changes
-from cronstable.cron.fields import COLUMN_BOUNDS, COLUMNS, ColumnName, list_values, parse_field
+from cronstable.cron.fields import COLUMN_BOUNDS, COLUMNS, WEEKDAYS, ColumnName, list_values, parse_field
 from cronstable.cron.phrases import describe_days, join_words, needs_both_days
 
 _SAMPLE_YEAR = 2036
 """The year checked for clock changes. It is late enough for most zones to follow their permanent rule."""
 _STEP = re.compile(r"(?P<range>[^/]+)/(?P<step>\d+)", re.ASCII)
+_WEEKDAY_NUMBER = re.compile(r"(?<![/#0-9])[0-7](?![0-9])")
 
 
 class Lintable(Protocol):
@@ -51,15 +52,17 @@ def lint_schedule(schedule: Lintable) -> Iterator[Remark]:
     """Yield all remarks about a cron line, most serious first."""
     for check in (_check_six_columns, _check_days, _check_short_months, _check_minutes):
         yield from map(Remark, check(schedule))
+    yield from _check_quartz_weekdays(schedule)
     yield from _check_steps(schedule)
     yield from map(Remark, _check_dst(schedule))
 
 
 def find_mistakes(schedule: Lintable) -> Sequence[Remark]:
     """Return the remarks about a cron line that validation reports."""
-    if "/" not in schedule.text and schedule.text.count(" ") != 5:
+    text = schedule.text
+    if "/" not in text and "?" not in text and text.count(" ") != 5:
         return ()
-    return [*map(Remark, _check_six_columns(schedule)), *_check_steps(schedule)]
+    return [*map(Remark, _check_six_columns(schedule)), *_check_quartz_weekdays(schedule), *_check_steps(schedule)]
 
 
 def format_line(columns: Sequence[str]) -> str:
@@ -85,6 +88,21 @@ def _check_six_columns(schedule: Lintable) -> Iterator[str]:
             "six columns that look as if they began with seconds: here the first is the minute and the sixth the year; "
             f"with seconds the line has seven columns: {schedule.text} *"
         )
+
+
+def _check_quartz_weekdays(schedule: Lintable) -> Iterator[Remark]:
+    dom, dow = schedule.columns[3], schedule.columns[5]
+    numbers = _WEEKDAY_NUMBER.findall(dow)
+    # Quartz has no day 0, and `H` is resolved to a number that nobody has written.
+    if dom != "?" or not numbers or "0" in numbers or dow not in schedule.text.split():
+        return
+
+    def name_days(sunday: int) -> str:
+        return _WEEKDAY_NUMBER.sub(lambda number: WEEKDAYS[(int(number[0]) - sunday) % 7][:3].lower(), dow)
+
+    here, in_quartz = name_days(sunday=0), name_days(sunday=1)
+    message = f"`?` comes from Quartz, which counts the weekdays from Sunday as 1, but here {dow} means {here}"
+    yield Remark(message, f"write {in_quartz} for the days of Quartz, or {here} to keep the present ones")
 
 
 def _check_days(schedule: Lintable) -> Iterator[str]:

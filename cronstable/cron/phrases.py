@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import product
 
-from cronstable.cron.fields import ColumnName, FieldValues, list_values, parse_field
+from cronstable.cron.fields import WEEKDAYS, ColumnName, FieldValues, list_values, parse_field
 
-WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 MONTHS = (
     "January",
     "February",

@@ -232,7 +232,9 @@ _BASICS: Final = (
     JobKey(
         "workingDirectory",
         InId.NEVER,
-        _optional_text("The directory to run in. Not checked until a run starts.", "/srv/app"),
+        _optional_text(
+            "The directory to run in. `~NAME` is that user's home. Not checked until a run starts.", "/srv/app"
+        ),
         field="working_directory",
     ),
     JobKey(

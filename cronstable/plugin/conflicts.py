@@ -58,7 +58,9 @@ def _withdraw_overridden(loaded: list[LoadedPlugin]) -> frozenset[str]:
                 kept.append(_omit_keys(item, taken))
                 continue
             overridable = hints.OVERRIDABLE_KEYS.intersection(list_key_paths(item))
-            is_overridden = overridable and (overridable & taken or identify_feature(item) in names)
+            feature = identify_feature(item)
+            may_lose_name = overridable or feature in hints.OVERRIDABLE_NAMES
+            is_overridden = overridable & taken or (may_lose_name and feature in names)
             if not is_overridden:
                 kept.append(item)
         entry.descriptors = kept

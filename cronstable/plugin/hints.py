@@ -86,6 +86,9 @@ OVERRIDABLE_KEYS: Final = frozenset(
 )
 """Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""
 
+OVERRIDABLE_NAMES: Final = frozenset({(NOTIFIER, "mailto")})
+"""Built-in features without a key whose names were free in an earlier release. A third-party plugin keeps its own."""
+
 OVERRIDABLE_FROM_BELOW: Final = (
     "calendars",
     REQUIRED_PLUGINS,

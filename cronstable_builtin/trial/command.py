@@ -19,8 +19,10 @@ from cronstable.api import StartRefused
 from cronstable.cli.loading import load_plugins_and_warn, warn
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.cli.schedule_tools import read_clock
+from cronstable.cli.service_user import explain_refused_users, find_service_user
 from cronstable.cli.subcommand import INTERRUPTED
 from cronstable.cli.terminal import format_duration, sanitize
+from cronstable.config.validation.accounts import find_account
 from cronstable.model.definition import definitions
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
@@ -122,6 +124,7 @@ def try_command(
     withheld = list_withheld(callers, environ)
     config, job = load_job(path, name, plugins, environ, withheld, now, trust_defaults=service.is_complete)
     job = override_variables(job, passed)
+    _warn_of_service_user(job)
     if as_me:
         job = replace(job, options=replace(job.options, user=None, group=None))
     at = choose_time(job, when, now)
@@ -202,6 +205,16 @@ def _refuse(message: str, *, dry_run: bool) -> None:
     if not dry_run:
         raise click.ClickException(message)
     warn(message)
+
+
+def _warn_of_service_user(job: Job) -> None:
+    """Say if this machine's service could not start the job, although the attempt may work with sudo."""
+    user, service_user = job.options.user, find_service_user()
+    if service_user is None or job.runner is not None or user is None:
+        return
+    is_own_id = user == find_account("user", service_user)
+    if not is_own_id and (refusal := explain_refused_users(service_user, [str(user)])):
+        warn(refusal)
 
 
 def _warn_of_replaced(callers: Mapping[str, str], environ: Mapping[str, str], of_service: Set[str]) -> None:

@@ -200,7 +200,7 @@ def test_a_gossip_cluster_gets_a_plugin_and_its_job_in_one_deployment(lab):
 
     leader, processes = wait_for_leader(site.nodes), site.list_processes()
     leader.sh("cronstable run long")
-    site.write("backup.yaml", {"include": ["_common.yaml"], "jobs": [make_job("backup", "@yearly")]})
+    site.write("backup.yaml", {"jobs": [make_job("backup", "@yearly")]})
     plugins = f"-e '{{cronstable_plugins: [gossip, fs, notify-webhook]}}' -e cronstable_confirm=code:{__version__}"
     assert "still has active runs" in site.deploy(f"{plugins} -e cronstable_run_timeout=5", fails=True)
     assert [each in processes for each in site.list_processes()] == [node is leader for node in site.nodes]

@@ -24,7 +24,7 @@ def set_up(lab):
     site.nodes.pop(0).shut_down()
     site.write_configuration()
     site.type_in("sed -i /node-a/d ~/site/inventory.yml; sudo apt-get install -qy git")
-    site.type_in(f"sed -i 's/minNodes: 3/minNodes: 2/' {FOLDER}/_common.yaml")
+    site.type_in(f"sed -i 's/minNodes: 3/minNodes: 2/' {FOLDER}/common.yaml")
     site.type_in(f"git config --global user.name admin; git config --global user.email admin@laptop; {COMMIT}")
     site.type_in(COMMIT, folder="~/site")
     return site
@@ -76,7 +76,7 @@ def test_the_unit_changes_in_a_rolling_restart(lab):
 
     site.type_in("sed -i '/ExecStartPre/d; s/Berlin/Paris/; s/=root/=www-data/; /Group=/d' ~/site/inventory.yml")
     site.type_in("sed -i /StateDirectory/d ~/site/inventory.yml")
-    site.type_in(f"sed -i '/user: cronstable/d' {FOLDER}/_common.yaml")
+    site.type_in(f"sed -i '/user: cronstable/d' {FOLDER}/common.yaml")
     assert "timezone: *** -> ***" in site.deploy("--vault-pass-file ~/key")
     assert b.sh("runuser -u www-data cat /var/lib/cronstable/own") == "node-b\n"
     assert b.sh("find /etc/cronstable.d ! -group www-data") == ""
@@ -90,7 +90,7 @@ def test_a_root_daemon_leaves_the_home_to_its_user(lab):
     b, c = site.nodes
     default_user, override = PAGE["Run a job as another user"]
     job = {"name": "home", "schedule": "@yearly", "command": "umask 77; touch ~/own; mktemp -p ."}
-    site.write("home.yaml", {"include": ["_common.yaml"], "jobs": [job]})
+    site.write("home.yaml", {"jobs": [job]})
     site.type_in(default_user)
     site.deploy("--limit node-b")
     run_job(b, "home")

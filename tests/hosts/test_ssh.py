@@ -71,7 +71,7 @@ def test_a_job_runs_once_through_the_death_of_the_leader_and_a_silent_cut(lab):
     nightly = time.strftime("%S %M %H * * * *", time.gmtime(time.time() + 40))
     jobs = [make_job("bill", schedule=nightly), make_job("report", after=["bill"]), make_job("pay", schedule="@manual")]
     for node in site.nodes:
-        node.write("/etc/cronstable.d/story.yaml", json.dumps({"include": ["_common.yaml"], "jobs": jobs}))
+        node.write("/etc/cronstable.d/story.yaml", json.dumps({"jobs": jobs}))
         node.sh("systemctl reload cronstable")
 
     # A run outlives the leader, and the end of its login session.

@@ -30,6 +30,7 @@ TESTED = {
     "README.md": {"Install", "Run", "Use"},
     "packages.md": {*SOURCES, "Building packages", "Checking the installation"},
     "one-machine.md": {"Install", "Configure"},  # the second in test_image.py
+    "from-cron.md": {"Import", "Switch", "Go back"},  # test_from_cron.py
     "once.md": set(),
     "proxy.md": {"Using it"},  # test_nginx.py
     "kubernetes.md": {"Install", "See a run", "Changing jobs", "Token"},  # test_chart.py, test_on_kubernetes.py

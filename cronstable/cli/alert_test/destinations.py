@@ -46,7 +46,11 @@ _NODE_PROBLEMS: Final[Mapping[str, HealthEvent | None]] = {
     "leader_change": None,
 }
 """The events of nodes, with their ends."""
-_WORDING: Final = {"mail": ("subject", "body", "html"), "sentry": ("body", "extra", "fingerprint", "level")}
+_WORDING: Final = {
+    "mail": ("subject", "body", "html"),
+    "mailto": ("subject", "body", "html"),
+    "sentry": ("body", "extra", "fingerprint", "level"),
+}
 """For the reporters that open no incidents, the keys that do not change where a message goes."""
 
 

@@ -40,6 +40,7 @@ _VARIABLE: Final = re.compile(r"""\s*(["']?)([A-Za-z_][A-Za-z0-9_]*)\1\s*=(.*)""
 # cronie does not log an entry that starts with a minus.
 _ENTRY: Final = re.compile(r"\s*-?(@[A-Za-z]+|(?:\S+\s+){4}\S+)(?:\s+(.*))?", re.DOTALL)
 _FIRST_COLUMN: Final = re.compile(r"\s*-?(?:@[A-Za-z]+|[0-9*H~][-0-9*,/()H~]*)\s")
+_OPTIONS: Final = re.compile(r"(?:-[nq]+\s+)+")
 _PERCENT: Final = re.compile(r"(?<!\\)%")
 _DAYS: Final = "mon|tue|wed|thu|fri|sat|sun"
 _EXTRA_COLUMN: Final = rf"(?i)(?:[0-9*?]|{_DAYS})(?:[-0-9*,/#L]|{_DAYS})*"
@@ -76,6 +77,7 @@ class CronLine(Struct, frozen=True):
     """One crontab entry with the variables set above it. Only system crontabs have a ``user``.
 
     ``delay``: the minutes drawn for ``RANDOM_DELAY``, if it is set. ``name``: the name that a comment gives it.
+    ``mails_only_failures``: the line has cronie's option ``-n``.
     """
 
     number: int
@@ -88,6 +90,7 @@ class CronLine(Struct, frozen=True):
     user: str | None = None
     delay: int | None = None
     name: str | None = None
+    mails_only_failures: bool = False
 
     @property
     def delayed(self) -> str:
@@ -103,9 +106,9 @@ class CrontabReader(Struct):
     """Parses one crontab. It reports each bad line and continues with the next.
 
     ``system`` selects the format of /etc/crontab, whose sixth column is a user. ``path`` is the PATH used to tell a
-    program from a user name. ``strict`` rejects a line that cron accepts but that cannot work. Without it, such a line
-    is an advisory, so that it does not stop the file's other jobs. If ``offline``, the jobs run on another machine,
-    which has other programs and users.
+    program from a user name. ``for_import`` rejects a line that cron accepts but that cannot work. Without it, such a
+    line is an advisory, so that it does not stop the file's other jobs. If ``offline``, the jobs run on another
+    machine, which has other programs and users.
 
     After parsing, ``switches`` holds the line number and value of each switch that is set, such as ``LIKE_CRON``.
     """
@@ -113,7 +116,7 @@ class CrontabReader(Struct):
     report: ProblemCallback
     system: bool = False
     path: str | None = None
-    strict: bool = False
+    for_import: bool = False
     offline: bool = False
     switches: dict[str, tuple[int, str]] = field(default_factory=dict)
     _name: tuple[int, str] | None = None  # the comment that waits for its entry
@@ -193,8 +196,9 @@ class CrontabReader(Struct):
             self.switches[name] = (number, value)
         elif name == "MAILTO":
             self._mailto = value
-            hint = "set onFailure.report.mail in the output of `cronstable import crontab`" if value else "remove it"
-            self._advise(number, "`MAILTO` has no effect; reports are configured in YAML", hint)
+            if not self.for_import:
+                hint = "`cronstable import crontab` converts it" if value else "remove it"
+                self._advise(number, "`MAILTO` has no effect; reports are configured in YAML", hint)
         else:
             # Earlier entries share the old mapping.
             self._variables = {**self._variables, name: value}
@@ -223,7 +227,8 @@ class CrontabReader(Struct):
         if self.system:
             user, command = [*command.split(None, 1), "", ""][:2]
         # These options of cronie and the BSDs turn off mail and logging.
-        command = re.sub(r"^(?:-[nq]+\s+)+", "", command)
+        options = _OPTIONS.match(command)
+        command = command[options.end() :] if options else command
         if not command:
             self._report_error(number, f"there is no command after the {'user' if user else 'schedule'}")
             return None
@@ -236,7 +241,19 @@ class CrontabReader(Struct):
         when = "@daily" if when.lower() == "@midnight" else when
         delay = self._draw_delay(command)
         name = self._name[1] if self._name is not None else None
-        return CronLine(number, when, script, self._variables, self._zone, self._shell, self._mailto, user, delay, name)
+        return CronLine(
+            number,
+            when,
+            script,
+            self._variables,
+            zone=self._zone,
+            shell=self._shell,
+            mailto=self._mailto,
+            user=user,
+            delay=delay,
+            name=name,
+            mails_only_failures=options is not None and "n" in options[0],
+        )
 
     def _draw_delay(self, command: str) -> int | None:
         """Derive the delay from the first delayed command. As in cronie, entries share it and so keep their order."""
@@ -350,8 +367,8 @@ class CrontabReader(Struct):
 
     def _report_broken(self, number: int, message: str, hint: str) -> bool:
         """Report a line that cron accepts but that cannot work. Return True if it is kept."""
-        self.report(number, message, hint, Severity.ERROR if self.strict else Severity.ADVISORY)
-        return not self.strict
+        self.report(number, message, hint, Severity.ERROR if self.for_import else Severity.ADVISORY)
+        return not self.for_import
 
     def _advise(self, number: int, message: str, hint: str | None = None) -> None:
         self.report(number, message, hint, Severity.ADVISORY)

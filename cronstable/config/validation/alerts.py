@@ -15,7 +15,7 @@ from cronstable.plugin.manager import Plugins
 
 _FAILURE_HOOKS: Final = ("alert", "onFailure", "onPermanentFailure")
 _NAMES_SHOWN: Final = 10
-_HINT: Final = "put `alert` under `sharedDefaults`, or write `alert: {enabled: false}` in a job that needs none"
+_HINT: Final = "give `sharedDefaults` an `alert` with an address, or write `alert: {enabled: false}` in the job"
 
 
 def check_alerts(job_set: JobCollector, plugins: Plugins) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TypeVar
 
 from cronstable.config.envfile import read_env_file
@@ -55,14 +56,18 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
         env.update(to_os_variables((await _read_env_file(options.env_file, threads)).items()))
     secrets = await read_secret_variables(job, threads) if options.secret_files else {}
     env.update(to_os_variables((*options.environment, *secrets.items(), *variables.items())))
-    if options.working_directory is not None and identity is None:
+    directory = options.working_directory
+    if directory is not None and directory.startswith("~") and "\0" not in directory:
+        # The home of ~NAME is looked up for each run, like the job's user.
+        directory = await _look_up(threads, partial(os.path.expanduser, directory), "the account database")
+    if directory is not None and identity is None:
         # With another user, the exec helper does this check, because that user's access differs from root's.
-        await _check_directory(options.working_directory, threads)
+        await _check_directory(directory, threads)
     command = job.command
     return SpawnSpec(
         argv=(options.shell or "/bin/sh", "-c", command) if isinstance(command, str) else command,
         env=env,
-        cwd=options.working_directory,
+        cwd=directory,
         capture_stdout=options.capture_stdout,
         capture_stderr=options.capture_stderr,
         identity=identity,

@@ -1,4 +1,3 @@
-include: [_common.yaml]
 jobs:
   - name: export
     command: echo "exporting $CRONSTABLE_SCHEDULED_AT"

@@ -311,8 +311,8 @@ def test_a_run_over_ssh_is_new_each_time_and_ends_with_an_interrupt(tmp_path):
 def test_the_export_recipe_loads_each_hour_once_across_both_clock_changes(tmp_path, free_ports):
     page = (REPO / "docs/recipes/daily-export.md").read_text(encoding="utf-8")
     recipe = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]
-    (tmp_path / "cronstable.yaml").write_text(recipe)
-    (tmp_path / "_common.yaml").write_text((REPO / "example/production/cronstable.d/_common.yaml").read_text())
+    common = (REPO / "example/production/cronstable.d/common.yaml").read_text()
+    (tmp_path / "cronstable.yaml").write_text(common + recipe)
     with create_postgres(free_ports) as server:
         server.start()
         variables = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": "postgres", "EXPORTS": str(tmp_path)}

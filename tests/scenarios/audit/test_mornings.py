@@ -19,7 +19,7 @@ from tests.packaging.pages import REPO
 from tests.terminal import Result, type_in
 
 HOUR, DAY = 3600, 86_400
-TICK = "include: [_common.yaml]\njobs: [{name: tick, command: tick, schedule: '* * * * *'}]\n"
+TICK = "jobs: [{name: tick, command: tick, schedule: '* * * * *'}]\n"
 FEWER_RUNS = {
     "'* * * * *'": "'30-59 6 * * *'",
     '"*/5 * * * *"': '["30-55/5 6 * * *", "0 7 * * *"]',

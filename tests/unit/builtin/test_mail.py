@@ -184,3 +184,19 @@ def test_terminal_codes_are_removed(fake_host, make_report, output) -> None:
     mail = composed(fake_host, make_report(stderr=output), subject="{{ stderr }}")
     assert mail["Subject"] == "red ü"
     assert text_of(mail).splitlines()[-1] == "red\tü"
+
+
+@pytest.mark.parametrize(
+    ("section", "expected"),
+    [
+        ({"to": "alice, b@example.org"}, ("root", ("alice", "b@example.org"), "")),
+        (
+            {"to": "alice, b@example.org", "smtpHost": "mx"},
+            ("root@localhost", ("alice@localhost", "b@example.org"), "mx"),
+        ),
+        ({"to": ""}, None),
+    ],
+)
+def test_mailto_takes_the_names_of_local_users(section, expected):
+    settings = mail_reporter.parse_mailto(section)
+    assert (settings and (settings.sender, settings.receivers, settings.server)) == expected

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import getpass
 import io
 import os
 import subprocess
@@ -12,12 +13,12 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.cli.import_crontab import format_yaml
 from cronstable.cli.main import run
 from cronstable.config import LoadResult, load
 from cronstable.config.crontabs.reader import CronLine, CrontabReader
 from cronstable.model.finding import Severity
 from cronstable.plugin.manager import load_plugins
+from tests.unit.cli.crontab_yaml import format_lines
 
 USER = """\
 CRON_TZ=Europe/Warsaw
@@ -46,10 +47,9 @@ def imported(capsys: pytest.CaptureFixture[str], directory: Path, text: str, *fl
 
 
 def test_a_crontab_becomes_a_configuration_without_findings(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    code, out, err = imported(capsys, tmp_path, USER)
+    code, out, err = imported(capsys, tmp_path, USER, "--user", getpass.getuser())
     assert code == 0
-    assert "MAILTO" in err
-    assert "# MAILTO=ops@example.org" in out
+    assert err.count("not carried over") == 1
     result = loaded(out, tmp_path)
     assert result.findings == ()
     assert result.config is not None
@@ -58,8 +58,9 @@ def test_a_crontab_becomes_a_configuration_without_findings(capsys: pytest.Captu
     assert [job.schedule.text for job in jobs] == ["0 7 * * *", "0 7 * * *", "@daily", "@reboot"]
     assert [str(job.schedule.zone) for job in jobs] == ["Europe/Warsaw", *["America/Chicago"] * 3]
     assert jobs[0].command == "echo w # not a comment of the crontab"
-    assert jobs[0].options.environment == ()
-    assert jobs[1].options.environment == (("PRICE", "5$ ${HOME}"),)
+    first, second = (dict(job.options.environment) for job in jobs[:2])
+    assert {"PATH", "SHELL"} <= first.keys()
+    assert second == first | {"PRICE": "5$ ${HOME}", "MAILTO": "ops@example.org"}
     assert not jobs[1].options.fails_when.produces_stderr
 
 
@@ -152,9 +153,10 @@ TEXT = st.text(st.characters(blacklist_categories=("Cs", "Cc")), max_size=40)
 def test_any_entry_round_trips_through_yaml(command: str, value: str, zone: str | None, user: str | None) -> None:
     command = command.strip() or "true"
     line = CronLine(1, "*/5 * * * *", command, {"A": value}, zone, "/bin/sh", None, user)
-    (job,) = yaml.safe_load(format_yaml([line]))["jobs"]
+    config = yaml.safe_load(format_lines([line]))
+    (job,) = config["jobs"]
     assert job["command"] == command
-    assert job["environment"] == [{"key": "A", "value": value.replace("$", "$$")}]
+    assert config["defaults"]["environment"][0] == {"key": "A", "value": value.replace("$", "$$")}
     assert (job.get("timezone"), job.get("user")) == (zone, user)
     assert job["schedule"] == "*/5 * * * *"
 
@@ -163,7 +165,7 @@ def test_any_entry_round_trips_through_yaml(command: str, value: str, zone: str 
 def test_any_standard_input_round_trips_through_yaml(texts: list[str]) -> None:
     fed = "%".join(text.replace("%", "\\%") for text in texts)
     lines = list(CrontabReader(refuse).parse(f"@daily cat%{fed}\n"))
-    (job,) = yaml.safe_load(format_yaml(lines))["jobs"]
+    (job,) = yaml.safe_load(format_lines(lines))["jobs"]
     assert job["command"] == lines[0].command
 
 
@@ -171,9 +173,12 @@ def refuse(number: int, message: str, hint: str | None, severity: Severity) -> N
     assert severity is Severity.ADVISORY, message
 
 
-@pytest.mark.parametrize("arguments", [["import", "crontab", "/nowhere/tab"], ["import", "crontab"]])
+@pytest.mark.parametrize(
+    "arguments",
+    [["/nowhere/tab"], [], ["--all", "-"], ["--all", "--user=a"], ["--system", "--user=a", "-"], ["--user=", "-"]],
+)
 def test_wrong_usage_is_2(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(arguments) == 2
+    assert run(["import", "crontab", *arguments]) == 2
     assert "Traceback" not in capsys.readouterr().err
 
 
@@ -183,3 +188,71 @@ def test_every_becomes_an_interval(capsys, tmp_path):
     sync, tick = yaml.safe_load(out)["jobs"]
     assert (sync["schedule"], sync["user"], sync["command"]) == ({"every": "1h30m"}, "root", "sync --all")
     assert (code, tick["command"], "tab:3: " in err, "90m" in err) == (1, "tick", True, True)
+
+
+@pytest.mark.parametrize(
+    ("file", "flags", "user"),
+    [("tab", ["--user", "daemon"], "daemon"), ("crontabs/daemon", [], "daemon"), ("daemon", [], None)],
+)
+def test_the_owner_is_named_or_said_to_be_unknown(capsys, tmp_path, file, flags, user):
+    (tmp_path / "crontabs").mkdir()
+    (tmp_path / file).write_text("@daily /srv/a\n")
+    assert run(["import", "crontab", *flags, str(tmp_path / file)]) == 0
+    out, err = capsys.readouterr()
+    [job] = loaded(out, tmp_path).config.jobs
+    assert (job.options.user, job.options.working_directory) == (user, f"~{user or ''}")
+    assert ("will run as the daemon's user" in err) is (user is None)
+
+
+def test_cron_s_mail_goes_to_its_address_and_the_shared_alert_stays(capsys, tmp_path):
+    text = '@daily /a\nMAILTO=ops@x.org\nMAILFROM=me@x.org\n@daily /b\n@daily -n /c\nMAILTO=""\n@daily /d\n'
+    site = {"from": "site@x.org", "to": "site@x.org"}
+    shared = f"sharedDefaults: {{alert: {{report: {{mail: {site}}}}}}}\n"
+    jobs = loaded(shared + imported(capsys, tmp_path, text, "--user", "daemon")[1], tmp_path).config.jobs
+    reports = [[job.options.raw[hook]["report"] for hook in ("onSuccess", "alert")] for job in jobs]
+    addresses = [[report["mailto"]["to"] for report in pair] for pair in reports]
+    assert addresses == [["daemon", "daemon"], ["ops@x.org", "ops@x.org"], ["", "ops@x.org"], ["", ""]]
+    assert [alert["mailto"].get("from") for _, alert in reports] == [None, "me@x.org", "me@x.org", None]
+    assert [alert["mail"] for _, alert in reports] == [site] * 4
+
+
+GUARDED, LOCKED, DETACHED = {"failsWhen"}, {"concurrencyPolicy"}, {"atEachStart"}
+
+
+@pytest.mark.parametrize(
+    ("line", "keys"),
+    [
+        (r"@daily test -x /usr/bin/certbot -a \! -d /run/systemd/system && perl -e 'sleep 9' && certbot", GUARDED),
+        (r'@daily [ "$(date +\%u)" = 1 ] && /a', GUARDED),
+        ("@daily command -v debian-sa1 > /dev/null && debian-sa1 1 1", GUARDED),
+        ("@daily cd /srv && . ./env; A=1; ! pgrep -f worker && /a", GUARDED),
+        ("@daily (mountpoint -q /mnt || exit 1; /a)", GUARDED),
+        ("@daily hostname | grep -q db1 && /a", GUARDED),
+        ("@daily /usr/bin/test -e /a && cat%text", GUARDED),
+        ("@daily test -e /run/systemd/system || /a", set()),
+        ("@daily [ -x /a ] || exit 0; /a", set()),
+        ("@daily if [ -x /a ] && [ -d /b ]; then /a; fi", set()),
+        ("@daily cd /srv && sleep 5 && /a", set()),
+        ("@daily /a && test -s /out && /b", set()),
+        ("@daily /a | grep -v noise", set()),
+        ("@daily test -s /backup", set()),
+        ("@daily /opt/shop/test --all && /a", set()),
+        ("@daily /usr/bin/flock -xn /run/a.lock /a", LOCKED),
+        ("@daily flock /run/a.lock /a -n", set()),
+        ("@reboot nohup /a >/dev/null 2>&1 &", DETACHED),
+        ("@reboot sleep 9 && (cd /srv; /a &)", DETACHED),
+        ("@reboot su - app -c '/a &'", DETACHED),
+        ("@reboot /usr/bin/screen -dmS a /a", DETACHED),
+        ("@reboot tmux new-session -d -s a /a", DETACHED),
+        ("@reboot /a 'x & y' &>/dev/null && /b 2>&1 |& cat", set()),
+        ("@reboot /a & /b & wait", set()),
+        ("@daily /a &", set()),
+    ],
+)
+def test_a_line_that_relies_on_cron_gets_a_key_and_a_warning(capsys, tmp_path, line, keys):
+    _, out, err = imported(capsys, tmp_path, f"{line}\n")
+    [job] = yaml.safe_load(out)["jobs"]
+    assert job.keys() & (GUARDED | LOCKED | DETACHED) == keys
+    assert ("tab:1: " in err) is bool(keys)
+    assert ("systemd service" in err.replace("the systemd service", "")) is line.startswith("@reboot")
+    assert "%" in line or line.endswith(f" {job['command']}")

@@ -2,12 +2,12 @@
 
 import pytest
 
-from cronstable.cli.imported_names import choose_names
+from cronstable.cli.crontab_import.names import choose_names
 from cronstable.config.crontabs.reader import CrontabReader
 
 
 def name(file, *commands):
-    reader = CrontabReader(lambda *_: None, system=False, strict=True)
+    reader = CrontabReader(lambda *_: None, system=False, for_import=True)
     return choose_names(list(reader.parse("".join(f"0 4 * * * {command}\n" for command in commands))), file)
 
 

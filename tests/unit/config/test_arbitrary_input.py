@@ -8,7 +8,6 @@ from random import Random
 import pytest
 import yaml
 
-from cronstable.cli.import_crontab import format_yaml
 from cronstable.config import format_findings
 from cronstable.config.crontabs.reader import CrontabReader
 from cronstable.config.document import parse
@@ -16,6 +15,7 @@ from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.plugin.text_files import read_stream
+from tests.unit.cli.crontab_yaml import format_lines
 
 ROUNDS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))
 SCHEDULES = ["*/5 1-3 L * ?", "0~59/7 H 15W jan-mar 1~7", "0 H(0-9) ~ 29 2 fri#3,L5 2028/4", "0 3 * * *", "@daily"]
@@ -77,8 +77,8 @@ def test_no_crontab_entry_disappears_without_a_finding(load_files):
 
 def test_an_imported_crontab_is_yaml_with_the_same_commands():
     for text in map(decode, damage(ENTRIES + VARIABLES, 1000, lines=4)):
-        entries = list(CrontabReader(lambda *_: None, system=len(text) % 4 == 0, strict=True).parse(text))
-        jobs = yaml.load(format_yaml(entries), yaml.CSafeLoader)["jobs"]
+        entries = list(CrontabReader(lambda *_: None, system=len(text) % 4 == 0, for_import=True).parse(text))
+        jobs = yaml.load(format_lines(entries), yaml.CSafeLoader)["jobs"]
         assert [job["command"] for job in jobs] == [entry.command for entry in entries]
 
 

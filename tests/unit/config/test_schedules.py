@@ -239,3 +239,22 @@ def test_a_source_that_returns_something_else_is_an_error(check, plugins):
     provided = manager.Provided(source, plugins.calendar_sources["ranges"].plugin)
     result = check(job() + CLOSED, structs.replace(plugins, calendar_sources={"ranges": provided}))
     assert "it returned a slice, not CalendarDates" in format_findings(result.findings)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "says"),
+    [
+        ("0 9 ? * 6L", "write L5 for the last Friday, as in Quartz, or L6 for the last Saturday"),
+        ("0 9 ? * 1L", "write L0 for the last Sunday, as in Quartz"),
+        ("0 9 ? * 2,4", "write mon,wed for the days of Quartz"),
+        ("0 15 10 ? * MON-FRI", "seconds need seven columns"),
+        ("0 30 2 * * MON", "seconds need seven columns"),
+        ("0 9 ? * MON-FRI", None),
+        ("0 9 ? * 0-4", None),
+        ("0 9 ? * H", None),
+        ("0 9 * * 2-6", None),
+    ],
+)
+def test_a_schedule_of_quartz_is_not_misread_in_silence(load_files, schedule, says):
+    findings = load_files(f"jobs: [{{name: a, command: a, schedule: '{schedule}'}}]").findings
+    assert [says in finding.hint for finding in findings] == ([True] if says else [])

@@ -80,6 +80,8 @@ def test_list_and_ordinal_formatting() -> None:
 REMARKS = [
     ("0 0 31 2 *", "never fires: no date matches"),
     ("*/5 * * * * *", "six columns that look as if they began with seconds"),
+    ("0 0 9 ? * 2-6 *", "here 2-6 means tue-sat; write mon-fri for the days of Quartz"),
+    ("0 9 ? * 1#2", "here 1#2 means mon#2; write sun#2"),
     ("0 0 13 * 5", "either one is enough: on day 13 of the month or on Friday; for both at once say dayMatch: all"),
     ("0 0 1 * */2", "one day column starts with *, so both must match: on day 1 of the month, provided it is"),
     ("0 0 31 * *", "months without a day 31 are skipped; L is the last day"),

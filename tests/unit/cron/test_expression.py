@@ -166,7 +166,7 @@ GOLDEN_HASHES = {"backup": "52 16 22 3 4", "näher": "22 15 5 8 3"}
 @pytest.mark.parametrize(
     ("line", "hint"),
     [
-        ("0 0 * * 5L", "write L5"),
+        ("0 0 * * 5L", "write L4 for the last Thursday, as in Quartz, or L5 for the last Friday"),
         ("0 0 * * friL", "write Lfri"),
         ("R * * * *", "write H, which is drawn from the job's name, the same everywhere"),
         ("0 0 W15 * *", "write 15W"),

@@ -1,5 +1,5 @@
-# Each file of jobs begins with `include: [_common.yaml]`.
-defaults:
+# These apply to the jobs of all files. A file's own `defaults` override them.
+sharedDefaults:
   captureStdout: true
   archiveOutput: true           # you can read the start and the end of the output while its node is down
   executionTimeout: 1h          # a run that hangs is ended, and fails

@@ -50,8 +50,10 @@ def choose_names(entries: Sequence[CronLine], file: str) -> list[str]:
     for group in _list_clashes(list(namings.values())):
         for naming in group:
             naming.name += f"-{zlib.crc32(ascii(naming.command).encode()) & 0xFFFF:04x}"
-    taken = {entry.name: 1 for entry in entries if entry.name is not None}
-    return [entry.name or _number(namings[entry.command].name, taken) for entry in entries]
+    # The names of comments go first, so that no other line takes them. Two crontabs can have the same one.
+    taken: dict[str, int] = {}
+    given = [entry.name and _number(entry.name, taken) for entry in entries]
+    return [name or _number(namings[entry.command].name, taken) for entry, name in zip(entries, given, strict=True)]
 
 
 def _describe(command: str, fallback: str) -> _Naming:

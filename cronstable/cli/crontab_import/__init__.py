@@ -1,0 +1,1 @@
+"""``cronstable import crontab``. Start at ``command.py``."""
