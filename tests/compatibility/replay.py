@@ -35,8 +35,14 @@ def list_releases(since):
     return ["release_{}_{}".format(*version.split(".")) for version in versions[versions.index(since) :]]
 
 
-def list_recordings(since, names, *, older_on):
-    """Return the parameters (release, store). CI opens the last release on each store, and the others on one."""
+def list_repeats(since):
+    """Return the releases as parameters. CI takes only the last, because the older ones repeat its formats."""
+    *older, last = list_releases(since)
+    return [*(pytest.param(release, marks=pytest.mark.release) for release in older), last]
+
+
+def list_recordings(since, names, *, older_on=None):
+    """Return the parameters (release, store). CI opens the last release on each store, the others on ``older_on``."""
     releases, cases = list_releases(since), []
     for release, name in product(releases, names):
         is_in_ci = release == releases[-1] or name == older_on

@@ -17,7 +17,7 @@ from tests.audits import ask, count
 from tests.compatibility.replay import (
     expect_logs,
     list_recordings,
-    list_releases,
+    list_repeats,
     open_store,
     run_daemon,
     run_state_command,
@@ -34,7 +34,7 @@ for arguments in json.load(sys.stdin):
 """
 
 
-@pytest.fixture(params=list_releases("2.4.0"))
+@pytest.fixture(params=list_repeats("2.4.0"))
 def release(request):
     return request.param
 
@@ -55,7 +55,7 @@ def call_once(*calls):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("release", "name"), list_recordings("2.4.0", STORES, older_on="directory"))
+@pytest.mark.parametrize(("release", "name"), list_recordings("2.4.0", STORES))
 def test_once_lists_the_records_and_starts_only_the_skipped_time(name, data, memory_path, free_ports):
     released = read_recording(data, name)
     skipped, killed, *earlier = released["once"]["listed"]["runs"]
@@ -130,7 +130,7 @@ def test_a_daemon_uploads_the_log_in_the_spool(released):
 
 
 @pytest.mark.parametrize("name", ["edits"])
-@pytest.mark.parametrize("release", list_releases("2.5.0"))
+@pytest.mark.parametrize("release", list_repeats("2.5.0"))
 def test_the_audit_keeps_the_work_of_edited_jobs_and_a_confirmation(released):
     def summarise(audit):
         counts = {job["name"]: count(job) for job in audit["jobs"]}
@@ -145,7 +145,7 @@ def test_the_audit_keeps_the_work_of_edited_jobs_and_a_confirmation(released):
     assert fleet.starts == []
 
 
-@pytest.fixture(params=list_releases("2.6.0"))
+@pytest.fixture(params=list_repeats("2.6.0"))
 def deployment(request, memory_path, free_ports):
     """The recording of a cluster in which node-b has missed the job ``added``, and its store."""
     recording = read_recording(Path(__file__).with_name(request.param) / "data", "missed-deployment")

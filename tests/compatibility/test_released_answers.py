@@ -24,14 +24,19 @@ CORRECTED = {
 }
 """The right value of each wrong result of a release. None stands for a field that must be absent."""
 STAMP_APPENDS = 6
-"""The appends that the state store's stamps add to the story. ``won`` counts all appends."""
+"""The appends that the state store's stamps add to the story since 2.8. ``won`` counts all appends."""
 VARYING = ("version", "run_id", "last_contact", "expiry", "identity")
 """The fields of which only the type must stay."""
 
 
 @pytest.fixture(scope="module", params=list_releases("2.5.0"))
-def recorded(request):
-    return [*map(json.loads, (Path(__file__).parent / request.param / "answers.jsonl").read_text().splitlines())]
+def release(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def recorded(release):
+    return [*map(json.loads, (Path(__file__).parent / release / "answers.jsonl").read_text().splitlines())]
 
 
 @pytest.fixture(scope="module")
@@ -48,13 +53,14 @@ def flatten(value, place):
         yield place, type(value) if place.endswith(VARYING) else re.sub(r"\b[0-9a-f]{16}\b", "ID", json.dumps(value))
 
 
-def test_the_same_story_gets_the_same_answers(recorded, played):
+def test_the_same_story_gets_the_same_answers(release, recorded, played):
     old, new = (
         dict(pair for each in answers for pair in flatten({each["status"]: each["body"]}, each["path"]))
         for answers in (recorded, played)
     )
     old = {place: right for place, value in old.items() if (right := CORRECTED.get(place, value)) is not None}
-    old["/cluster 200 claims won"] = str(int(old["/cluster 200 claims won"]) + STAMP_APPENDS)
+    if release not in list_releases("2.8.0"):
+        old["/cluster 200 claims won"] = str(int(old["/cluster 200 claims won"]) + STAMP_APPENDS)
     assert {place: new.get(place) for place in CORRECTED} == CORRECTED
     added = {place for place in new if place.startswith("/openapi") or {*place.split()} & {*ADDED}} - old.keys()
     added |= {place for place in new if re.search(ADDED_PLACES, place)} - old.keys()

@@ -16,7 +16,6 @@ from tests.compatibility.replay import (
     expect_backup,
     expect_logs,
     list_recordings,
-    list_releases,
     open_store,
     read_actions,
     read_time,
@@ -217,20 +216,22 @@ def expect_continuation(name, released):
 @pytest.mark.parametrize(("release", "name"), list_recordings("2.2.0", STORES, older_on="directory"))
 def test_a_daemon_continues_the_work_of_the_release(name, store, data, released):
     store.load(released["contents"])
+    if name == "postgres":
+        # Since 2.8, this key reveals that the tables were loaded from a dump. An upgrade keeps its tables.
+        store.server.query("DELETE FROM cronstable_keys WHERE key = 'origin'")
     load_files(released["files"])
     expect_backup(data / f"{name}.backup.jsonl")
     expect_continuation(name, released)
 
 
-@pytest.mark.parametrize(("release", "name"), list_recordings("2.2.0", SERVERLESS, older_on="single"))
+@pytest.mark.parametrize(("release", "name"), list_recordings("2.2.0", SERVERLESS))
 def test_a_daemon_continues_from_a_backup(name, store, data, released):
     load_all_but_state(released)
     run_state_command("restore", data / f"{name}.backup.jsonl")
     expect_continuation(name, released)
 
 
-@pytest.mark.parametrize("name", ["directory"])
-@pytest.mark.parametrize("release", list_releases("2.2.0"))
+@pytest.mark.parametrize(("release", "name"), list_recordings("2.2.0", ["directory"]))
 def test_the_claim_log_alone_continues_the_report_the_backlog_and_the_pause(name, store, released):
     load_all_but_state(released)
     del store.sections["state"]
