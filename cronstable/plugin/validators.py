@@ -31,6 +31,8 @@ class Validators:
     """The usable validators of one hook. ``tryfirst`` and ``trylast`` override their given order."""
 
     def __init__(self, validators: Sequence[tuple[PluginInfo, pluggy.HookImpl]] = (), hook: str = CHECK_CONFIG) -> None:
+        self._validators = validators
+        self._hook_name = hook
         manager = pluggy.PluginManager(PROJECT)
         # pluggy calls the last registered first, except among those with ``trylast``.
         last = [(plugin, validator) for plugin, validator in validators if validator.trylast]
@@ -42,6 +44,10 @@ class Validators:
             mark = hookimpl(wrapper=is_wrapper, tryfirst=validator.tryfirst, trylast=validator.trylast)
             manager.register(SimpleNamespace(check=mark(guard)))
         self._hook = manager.hook.check if validators else None
+
+    def select(self, is_wanted: Callable[[PluginInfo], bool]) -> Validators:
+        """Return the validators of the wanted plugins."""
+        return Validators([(plugin, each) for plugin, each in self._validators if is_wanted(plugin)], self._hook_name)
 
     def run(
         self, subject: object, on_failure: _OnFailure = lambda plugin, error: None, **optional: object

@@ -1,9 +1,9 @@
-"""Loads a test's configuration with the daemon's loader."""
+"""Loads the installed plugins and a test's configuration, with the daemon's loaders."""
 
 from __future__ import annotations
 
-import os.path
-from collections.abc import Iterable, Mapping
+import os
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -12,9 +12,38 @@ from msgspec import structs
 
 from cronstable.config import load
 from cronstable.config.model import LoadResult
-from cronstable.plugin.manager import Plugins
+from cronstable.plugin.hints import FIRST_PARTY
+from cronstable.plugin.manager import PluginInfo, Plugins, load_plugins
 
 LOADED_AT: Final = 1_798_761_600
+
+
+def load_installed(has_tested: Callable[[Plugins], bool]) -> Plugins:
+    """Load the plugins without those in CRONSTABLE_DISABLED_PLUGINS, unless the tested one is then missing."""
+    plugins = load_plugins(os.environ)
+    if has_tested(plugins):
+        return plugins
+    return load_plugins({})  # A site may keep a plugin out of its daemons until the plugin passes its tests.
+
+
+def drop_other_checks(plugins: Plugins, tested: PluginInfo | None) -> Plugins:
+    """Remove the checks of all third-party plugins but ``tested``. They could refuse a configuration of the kit.
+
+    Their keys stay, because a harness may use them. So does a rule that supplies schedules, which such a job needs.
+    The checks of this project's plugins stay too. They judge only their own keys.
+    """
+
+    def is_kept(plugin: PluginInfo) -> bool:
+        return plugin == tested or plugin.distribution in FIRST_PARTY
+
+    rules = {name: each for name, each in plugins.rules.items() if is_kept(each.plugin) or each.descriptor.schedule_key}
+    return structs.replace(
+        plugins,
+        validators=plugins.validators.select(is_kept),
+        job_validators=plugins.job_validators.select(is_kept),
+        observers={name: each for name, each in plugins.observers.items() if is_kept(each.plugin)},
+        rules=rules,
+    )
 
 
 def name_files(config: str | Mapping[str, str]) -> Mapping[str, str]:

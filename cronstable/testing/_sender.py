@@ -22,9 +22,9 @@ from cronstable.config import format_findings
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.engine.reporting.delivery import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
 from cronstable.offline_host import OfflineHost
-from cronstable.plugin.manager import Plugins, load_factory, load_plugins
+from cronstable.plugin.manager import Plugins, load_factory
 from cronstable.system.clock import SystemClock
-from cronstable.testing._loading import explain_missing, load_texts
+from cronstable.testing._loading import drop_other_checks, explain_missing, load_installed, load_texts
 from cronstable.testing._messages import make_failure
 from cronstable.testing._receiver import SECRET, Mode, Receiver
 from cronstable.testing.history import record_event
@@ -143,7 +143,7 @@ class Sender:
 @asynccontextmanager
 async def open_sender(name: str, text: str, receiver: Receiver, address: str) -> AsyncIterator[Sender]:
     """Build the installed notifier ``name`` from the YAML ``text`` of its section."""
-    plugins = load_plugins({})
+    plugins = load_installed(lambda found: name in found.notifiers)
     assert name in plugins.notifiers, explain_missing("notifier", name, plugins.notifiers, plugins)
     provided = plugins.notifiers[name]
     job, section = _load_job(plugins, name, text.replace("${RECEIVER}", address).replace("${SECRET}", SECRET))
@@ -180,7 +180,8 @@ def _load_job(plugins: Plugins, name: str, text: str) -> tuple[Job, Mapping[str,
         "environment": [{"key": "DATABASE_PASSWORD", "value": JOB_SECRET}],
         "onFailure": {"report": {name: yaml.safe_load(text)}},
     }
-    result = load_texts(yaml.safe_dump({"jobs": [written]}), plugins, os.environ)
+    # The author cannot adapt this job, so even the checks of the notifier's own plugin must not judge it.
+    result = load_texts(yaml.safe_dump({"jobs": [written]}), drop_other_checks(plugins, None), os.environ)
     assert result.config, f"Correct the harness's section, or the schema:\n{format_findings(result.findings)}"
     (job,) = result.config.jobs
     hook: Any = job.options.raw["onFailure"]

@@ -13,9 +13,9 @@ from msgspec import structs
 from cronstable.config.schema import compose
 from cronstable.config.validation.validate import Validator
 from cronstable.model.finding import Finding, Problem
-from cronstable.plugin.manager import PluginInfo, load_plugins
+from cronstable.plugin.manager import PluginInfo, Plugins
 from cronstable.plugin.validators import ARGUMENT_BY_HOOK, Validators
-from cronstable.testing._loading import explain_missing, load_texts
+from cronstable.testing._loading import drop_other_checks, explain_missing, load_installed, load_texts
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,15 +31,16 @@ class WatchedPlugin:
     """The installed plugin ``name``. ``calls`` are those of the last load, and ``rule`` is the whole schema."""
 
     def __init__(self, name: str) -> None:
-        plugins = load_plugins({})
-        usable = [each for each in plugins.health if each.ok]
-        names = [each.plugin.name for each in usable if ARGUMENT_BY_HOOK.keys() & set(each.hooks)]
-        if any(each.plugin.name == name for each in usable):
+        plugins = load_installed(lambda found: _find_usable(found, name) is not None)
+        tested = _find_usable(plugins, name)
+        names = [each.plugin.name for each in plugins.health if each.ok and ARGUMENT_BY_HOOK.keys() & set(each.hooks)]
+        if tested is not None:
             assert name in names, (
                 f"The plugin {name!r} is loaded, but implements neither {' nor '.join(ARGUMENT_BY_HOOK)}. Check the "
                 "function's name and its `@hookimpl`. With `optionalhook=True`, the host ignores a misspelled name."
             )
         assert name in names, explain_missing("validator with the entry point", name, names, plugins)
+        plugins = drop_other_checks(plugins, tested)
         self.calls: list[Call] = []
         self.rule = Validator(compose(plugins)).rule
         self._plugins = structs.replace(
@@ -84,6 +85,10 @@ class _Recorder:
         if plugin.name == self.name:
             remedy = "Yield a Problem or nothing for this input, and change nothing in it"
             raise AssertionError(f"The check raised {error!r}, which refuses the configuration. {remedy}.") from error
+
+
+def _find_usable(plugins: Plugins, name: str) -> PluginInfo | None:
+    return next((each.plugin for each in plugins.health if each.ok and each.plugin.name == name), None)
 
 
 def _copy_as_document(subject: Any) -> dict[str, Any]:

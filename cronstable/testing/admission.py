@@ -19,8 +19,7 @@ from cronstable.api import (
     Trigger,
 )
 from cronstable.config import format_findings
-from cronstable.plugin.manager import load_plugins
-from cronstable.testing._loading import LOADED_AT, load_texts
+from cronstable.testing._loading import LOADED_AT, drop_other_checks, load_installed, load_texts
 
 NOW: Final = LOADED_AT
 """The Unix time of each load and of a ``FakeView``: the start of 2027 in UTC."""
@@ -97,10 +96,10 @@ def load_rule(name: str, config: str) -> LoadedRule:
 
     Raises ``ValueError`` with the findings if the text is invalid, or if the rule applies to none of its jobs.
     """
-    plugins = load_plugins({})
+    plugins = load_installed(lambda found: name in found.rules)
     if name not in plugins.rules:
         raise ValueError("; ".join([f"no installed plugin provides the rule {name!r}", *plugins.list_warnings()]))
-    result = load_texts(config, plugins, {})
+    result = load_texts(config, drop_other_checks(plugins, plugins.rules[name].plugin), {})
     if result.config is None:
         raise ValueError(format_findings(result.findings))
     applied = {job: each for job, rules in result.config.rules.by_job.items() for each in rules if each.name == name}

@@ -74,7 +74,7 @@ class Rule:
 
 
 def keep(monkeypatch, plugins):
-    monkeypatch.setattr(admission, "load_plugins", lambda _: plugins)
+    monkeypatch.setattr(admission, "load_installed", lambda _: plugins)
 
 
 @pytest.mark.parametrize("bug", PLANTED)
