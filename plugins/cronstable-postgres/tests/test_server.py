@@ -18,6 +18,7 @@ from cronstable_postgres.cli import postgres
 from cronstable_postgres.connection import connect
 from cronstable_postgres.database import Database
 from cronstable_postgres.election import ElectionStore, PostgresStore
+from cronstable_postgres.sequence import RecordSequence
 from cronstable_postgres.settings import parse
 from cronstable_postgres.state import PostgresStateStore
 from cryptography.hazmat.primitives import serialization
@@ -366,12 +367,106 @@ async def test_check_repairs_a_sequence_that_is_behind(make, server, namespace):
     state = make(PostgresStateStore, schema=namespace)
     last = await state.append("s", b"1")
     server.query(f"ALTER SEQUENCE {namespace}.cronstable_numbers RESTART")
-    with pytest.raises(StoreUnavailable, match="is behind; run"):
-        await state.append("s", b"lost")
-    server.query(f"ALTER SEQUENCE {namespace}.cronstable_numbers RESTART")
+    state = make(PostgresStateStore, schema=namespace)
+    await state.open()
     for repair, expected in [(False, [False]), (True, [True]), (False, [])]:
         assert [damage.repaired async for damage in state.inspect(repair=repair)] == expected
     assert await state.append("s", b"2") > last
+
+
+@pytest.fixture
+def host():
+    return FakeHost(VirtualClock(time=time.monotonic), "node")
+
+
+@pytest.fixture
+def replicate(server, namespace):
+    """Provide a function that leaves what logical replication leaves: high numbers, and a new sequence."""
+
+    def replicate():
+        for offset, stream in enumerate(["a", "s", "z"]):
+            number = 500_000 if stream == "s" else 1000 + offset
+            server.query(
+                f"INSERT INTO {namespace}.cronstable_records VALUES (%s, %s, %s, 'old')", namespace, stream, number
+            )
+        server.query(f"ALTER SEQUENCE {namespace}.cronstable_numbers RESTART")
+
+    return replicate
+
+
+async def list_damage(state):
+    return [damage async for damage in state.inspect(repair=False)]
+
+
+@pytest.mark.parametrize("place", ["stream", "other namespace", "quarantine"])
+async def test_the_first_append_raises_a_sequence_that_is_behind(make, namespace, host, replicate, place):
+    other = make(PostgresStateStore, schema=namespace)
+    await other.open()
+    replicate()
+    if place == "quarantine":
+        await other.put_aside("s", (await other.read("s"))[0].name)
+    keys = {"namespace": "another"} if place == "other namespace" else {}
+    state = make(PostgresStateStore, host, schema=namespace, **keys)
+    assert [int(await state.append("new", b"")) for _ in range(2)] == [500_001, 500_002]
+    assert len(host.logged("cronstable_numbers was behind")) == 1
+
+
+@pytest.mark.parametrize("move", ["new connection", "pooler"])
+async def test_a_running_node_keeps_the_order_after_a_move(make, server, namespace, host, replicate, move, request):
+    keys = {"port": request.getfixturevalue("pgbouncer")} if move == "pooler" else {}
+    state = make(PostgresStateStore, host, schema=namespace, **keys)
+    await state.append("first", b"")
+    replicate()
+    if move == "new connection":
+        await state.aclose()
+    for data in (b"1", b"2"):
+        await state.append("s", data)
+        await state.trim("s", 1)
+        assert [record.data for record in await state.read("s")] == [data]
+    assert (len(host.logged("cronstable_numbers was behind")), await list_damage(state)) == (1, [])
+
+
+async def test_nodes_that_connect_together_lose_no_record(make, namespace, replicate):
+    nodes = [make(PostgresStateStore, schema=namespace) for _ in range(4)]
+    await nodes[0].open()
+    replicate()
+    async with anyio.create_task_group() as tasks:
+        for node in nodes * 2:
+            tasks.start_soon(node.append, "s", b"new")
+    assert [record.data for record in await nodes[0].read("s")] == [b"old", *[b"new"] * 8]
+    assert await list_damage(nodes[0]) == []
+
+
+async def test_a_late_correction_does_not_set_the_sequence_back(make, server, namespace, host, replicate):
+    sequence = RecordSequence(make(Database, schema=namespace), host)
+    await sequence.find_number_ahead()
+    replicate()
+    with psycopg.connect(server.url) as other:
+        other.execute("SELECT pg_advisory_xact_lock(hashtext('cronstable_numbers'))")
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(sequence.correct)
+            await wait_until(lambda: other.execute(WAITING).rowcount == 1)
+            other.execute("SELECT setval(%s, 600000)", [sequence.name])
+            other.commit()
+    assert server.query("SELECT nextval(%s) > 600000", sequence.name) == [(True,)]
+    assert not host.logged("sequence")
+
+
+@pytest.mark.parametrize("rights", ["USAGE", "USAGE, SELECT"])
+async def test_a_role_that_cannot_set_the_sequence_keeps_the_order(make, server, namespace, host, replicate, rights):
+    server.query(f"CREATE USER {namespace}")
+    server.query(CliRunner().invoke(postgres, ["schema", "--schema", namespace, "--grant", namespace]).output)
+    sequence = f"SEQUENCE {namespace}.cronstable_numbers"
+    server.query(f"REVOKE ALL ON {sequence} FROM {namespace}; GRANT {rights} ON {sequence} TO {namespace}")
+    await make(PostgresStateStore, host, schema=namespace, username=namespace).append("first", b"")
+    assert not host.logged("sequence")
+    replicate()
+    state = make(PostgresStateStore, host, schema=namespace, username=namespace)
+    for data in (b"1", b"2", b"3"):
+        await state.append("s", data)
+    assert [record.data for record in await state.read("s")] == [b"old", b"1", b"2", b"3"]
+    (warning,) = host.logged("cronstable_numbers is behind")
+    assert "cronstable postgres schema --grant" in warning
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from cronstable.api import Damage, Document, LeaseStore, StoredRecord, StoreInfo
 from cronstable.leadership import LeaseTiming
 from cronstable_postgres.database import Database
 from cronstable_postgres.election import PostgresStore
-from cronstable_postgres.layout import qualify_names
+from cronstable_postgres.sequence import RecordSequence
 from cronstable_postgres.settings import Settings
 
 if TYPE_CHECKING:
@@ -22,17 +22,29 @@ MAX_BYTES: Final = 1 << 20
 PAGE_BYTES: Final = 2 << 20
 PAGE_RECORDS: Final = 1000
 MAX_QUARANTINED: Final = 256
+APPEND_TRIES: Final = 3
 LOCK_CLASS: Final = int.from_bytes(b"cron")
 """The first half of the advisory lock of a stream. It keeps these locks apart from other applications' locks."""
 
 # Each INSERT names its primary key. It therefore fails on a table that a restore is still filling.
 # The number is drawn under a lock that lasts until the commit, so a stream's records become visible in order.
 # The locks are sorted, so that two batches cannot deadlock.
+# A sequence can fall behind without a new connection, as when a pooler moves to a logical replica. So each record
+# is also numbered above its stream's newest. Otherwise, a trim would delete it as the oldest.
 _APPEND: Final = """
-WITH locked AS MATERIALIZED (SELECT count(pg_advisory_xact_lock(lock)) FROM unnest(%(locks)s::bigint[]) lock)
-INSERT INTO {records} SELECT %(namespace)s, stream, nextval(%(sequence)s), data
-FROM locked, unnest(%(streams)b::bytea[], %(data)b::bytea[]) AS new (stream, data)
-ON CONFLICT (namespace, stream, number) DO NOTHING RETURNING stream, number
+WITH locked AS MATERIALIZED (
+    SELECT count(pg_advisory_xact_lock(lock)) FROM unnest(%(locks)s::bigint[]) lock
+), numbered AS MATERIALIZED (
+    SELECT stream, data, nextval(%(sequence)s) AS drawn, (
+        SELECT number + 1 FROM {records} WHERE namespace = %(namespace)s AND stream = new.stream
+        ORDER BY number DESC LIMIT 1
+    ) AS needed
+    FROM locked, unnest(%(streams)b::bytea[], %(data)b::bytea[]) AS new (stream, data)
+), stored AS (
+    INSERT INTO {records} SELECT %(namespace)s, stream, greatest(drawn, needed), data FROM numbered
+    ON CONFLICT (namespace, stream, number) DO NOTHING RETURNING stream, number
+)
+SELECT stream, number, EXISTS (SELECT FROM numbered WHERE drawn < needed) FROM stored
 """
 _READ: Final = """
 SELECT number, data FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s AND number > %(after)s
@@ -94,10 +106,6 @@ WHERE namespace = %(namespace)s AND name = %(name)s AND version = %(expect)s RET
 _DELETE: Final = """
 DELETE FROM {documents} WHERE namespace = %(namespace)s AND name = %(name)s AND version = %(expect)s RETURNING 1
 """
-_FIND_NUMBER_AHEAD: Final = """
-SELECT max(number) FROM {records} HAVING max(number) >= (SELECT last_value + is_called::integer FROM {numbers})
-"""
-_RAISE_SEQUENCE: Final = "SELECT setval(%(sequence)s, greatest(%(number)s, last_value)) FROM {numbers}"
 
 
 class PostgresStateStore:
@@ -107,7 +115,7 @@ class PostgresStateStore:
         self._settings = settings
         self._host = host
         self._database = Database(settings, host)
-        self._sequence = qualify_names(settings.schema)["numbers"]
+        self._sequence = RecordSequence(self._database, host)
 
     async def open(self) -> StoreInfo:
         await self.get("")
@@ -117,22 +125,28 @@ class PostgresStateStore:
         await self._database.aclose()
 
     async def append(self, stream: str, data: bytes) -> str:
-        for name in (await self.append_many({stream: data})).values():
-            return name
-        raise StoreUnavailable(f"the sequence {self._sequence} is behind; run `cronstable state check --repair`")
+        # While the sequence is behind, two appends to one stream can choose the same number. Only one is stored.
+        for _ in range(APPEND_TRIES):
+            for name in (await self.append_many({stream: data})).values():
+                return name
+        raise StoreUnavailable(f"the sequence {self._sequence.name} is behind; run `cronstable state check --repair`")
 
     async def append_many(self, records: Mapping[str, bytes]) -> Mapping[str, str]:
         for stream, data in records.items():
             _check_size(stream, data)
+        # This is not in ``open``, because the commands that only read must change nothing.
+        await self._sequence.correct()
         namespace = self._settings.namespace
         rows = await self._database.write(
             _APPEND,
             locks=sorted(LOCK_CLASS << 32 | zlib.crc32(_encode(f"{namespace}/{stream}")) for stream in records),
             streams=list(map(_encode, records)),
             data=list(records.values()),
-            sequence=self._sequence,
+            sequence=self._sequence.name,
         )
-        return {_decode(stream): _format_number(number) for stream, number in rows}
+        if len(rows) < len(records) or any(is_behind for _, _, is_behind in rows):
+            self._sequence.note_behind()
+        return {_decode(stream): _format_number(number) for stream, number, _ in rows}
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
         rows = await self._database.read(
@@ -183,10 +197,10 @@ class PostgresStateStore:
 
     async def inspect(self, *, repair: bool) -> AsyncIterator[Damage]:
         """Find a sequence that is behind the records, as after logical replication or a partial restore."""
-        for (number,) in await self._database.read(_FIND_NUMBER_AHEAD):
+        if (number := await self._sequence.find_number_ahead()) is not None:
             if repair:
-                await self._database.write(_RAISE_SEQUENCE, sequence=self._sequence, number=number)
-            yield Damage(f"sequence {self._sequence}", f"is behind record number {number}", repaired=repair)
+                await self._sequence.raise_above(number)
+            yield Damage(f"sequence {self._sequence.name}", f"is behind record number {number}", repaired=repair)
 
     async def _list_names(self, statement: str, prefix: str) -> Sequence[str]:
         # UTF-8 never contains the byte 0xff.
