@@ -207,6 +207,23 @@ async def test_keep_claims_rule_returns_a_won_claim_once_another_node_leads():
         assert f.messages == []
 
 
+@virtual
+async def test_a_leader_that_comes_back_does_not_start_the_claim_that_it_has_returned():
+    """Its note says that this run ID never starts. After a crash, the next leader would start the night again."""
+    async with Cluster(job(NIGHTLY, onFailure=REPORT), prepare=0.5).running() as f:
+        a, b = await f.start_two()
+        await f.wait_until(0.3)
+        (returned,) = (claim.run_id for record in f.records() for claim in record.list_claims())
+        a.pause()
+        await until(lambda: b.leads, within=20)
+        b.kill()
+        a.heal()
+        await until(lambda: any(returned.encode() in note for note in f.lease.entries.values()), within=5)
+        await anyio.sleep(30)
+        assert f.attempts() == [("a", 0)]
+        assert f.starts[0].run_id != returned
+
+
 @pytest.mark.parametrize("stop_at", [1, 12])
 @virtual
 async def test_a_leader_that_stops_during_the_outage_names_the_run_that_it_has_not_started(stop_at):
