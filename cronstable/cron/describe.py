@@ -10,7 +10,7 @@ from cronstable.cron.phrases import describe_columns, join_words
 _REBOOT_WORDS: Final = {
     "start": "once when the daemon starts",
     "boot": "once per boot of the machine",
-    "job set": "once in the cluster, and again after any job has changed",
+    "job set": "once in the cluster for each job set",
 }
 
 

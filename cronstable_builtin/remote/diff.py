@@ -16,6 +16,7 @@ from msgspec import Struct
 from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.cron.exclusions import NamedCalendar
+from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.rules.versions import WORK_KEYS, list_counted
 from cronstable.model.decoding import decode_as
 from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
@@ -113,7 +114,7 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     A warning names each pending retry that the edit would end, each history that it would hide, the work that it would
     leave not done, and each new job that lacks the alerts of the others. It also names the date to which a moved
     schedule gives two runs or none, if the job has `onMissed: run-all`, and each job whose next run gets another date
-    from a new time zone.
+    from a new time zone. In a cluster, it names each @reboot job that would run again.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
@@ -132,8 +133,11 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     else:
         difference = compare(running, config.jobs, configured, node.token, config.calendars, config.gaps)
     locator = KeyLocator(config.section_files)
-    entries = node.get_rows(JobJson, "/jobs") if difference.removed or difference.changed else []
+    changes_job_set = bool(difference) and running.get("job_set_id") != configured
+    at_boot = _list_reboot_jobs(config.jobs) if changes_job_set else []
+    entries = node.get_rows(JobJson, "/jobs") if difference.removed or difference.changed or at_boot else []
     losses = [*_list_losses(difference, entries), *_list_renamed_waits(difference.successors.renamed, entries)]
+    losses += _list_repeated(at_boot, difference.successors.renamed, entries)
     losses += _list_left_behind(node, difference)
     losses += _list_moves(node, running, config, difference)
     losses += _list_unreported(difference.added, config.jobs)
@@ -183,6 +187,22 @@ def _list_renamed_waits(renamed: Mapping[str, str], entries: Iterable[JobJson]) 
         if (name := str(entry.get("name"))) in renamed and entry.get("waiting"):
             effect = f"the rename turns that into a rerun of {renamed[name]} if it can, or else into a missed run"
             yield f"{name}: it waits to start; {effect}; to be sure, rename it after the run"
+
+
+def _list_reboot_jobs(jobs: Iterable[Job]) -> list[str]:
+    """Return the @reboot jobs that an election would run once for each job set."""
+    return [job.name for job in jobs if job.schedule.reboot and job.options.enabled and not is_every_node(job)]
+
+
+def _list_repeated(at_boot: Collection[str], renamed: Mapping[str, str], entries: Iterable[JobJson]) -> Iterator[str]:
+    """Yield a warning for each of the jobs ``at_boot`` that the node already has, if the node is in an election."""
+    for entry in entries:
+        old_name = str(entry.get("name"))
+        name = renamed.get(old_name, old_name)
+        has_election = "clusterPolicy" in entry
+        if has_election and name in at_boot:
+            effect = "this @reboot job runs again when a node that was started after the edit leads"
+            yield f"{name}: the edit changes the job set, so {effect}"
 
 
 def _list_moved(difference: Difference) -> list[str]:

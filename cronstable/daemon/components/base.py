@@ -169,6 +169,7 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
     parts.boot_markers = BootMarkers(
         loaded=parts.loaded_config,
         state=parts.state_client,
+        versions=parts.job_versions,
         active=parts.active_runs,
         fs=deps.seams.fs,
         threads=deps.seams.threads,

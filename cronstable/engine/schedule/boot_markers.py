@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -12,10 +13,12 @@ from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH, Marker, RebootDecision, decide_start, parse_boot_id
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import hash_job
-from cronstable.model.job import Job
+from cronstable.model.job import Job, Json
 from cronstable.plugin.contract.system import FileSystem, Threads
 
 SHARED_MARKERS_KEPT: Final = 4 * RECORDS_KEPT[WriteKind.REBOOT_MARKER]
@@ -29,6 +32,7 @@ class BootMarkers:
 
     _loaded: LoadedConfig
     _state: StateClient
+    _versions: JobVersions
     _active: ActiveRuns
     _fs: FileSystem
     _threads: Threads
@@ -65,30 +69,39 @@ class BootMarkers:
 
     async def decide(self, job: Job) -> RebootDecision:
         """Decide from the stored markers whether an @reboot job runs on this host."""
-        decision = await self._decide_by_name(job)
-        if decision is not RebootDecision.RUN:
-            return decision
-        for name in self._loaded.names.lines.list_former_names(job.name):
-            # A marker's digest covers the command, so only this line's own marker counts.
-            if await self._decide_by_name(replace(job, name=name)) is RebootDecision.RAN:
-                return RebootDecision.RAN
-        return decision
+        boot = await self.boot_id()
+        return decide_start(
+            await self._read_markers(job),
+            host=self._loaded.node,
+            boot=boot,
+            survives=self.has_survivor(job.name),
+            fail_closed=self._state.fail_closed,
+        )
 
     def has_survivor(self, name: str) -> bool:
         """Return True if a run of the previous daemon is still active."""
         return any(run.is_adopted for run in self._active.list_runs(name))
 
-    async def _decide_by_name(self, job: Job) -> RebootDecision:
-        boot = await self.boot_id()
-        records = await self._state.read(make_stream_name("reboot", job.name), limit=self._keep)
-        return decide_start(
-            records,
-            host=self._loaded.node,
-            boot=boot,
-            digest=hash_job(job),
-            survives=self.has_survivor(job.name),
-            fail_closed=self._state.fail_closed,
-        )
+    async def _read_markers(self, job: Job) -> list[Mapping[str, Json]] | None:
+        """Return the job's markers under its present and former names, or None if the store did not answer."""
+        await self._versions.wait_current()  # It loads the former names.
+        markers: list[Mapping[str, Json]] = []
+        for name in self._loaded.names.list_stored(job.name):
+            records = await self._state.read(make_stream_name("reboot", name), limit=self._keep)
+            if records is None:
+                return None
+            markers += (record for record in records if self._is_own(job, name, record))
+        return markers
+
+    def _is_own(self, job: Job, name: str, marker: Mapping[str, Json]) -> bool:
+        """Return True if ``name`` stood for this job when the marker was written. A name can pass to another job."""
+        if marker.get("jobDigest") == hash_job(replace(job, name=name)):
+            return True  # This needs neither a right clock nor the history of the name.
+        names = self._loaded.names
+        at = decode_as(float, marker.get("at")) or 0.0
+        if name == job.name and names.lines.has_had_another(name, at):
+            return False
+        return names.owns(job.name, name, at)
 
     async def mark(self, job: Job, *, survived: bool = False) -> bool:
         """Write the job's marker for this boot. Return True if the store confirmed it."""

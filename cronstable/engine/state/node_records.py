@@ -124,7 +124,8 @@ class CounterStore:
 class ManifestWriter:
     """Stores this node's job names every six hours, so that garbage collection can recognize removed jobs.
 
-    The name of a removed or renamed job stays among them while it has work that is not done, or a hold.
+    The name of a removed or renamed job stays among them while it has work that is not done, or a hold. So do the
+    former names of an @reboot job, because the marker of this boot may be stored under one of them.
     """
 
     def __init__(
@@ -159,7 +160,8 @@ class ManifestWriter:
         node = self._loaded.node
         now = self._clock.now().wall
         unsettled = (*self._list_unrecovered(), *self._advisers.undone.list_kept_names())
-        kept = (name for job in unsettled for name in self._loaded.names.list_stored(job))
+        at_boot = (job.name for job in config.jobs if job.schedule.reboot)
+        kept = (name for job in (*unsettled, *at_boot) for name in self._loaded.names.list_stored(job))
         names = sorted({*self._loaded.jobs, *kept})
         pieces = [names[i : i + NAMES_PER_RECORD] for i in range(0, len(names), NAMES_PER_RECORD)] or [[]]
         policy = self._state.policy

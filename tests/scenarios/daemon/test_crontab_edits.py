@@ -142,11 +142,13 @@ async def test_peers_without_a_store_keep_pauses_and_results_through_a_rollout(h
             assert fleet.list_paused(node) == ["purge"]
 
 
+@pytest.mark.parametrize("above", [[], ["TARGET=new"]])
 @virtual
-async def test_a_reboot_line_that_has_moved_does_not_run_again_and_a_new_one_runs():
-    async with Crontabs(["@reboot echo copy"], state="local").running() as fleet:
+async def test_a_reboot_line_that_has_moved_does_not_run_again_and_a_new_one_runs(above):
+    async with Crontabs([*("" for _ in above), "@reboot echo copy"], state="local").running() as fleet:
         node = await fleet.start(wait=1)
-        await fleet.edit(node, ["@reboot echo other", "@reboot echo copy"], "restart")
+        for _ in range(2):
+            node = await fleet.edit(node, [*above, "@reboot echo other", "@reboot echo copy"], "restart")
         assert fleet.ran == ["copy", "other"]
 
 
@@ -156,7 +158,7 @@ async def test_a_reboot_line_that_has_moved_does_not_run_again_and_a_new_one_run
         ({}, {}, 2, "once when the daemon starts"),
         ({"state": "local"}, {}, 1, "once per boot of the machine"),
         ({"state": "local"}, {"atEachStart": True}, 2, "once when the daemon starts"),
-        ({"election": "claims"}, {}, 1, "once in the cluster, and again after any job has changed"),
+        ({"election": "claims"}, {}, 1, "once in the cluster for each job set"),
         (
             {"election": "claims", "state": "shared"},
             {"atEachStart": True, "clusterPolicy": "EveryNode"},

@@ -77,12 +77,55 @@ async def test_the_next_boot_runs_it_again_and_so_does_a_restart_without_a_store
 
 
 @virtual
-async def test_another_definition_and_another_host_have_runs_of_their_own():
+async def test_another_host_has_a_run_of_its_own():
     async with Machine(state="shared").running() as machine:
-        for name, command, total in [("a", "true", 1), ("a", "other", 2), ("b", "true", 3), ("a", "true", 3)]:
-            machine.jobs = [reboot(command=command)]
+        for name, total in [("a", 1), ("b", 2), ("a", 2)]:
             await machine.live(name)
             assert len(machine.starts) == total
+
+
+EDITS = {
+    "a timeout": ([[reboot(executionTimeout=60)]], []),
+    "the command": ([[reboot(command="other")]], []),
+    "a time beside @reboot": ([[reboot(schedule=["@reboot", "@yearly"])]], []),
+    "disabled and enabled": ([[reboot(enabled=False)], [reboot()]], []),
+    "the name and a timeout": ([[reboot("new", killTimeout=5)]], []),
+    "the name twice, then the command": ([[reboot("b")], [reboot("c")], [reboot("c", command="other")]], []),
+    "another job takes the old name": ([[reboot("new")], [reboot("new"), reboot(command="other")]], ["job"]),
+    "another job": ([[reboot("new", command="other")]], ["new"]),
+}
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+@pytest.mark.parametrize("case", EDITS)
+@virtual
+async def test_an_edit_does_not_repeat_the_job_before_the_next_boot(case, how):
+    edits, new_runs = EDITS[case]
+    async with Machine().running() as machine:
+        node = await machine.start(wait=10)
+        for jobs in edits:
+            machine.jobs = jobs
+            if how == "reload":
+                await node.reload()
+            else:
+                await node.stop()
+                node = await machine.start()
+            await anyio.sleep(10)
+        await node.stop()
+        await machine.live()
+        assert [start.job for start in machine.starts] == ["job", *new_runs]
+        machine.boot_id, machine.starts = NEXT_BOOT, []
+        await machine.live()
+        assert sorted(start.job for start in machine.starts) == sorted(job["name"] for job in edits[-1])
+
+
+@virtual
+async def test_garbage_collection_keeps_the_marker_of_a_former_name():
+    async with Machine().running() as machine:
+        await machine.live()
+        machine.jobs = [reboot("new")]
+        await machine.live()
+        assert machine.read_stream("manifests/a")[-1]["names"] == ["job", "new"]
 
 
 @virtual

@@ -1,6 +1,7 @@
 """Tests @reboot jobs that wait for an owner, on virtual time."""
 
 import asyncio
+import json
 from functools import partial
 
 import anyio
@@ -10,6 +11,7 @@ from cronstable.api import ClusterView
 from cronstable.model.decision import Reason
 from cronstable.model.events import Decided
 from tests.daemons import Fleet, Node, ScriptedElection, virtual
+from tests.terminal import type_in
 
 pytestmark = pytest.mark.smoke
 
@@ -219,3 +221,25 @@ async def test_a_ledger_error_delays_only_that_job():
         await anyio.sleep(3)
         assert cluster.started() == ["other", "job"]
         assert len(node.logged("cannot determine whether")) == 1
+
+
+@pytest.mark.parametrize(
+    ("election", "policy", "repeats"),
+    [("claims", "Leader", True), ("claims", "EveryNode", False), (None, "Leader", False)],
+)
+@virtual
+async def test_diff_warns_if_an_edit_makes_the_next_start_repeat_the_job(tmp_path, election, policy, repeats):
+    job = {"name": "job", "command": "true", "schedule": "@reboot", "clusterPolicy": policy, "workingDirectory": "/"}
+    edited = [job, job | {"name": "other", "schedule": "@manual"}]
+    async with Fleet(job, election=election, state="shared").running() as fleet:
+        node = await fleet.start(wait=10)
+        for jobs, warns in [([job | {"description": "no new job set"}], False), (edited, repeats)]:
+            (tmp_path / "new.yaml").write_text(json.dumps({"jobs": jobs}))
+            said = await type_in(node, f"diff {tmp_path}/new.yaml")
+            assert (said.code, "job: the edit changes the job set" in said.text) == (3, warns)
+        await node.reload(*edited)
+        await anyio.sleep(70)
+        assert len(fleet.starts) == 1
+        await node.stop()
+        await fleet.start(wait=10)
+        assert len(fleet.starts) == 1 + repeats

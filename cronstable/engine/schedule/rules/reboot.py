@@ -29,6 +29,7 @@ def parse_boot_id(text: str | None) -> str | None:
 class Marker(Struct, frozen=True):
     """A record, written at wall time ``at``, that the job with this ``digest`` ran on ``host`` during ``boot``.
 
+    An edit changes the digest, so a marker with another digest counts too. Release 2.8 still requires an equal one.
     ``survived``: the previous daemon started the run, and it was still running.
     """
 
@@ -64,20 +65,18 @@ def decide_start(
     *,
     host: str,
     boot: str | None,
-    digest: str,
     survives: bool,
     fail_closed: bool,
 ) -> RebootDecision:
-    """Decide whether to run an @reboot job. A marker counts only if its host, boot and job digest all match.
+    """Decide whether to run an @reboot job. A marker counts only if its host and boot match.
 
-    ``records``: the stream ``reboot/<job>``, None if it could not be read. ``boot``: the current boot id, if known.
+    ``records``: the job's markers, None if they could not be read. ``boot``: the current boot id, if known.
     """
     if survives:
         return RebootDecision.SURVIVES
     if records is None or boot is None:
         return RebootDecision.UNKNOWN if fail_closed else RebootDecision.RUN_UNMARKED
-    mark = (host, boot, digest)
-    ran = any((r.get("host"), r.get("bootId"), r.get("jobDigest")) == mark for r in records)
+    ran = any((record.get("host"), record.get("bootId")) == (host, boot) for record in records)
     return RebootDecision.RAN if ran else RebootDecision.RUN
 
 

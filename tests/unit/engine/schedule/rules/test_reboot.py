@@ -1,4 +1,4 @@
-"""An @reboot job runs once per operating system boot, host and job definition."""
+"""An @reboot job runs once per operating system boot and host."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ def decide(records: Any = (), **changes: Any) -> RebootDecision:
     facts: dict[str, Any] = {
         "host": "node-a",
         "boot": "b1",
-        "digest": "digest",
         "survives": False,
         "fail_closed": False,
     }
@@ -34,9 +33,9 @@ def test_a_job_that_ran_in_this_boot_does_not_run_again() -> None:
 
 @pytest.mark.parametrize(
     "other",
-    [Marker("node-b", "b1", "digest", 5.0), Marker("node-a", "b0", "digest", 5.0), Marker("node-a", "b1", "old", 5.0)],
+    [Marker("node-b", "b1", "digest", 5.0), Marker("node-a", "b0", "digest", 5.0)],
 )
-def test_a_marker_counts_for_its_host_its_boot_and_its_definition_alone(other: Marker) -> None:
+def test_a_marker_counts_for_its_host_and_its_boot_alone(other: Marker) -> None:
     assert decide([other.encode()]) is RebootDecision.RUN
     assert decide([MARK.encode(), other.encode()]) is RebootDecision.RAN
 
