@@ -53,6 +53,15 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "description": "How long a `concurrencyScope: cluster` slot stays taken after its holder dies.",
                 "examples": [30],
             },
+            # A default would be filled into the section, which a released store may parse strictly.
+            "state.catchUpWindow": {
+                "type": "number",
+                "format": "seconds",
+                "minimum": 0,
+                "description": "Without an election, how late an occurrence may start after an orderly restart. "
+                "By default, it is missed.",
+                "examples": [600],
+            },
         },
     )
 

@@ -109,8 +109,10 @@ def parse_cluster(
     )
 
 
-def parse_state(state: Section, backend: StateStoreBackend, schema: JsonSchema) -> StateConfig:
-    """Parse a valid ``state`` section.
+def parse_state(
+    state: Section, backend: StateStoreBackend, schema: JsonSchema, overridden: Collection[str] = ()
+) -> StateConfig:
+    """Parse a valid ``state`` section. ``overridden`` has the built-in keys that a plugin has taken.
 
     Raises ``InvalidSettings`` with paths relative to the store's own section, or to ``state`` if it has no schema.
     """
@@ -119,6 +121,7 @@ def parse_state(state: Section, backend: StateStoreBackend, schema: JsonSchema) 
     settings = own if isinstance(own, dict) else {}
     runs = int(_get_number(section, "maxRunsPerJob", 1000))
     grace = _get_number(section, "gcGraceSeconds", 604_800)
+    window = 0.0 if "state.catchUpWindow" in overridden else _get_number(section, "catchUpWindow", 0)
     return StateConfig(
         backend=backend,
         settings=backend.parse(settings) if backend.parse is not None else settings,
@@ -128,6 +131,7 @@ def parse_state(state: Section, backend: StateStoreBackend, schema: JsonSchema) 
         gc_grace=grace if grace > 0 else None,
         max_ops_per_second=_get_number(section, "maxOpsPerSecond", 0),
         slot_ttl=_get_number(section, "slotTtlSeconds", 30),
+        catch_up_window=window,
     )
 
 

@@ -66,6 +66,7 @@ class StateConfig(Struct, frozen=True):
     gc_grace: Seconds | None = 604_800.0
     max_ops_per_second: float = 0.0
     slot_ttl: Seconds = 30.0
+    catch_up_window: Seconds = 0.0
 
 
 class Gap(Struct, frozen=True):

@@ -133,7 +133,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.lost_runs.leave_all,
             *added.on_stop,
         ],
-        stop_steps=added.stop_steps,
+        stop_steps=[parts.stop_recorder.begin, *added.stop_steps],
         leave_steps=added.leave_steps,
         flush_steps=_list_flush_steps(parts, added),
     )
@@ -183,6 +183,7 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.history_beginning.run,
         parts.log_gap_detector.run,
         parts.catch_up.run,
+        parts.restart_window.run,
         parts.early_starts.run,
         parts.run_list_watch.run,
         parts.warm_up.run,

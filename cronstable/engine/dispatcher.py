@@ -6,7 +6,9 @@ hold for every start belongs in ``Gate``, which the launcher calls.
 
 from __future__ import annotations
 
+import anyio
 from attrs import define
+from msgspec.structs import replace
 
 from cronstable.engine.admission.controller import AdmissionController
 from cronstable.engine.claims.client import ClaimLogClient
@@ -46,6 +48,19 @@ class Dispatcher:
         if attempt.cause is Cause.DUE and self._claims.offer(attempt):
             return decision
         return self._admissions.admit(attempt, decision, self._claim_or_launch)
+
+    async def run(self, attempt: Attempt) -> Decision | None:
+        """Start an attempt, and wait until it is over. Return the decision that refused it, if any."""
+        ended = anyio.Event()
+        refusals = []
+
+        def on_over(refusal: Decision | None) -> None:
+            refusals.append(refusal)
+            ended.set()
+
+        self.start(replace(attempt, on_over=on_over))
+        await ended.wait()
+        return refusals[0]
 
     def _claim_or_launch(self, attempt: Attempt, decision: Decision) -> Decision:
         # With a claim log, the claims driver calls the launcher once the log has accepted the claim.

@@ -421,7 +421,7 @@ class ClusterHistories:
         waits = [each.scheduled_at for member in others for each in member.waiting.get(name, ())]
         retries = [member.retries.get(name) for member in others]
         if node in (None, self._replica.node):
-            waits += [*self._own.list_times(name), *self._catch_up.list_backlog(job)]
+            waits += [*self._own.list_times(name), *self._catch_up.list_waiting(job)]
             retries.append(self._own.retries.get(name))
         yield from ((at, "waiting") for at in waits if at is not None)
         yield from ((each.scheduled_at, "retrying") for each in filter(None, retries) if each.scheduled_at is not None)

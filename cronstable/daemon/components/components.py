@@ -47,6 +47,7 @@ from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.log_gaps.detector import LogGapDetector
 from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.restart_window import RestartWindow
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
@@ -226,6 +227,7 @@ class Components:
     last_leader: LastLeader
     history_reader: HistoryReader
     early_starts: EarlyStarts
+    restart_window: RestartWindow
     catch_up: CatchUp
     missed_runs: MissedRuns
 

@@ -25,6 +25,7 @@ from cronstable.engine.missed.log_gaps.visitor import LogGapVisitor
 from cronstable.engine.missed.loss_detector import LossDetector
 from cronstable.engine.missed.loss_recorder import LossRecorder
 from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.restart_window import RestartWindow
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable.engine.missed.unstored_runs import UnstoredRuns
@@ -77,6 +78,14 @@ def build_catch_up(parts: Components) -> None:
         history_reader=parts.history_reader,
         recorder=parts.run_recorder,
     )
+    parts.restart_window = RestartWindow(
+        loaded=parts.loaded_config,
+        gate=parts.gate,
+        snapshots=parts.job_set_snapshots,
+        dispatcher=parts.dispatcher,
+        recorder=parts.run_recorder,
+        clock=parts.clock,
+    )
     parts.catch_up = CatchUp(
         gate=parts.gate,
         pauses=parts.pause_tracker,
@@ -85,6 +94,7 @@ def build_catch_up(parts: Components) -> None:
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         checkpoints=parts.checkpoint_store,
+        restart_window=parts.restart_window,
         admissions=parts.admission_controller,
         dispatcher=parts.dispatcher,
         active=parts.active_runs,
@@ -184,6 +194,7 @@ def _make_job_visitor(parts: Components, woken: EventWakeup) -> JobVisitor:
         snapshots=parts.job_set_snapshots,
         forgotten=parts.forgotten_period,
         checkpoints=parts.checkpoint_store,
+        restart_window=parts.restart_window,
         history_reader=parts.history_reader,
         missed=parts.missed_runs,
     )
@@ -231,7 +242,9 @@ def _make_stop_recorder(parts: Components) -> StopRecorder:
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
         checkpoints=parts.checkpoint_store,
+        restart_window=parts.restart_window,
         missed=parts.missed_runs,
+        clock=parts.clock,
     )
 
 

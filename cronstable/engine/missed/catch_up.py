@@ -26,6 +26,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable.engine.missed.restart_window import RestartWindow
 from cronstable.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
@@ -63,6 +64,7 @@ class CatchUp(RunObserver):
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _checkpoints: CheckpointStore
+    _restart_window: RestartWindow
     _admissions: AdmissionController
     _dispatcher: Dispatcher
     _active: ActiveRuns
@@ -89,15 +91,22 @@ class CatchUp(RunObserver):
         backlog = self._open_gaps.backlog if self._claims.needs_claim(job) else self._checkpoints.backlog
         return backlog.get(job.name, ())
 
+    def list_waiting(self, job: Job) -> list[EpochSeconds]:
+        """Return the job's backlog, including the part that ``RestartWindow`` starts."""
+        return [*self._restart_window.list_backlog(job.name), *self.list_backlog(job)]
+
     def may_start(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if an occurrence is in the backlog, or has just been taken from it."""
-        return self._taken.get(job.name) == at or at in self.list_backlog(job)
+        return self._taken.get(job.name) == at or at in self.list_waiting(job)
 
     def add_to_backlog(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
         """Add to the job's backlog. Return False if the claim log has no capacity for it."""
         if self._claims.needs_claim(job):
             return self._open_gaps.add_to_backlog(job.name, times)
-        self._checkpoints.set_backlog(job, {*self.list_backlog(job), *times})
+        if has_checkpoint(job):
+            self._checkpoints.set_backlog(job, {*self.list_backlog(job), *times})
+        else:
+            self._restart_window.add(job, times)
         return True
 
     def drop(self, job: Job, times: Sequence[EpochSeconds], reason: Reason) -> None:
@@ -371,13 +380,4 @@ class CatchUp(RunObserver):
 
     async def _start(self, job: Job, at: EpochSeconds) -> Decision | None:
         """Start one run and wait for its end. Return the decision that refused it, if any."""
-        ended = anyio.Event()
-        refusals = []
-
-        def on_over(refusal: Decision | None) -> None:
-            refusals.append(refusal)
-            ended.set()
-
-        self._dispatcher.start(Attempt(job, Cause.MISSED, at, on_over=on_over))
-        await ended.wait()
-        return refusals[0]
+        return await self._dispatcher.run(Attempt(job, Cause.MISSED, at))

@@ -117,16 +117,26 @@ class JobSetSnapshots:
         waits, self.waits = self.waits, []
         is_stored = False
         try:
-            await self.write(None)
-            writes = self._writes
-            for write in filter(None, writes):
-                await write.over.wait()
-            is_stored = all(write is not None and write.is_stored for write in writes)
+            is_stored = await self.store()
         finally:
             if not is_stored:
                 self.waits = [*waits, *self.waits]
                 self._written = None
         return is_stored
+
+    async def store(self) -> bool:
+        """Write this daemon's snapshot, and wait for the store. Return False if the write is not confirmed."""
+        await self.write(None)
+        writes = self._writes
+        for write in filter(None, writes):
+            await write.over.wait()
+        return all(write is not None and write.is_stored for write in writes)
+
+    @property
+    def last_stop(self) -> EpochSeconds | None:
+        """``stopped_at`` of the snapshot that this node's last daemon has left."""
+        stored = self._select(self._scopes.of_node.snapshot)
+        return None if stored is None else stored.stopped_at
 
     @property
     def is_read(self) -> bool:
@@ -344,14 +354,14 @@ class JobSetSnapshots:
         own = [make_stream_name("roster/node", self._loaded.node)] if self._state.shared else []
         return [COMMON_STREAM, *own]
 
-    async def write(self, through: EpochSeconds | None) -> bool:
+    async def write(self, through: EpochSeconds | None, *, stopped_at: EpochSeconds | None = None) -> bool:
         """Queue the write of a snapshot, if it has changed. Return False if the queue is full.
 
-        Only an orderly stop passes ``through``: all occurrences up to that time have a run or a row.
+        Only an orderly stop passes ``through`` or ``stopped_at``. ``JobSetSnapshot`` defines them.
         """
         if not self._read.is_set() or not self._state.configured:
             return True
-        snapshot = await self._build(through)
+        snapshot = replace(await self._build(through), stopped_at=stopped_at)
         # Another node may have replaced the common snapshot, so a stopping daemon always writes.
         content = (self._state.policy, self._loaded.stopping, replace(snapshot, at=0.0))
         if content == self._written:

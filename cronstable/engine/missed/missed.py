@@ -92,7 +92,8 @@ class MissedRuns(RunObserver):
             if not self._catch_up.add_to_backlog(job, plan.run):
                 return False
             self._catch_up.drop(job, superseded, reason)
-            self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), policy.mode)
+            rule = policy.mode if window is None else "catch-up window"
+            self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), rule)
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
         self.skip(job, before_rename, reason, detail)

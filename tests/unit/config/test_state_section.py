@@ -83,6 +83,7 @@ def test_no_section_means_no_state(load_files: Any) -> None:
         ("  backend: vaults\n", 2, "state.backend", "did you mean `vault`?"),
         ("  path: /x\n  gcGraceSeconds: 86399\n", 3, "state.gcGraceSeconds", "less than a day"),
         ("  path: /x\n  slotTtlSeconds: 4\n", 3, "state.slotTtlSeconds", "5"),
+        ("  path: /x\n  catchUpWindow: -1\n", 3, "state.catchUpWindow", "0"),
         ("  path: /x\n  onStoreUnavailable: panic\n", 3, "state.onStoreUnavailable", "fail-closed"),
     ],
 )

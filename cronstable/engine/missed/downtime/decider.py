@@ -12,7 +12,7 @@ from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.missed import MissedRuns
-from cronstable.engine.missed.rules.missed import Checkpoint
+from cronstable.engine.missed.rules.missed import Checkpoint, Window
 from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, subtract
 from cronstable.engine.scope import JobScopes
@@ -30,14 +30,15 @@ class StoredProgress(Struct, frozen=True):
     presence: Presence
     downtime: TimeRange | None  # the undecided gap before this daemon's start, if an occurrence falls into it
     forgot_until: EpochSeconds = 0  # a rollback may have removed the starts up to this time
+    window: Window | None = None  # the part of the downtime that starts late without `onMissed`
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class GapDecider:
     """Decides a job's gaps from what ``ProgressReader`` has read. It never waits, so no reload comes in between.
 
-    The *tail* of a gap lies after the last time that a daemon handled, and ``onMissed`` applies to it. The *holes* are
-    the other times without a run or a row. They are skipped, because they may have started.
+    The *tail* of a gap lies after the last time that a daemon handled. ``onMissed`` or the window applies to it.
+    The *holes* are the other times without a run or a row. They are skipped, because they may have started.
     """
 
     _gaps: UndecidedGaps
@@ -112,7 +113,7 @@ class GapDecider:
             down = clip(tail, self._seen_writes.up_until - int(REPLAY_LIMIT))
             holes = [*holes, *subtract(tail, down)]
             tail = down
-        self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, self._clock.now().wall)
+        self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, self._clock.now().wall, progress.window)
         # A daemon was running at these times. It may have started them, and died before it stored their rows.
         self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
 

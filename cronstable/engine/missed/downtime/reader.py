@@ -13,6 +13,7 @@ from cronstable.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.restart_window import RestartWindow
 from cronstable.engine.missed.rules.missed import Checkpoint
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, has_occurrence, span
@@ -33,6 +34,7 @@ class ProgressReader:
     _snapshots: JobSetSnapshots
     _forgotten: ForgottenPeriod
     _checkpoints: CheckpointStore
+    _restart_window: RestartWindow
     _history_reader: HistoryReader
     _missed: MissedRuns
 
@@ -50,6 +52,8 @@ class ProgressReader:
         progress = self._find_progress(job, checkpoint, was_down=was_down)
         if progress.downtime is not None or (checkpoint.backlog and not progress.is_held):
             progress = replace(progress, forgot_until=await self._forgotten.read_end())
+        if progress.downtime is not None:
+            progress = replace(progress, window=await self._restart_window.find(job))
         past = await self._read_past(job, runs, progress)
         # A reload or an election may have happened during the reads.
         has_changed = self._gate.jobs.get(name) is not job or self._checkpoints.is_held(name) != progress.is_held

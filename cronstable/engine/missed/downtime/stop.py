@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from attrs import define
 
 from cronstable.engine.gate.gate import Gate
@@ -9,10 +11,12 @@ from cronstable.engine.missed.checkpoints import CheckpointStore, has_checkpoint
 from cronstable.engine.missed.downtime.undecided import UndecidedGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.restart_window import RestartWindow
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Reason
 
 
@@ -27,7 +31,14 @@ class StopRecorder:
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _checkpoints: CheckpointStore
+    _restart_window: RestartWindow
     _missed: MissedRuns
+    _clock: Clock
+
+    async def begin(self) -> None:
+        """Store that the stop has begun. The next daemon may start before ``finish``, or this one may be killed."""
+        if self._restart_window.length:
+            await self._snapshots.write(None, stopped_at=int(self._clock.now().wall))
 
     async def finish(self) -> None:
         """At the stop, write the job-set snapshot.
@@ -39,13 +50,24 @@ class StopRecorder:
             if (added_at := self._snapshots.find_added_ahead(job)) is not None:
                 self._checkpoints.forget_early_load(job, added_at)
         is_decided = all(self._scopes.is_elected(job) for job in self._gaps.list_undecided(jobs))
-        await self._snapshots.write(self._due.through if is_decided else None)
+        through = self._due.through if is_decided else None
+        await self._snapshots.write(through, stopped_at=self._find_stop_time(through))
+
+    def _find_stop_time(self, through: EpochSeconds | None) -> EpochSeconds | None:
+        """Return the time after which the next daemon's window may start the occurrences that have no row."""
+        if self._restart_window.has_election:
+            return None  # Another node may start them.
+        if through is None:
+            return self._snapshots.last_stop  # This daemon stops before it has decided its own downtime.
+        return through
 
     async def abandon_backlog(self) -> None:
-        """At a stop without a state store, record the backlog of this node's own jobs as missed."""
+        """At the stop, record the backlog of this node's own jobs as missed, if it is only kept in memory."""
+        unstored: dict[str, Sequence[EpochSeconds]] = {**self._restart_window.take_backlog()}
         if not self._state.configured:
-            for name, times in list(self._checkpoints.backlog.items()):
-                job = self._gate.jobs.get(name)
-                if job is not None and not self._scopes.is_elected(job):
-                    self._missed.skip(job, [TimeRange.of(at) for at in times], Reason.WAIT_ABANDONED)
+            unstored |= self._checkpoints.backlog
+        for name, times in unstored.items():
+            job = self._gate.jobs.get(name)
+            if job is not None and not self._scopes.is_elected(job):
+                self._missed.skip(job, [TimeRange.of(at) for at in times], Reason.WAIT_ABANDONED)
         self._missed.summarise()

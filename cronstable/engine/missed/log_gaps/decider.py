@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from attrs import define
 from msgspec import Struct
@@ -16,7 +15,7 @@ from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.missed.job_snapshots import Presence
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.missed import MissedRuns
-from cronstable.engine.missed.rules.missed import Window
+from cronstable.engine.missed.rules.missed import MAX_WINDOW_RUNS, Window
 from cronstable.engine.missed.rules.schedules import FormerSchedule
 from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
@@ -24,9 +23,6 @@ from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
-
-MAX_WINDOW_RUNS: Final = 200
-"""The most occurrences of a job that are caught up because they are in the window of a new log."""
 
 
 class JobGap(Struct, frozen=True):

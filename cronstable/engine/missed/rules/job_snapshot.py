@@ -58,6 +58,7 @@ class _Stored(Struct, rename="camel"):
     set_back: TimeRange | None = None
     waits: tuple[SavedWait, ...] = ()
     schedules: ScheduleRecord = ScheduleRecord()
+    stopped_at: int | None = None
 
 
 class JobSetSnapshot(Struct, frozen=True):
@@ -73,6 +74,8 @@ class JobSetSnapshot(Struct, frozen=True):
     such a time lies in the future, the job counts from the beginning of the range.
     ``waits``: the waiting attempts of release 2.2, which the next daemon resumes. ``through`` does not cover them.
     ``schedules``: when the jobs were due, for a next daemon that has other schedules.
+    ``stopped_at``: set from the beginning of an orderly stop, but not in an election. A later occurrence without a row
+    has not started. Unlike ``through``, it says nothing about earlier ones.
     """
 
     at: float
@@ -84,6 +87,7 @@ class JobSetSnapshot(Struct, frozen=True):
     set_back: TimeRange | None = None
     waits: tuple[SavedWait, ...] = ()
     schedules: ScheduleRecord = ScheduleRecord()
+    stopped_at: EpochSeconds | None = None
 
     def encode(self) -> Mapping[str, Json]:
         """Return the record. Jobs with the same ``since`` share one entry."""
@@ -93,16 +97,20 @@ class JobSetSnapshot(Struct, frozen=True):
         jobs = [(since, b"".join(ids)) for since, ids in groups.items()]
         early = list(self.early.items())
         times = self.at, self.began, self.running_since
-        stored = _Stored(*times, jobs, self.through, early, self.set_back, self.waits, self.schedules)
+        stored = _Stored(*times, jobs, self.through, early, self.set_back, self.waits, self.schedules, self.stopped_at)
         record: Mapping[str, Json] = to_builtins(stored)
         return record
 
     @classmethod
     def decode(cls, record: Mapping[str, Json] | None) -> JobSetSnapshot | None:
         """Parse a stored snapshot. Return None if it is missing or damaged."""
-        found = decode_as(_Stored, record)
+        if record is None:
+            return None
+        # Up to release 2.8, only `through` recorded a stop.
+        found = decode_as(_Stored, {"stoppedAt": record.get("through"), **record})
         if found is None:
             return None
         since = {ids[i : i + ID_BYTES]: at for at, ids in found.jobs for i in range(0, len(ids), ID_BYTES)}
         times = found.at, found.began, found.running_since
-        return cls(*times, since, found.through, dict(found.early), found.set_back, found.waits, found.schedules)
+        early = dict(found.early)
+        return cls(*times, since, found.through, early, found.set_back, found.waits, found.schedules, found.stopped_at)

@@ -21,6 +21,8 @@ MAX_CLOCK_SKEW: Final[Seconds] = 60.0
 """A checkpoint that is further in the future comes from a wrong clock, and is ignored."""
 MAX_CATCH_UP_RUNS: Final = 100
 """The most runs of a job that ``run-all`` catches up from one gap."""
+MAX_WINDOW_RUNS: Final = 200
+"""The most occurrences of a job that are caught up because they are in the window of a new log or of a restart."""
 
 
 class MissedPolicy(Struct, frozen=True):

@@ -1,0 +1,240 @@
+"""With ``state.catchUpWindow``, the next daemon starts what fell due during an orderly restart."""
+
+import math
+from contextlib import asynccontextmanager
+
+import anyio
+import pytest
+
+from cronstable.api import Pause, StartRun, StoreUnavailable
+from tests.daemons import DUE, virtual
+from tests.scenarios.missed.world import Machine, World, job
+from tests.terminal import type_in
+
+NIGHTLY = job("1 8 * * *")
+LONG = job("@manual", name="long")
+
+
+class Daemon(Machine):
+    async def reach_state(self, operation, *arguments):
+        if self.fleet.refuses_snapshots and operation == "append" and arguments[0] == "roster/all":
+            raise StoreUnavailable("the disk is full")
+        await super().reach_state(operation, *arguments)
+
+
+class Site(World):
+    node_class, refuses_snapshots = Daemon, False
+
+    def __init__(self, *jobs, window="10m", **keys):
+        super().__init__(*jobs, **keys)
+        self.state_keys = {} if window is None else {"catchUpWindow": window}
+
+    @asynccontextmanager
+    async def stopped(self):
+        """Begin with a daemon that runs from second -8, and stops in order at second 10."""
+        async with self.running():
+            node = await self.start()
+            await self.wait_until(10)
+            await node.stop()
+            yield self
+
+    async def start_at(self, second, wait=20):
+        await self.wait_until(second)
+        return await self.start(wait=wait)
+
+    def list_times(self, name="job"):
+        return [start.at - DUE for start in self.starts if start.job == name]
+
+
+async def read_skips(node, name="job"):
+    rows = reversed(await node.read_rows(name))
+    return [(row.key.scheduled_at - DUE, row.occurrences, row.skip_reason) for row in rows if row.skip_reason]
+
+
+@pytest.mark.parametrize("state", ["local", "shared"])
+@pytest.mark.parametrize("end", ["exits", "is killed", "still waits"])
+@virtual
+async def test_a_stop_that_waits_for_a_long_run_costs_no_other_job_its_night(end, state):
+    async with Site(NIGHTLY, LONG, state=state).running() as site:
+        first = await site.start()
+        site.lasts = 300 if end == "exits" else math.inf
+        await first.do(StartRun("long"))
+        await site.wait_until(10)
+        site.lasts = 1
+        first.request_stop()
+        await site.wait_until(300)
+        assert first.has_exited == (end == "exits")
+        if end == "is killed":
+            first.kill()
+        node = await site.start(wait=5)
+        assert node.caught_up == [60]
+        await node.stop()
+        assert await read_skips(await site.start(wait=5)) == []
+        assert site.list_times() == [60]
+
+
+CASES = {
+    "every time": (job(), 200, [60, 120, 180], []),
+    "Queue": (job(concurrencyPolicy="Queue"), 200, [60, 120, 180], []),
+    "Forbid": (job(concurrencyPolicy="Forbid"), 200, [180], [(60, 2, "coalesced")]),
+    "Replace": (job(concurrencyPolicy="Replace"), 200, [180], [(60, 2, "coalesced")]),
+    "a deadline": (job(startingDeadlineSeconds=100), 200, [120, 180], [(60, 1, "downtime")]),
+    "onMissed decides alone": (job(onMissed="run-once"), 200, [180], [(60, 2, "downtime")]),
+    "a long stop": (job(), 620, [], [(60, 10, "downtime")]),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+@virtual
+async def test_which_times_start_late(case):
+    definition, back_at, late, skips = CASES[case]
+    async with Site(definition).stopped() as site:
+        node = await site.start_at(back_at)
+        assert (node.caught_up, await read_skips(node)) == (late, skips)
+
+
+@virtual
+async def test_a_time_is_missed_if_the_stop_has_waited_for_longer_than_the_window():
+    async with Site(job(), window=100).running() as site:
+        site.lasts = 200
+        node = await site.start(wait=10)
+        site.lasts = 1
+        await node.stop()
+        node = await site.start(wait=10)
+        assert (node.caught_up, await read_skips(node)) == ([120, 180], [(60, 1, "downtime")])
+
+
+@virtual
+async def test_without_the_key_the_time_is_missed():
+    async with Site(NIGHTLY, window=None).stopped() as site:
+        assert await read_skips(await site.start_at(70)) == [(60, 1, "downtime")]
+        assert site.starts == []
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+@virtual
+async def test_the_key_counts_for_the_restart_that_adds_it_also_after_release_2_8(is_released):
+    async with Site(NIGHTLY, window=None).stopped() as site:
+        if is_released:
+            snapshot = site.read_stream("roster/all")[-1]
+            site.add_record("roster/all", {key: value for key, value in snapshot.items() if key != "stoppedAt"})
+        site.state_keys = {"catchUpWindow": "10m"}
+        assert (await site.start_at(70)).caught_up == [60]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (LONG, NIGHTLY),
+        (NIGHTLY | {"enabled": False}, NIGHTLY),
+        (NIGHTLY, NIGHTLY | {"enabled": False}),
+        (job("0 9 * * *"), NIGHTLY),
+    ],
+    ids=["new", "enabled", "disabled", "moved"],
+)
+@virtual
+async def test_a_time_that_only_one_of_the_two_daemons_had_does_not_start(before, after):
+    async with Site(before).stopped() as site:
+        site.jobs = [after]
+        await site.start_at(70)
+        assert site.starts == []
+
+
+@pytest.mark.parametrize(("paused_at", "until"), [(5, 65), (5, 100), (65, 100)])
+@virtual
+async def test_a_pause_at_the_time_or_at_the_restart_skips_it(paused_at, until):
+    async with Site(NIGHTLY, LONG).running() as site:
+        site.lasts = 76
+        first = await site.start()
+        await first.do(StartRun("long"))
+        await site.wait_until(4)
+        first.request_stop()
+        await site.wait_until(paused_at)
+        await first.do(Pause("job", DUE + until))
+        node = await site.start_at(70, wait=60)
+        assert await read_skips(node) == [(60, 1, "paused")]
+        assert [start.job for start in site.starts] == ["long"]
+
+
+@virtual
+async def test_a_child_follows_its_late_parent():
+    async with Site({"name": "child", "command": "true", "after": "job"}, job()).stopped() as site:
+        site.lasts = 5
+        await site.start_at(130, wait=30)
+        late = [(start.job, start.at - DUE) for start in site.starts if start.at > DUE]
+        assert sorted(late) == [("child", 60), ("child", 120), ("job", 60), ("job", 120)]
+        assert all(late.index(("job", at)) < late.index(("child", at)) for at in (60, 120))
+
+
+@virtual
+async def test_the_late_runs_of_a_job_take_turns_and_a_stop_records_the_rest():
+    async with Site(job()).stopped() as site:
+        site.lasts = 15
+        node = await site.start_at(190)
+        assert [round(start.when - DUE) for start in site.starts] == [0, 190, 205]
+        assert "still waits" in (await type_in(node, "rerun job --scheduled-at 08:03")).text
+        await node.stop()
+        assert await read_skips(await site.start(wait=5)) == [(180, 1, "wait-abandoned")]
+        assert site.list_times() == [0, 60, 120]
+
+
+@virtual
+async def test_a_deadline_that_passes_while_a_time_waits_for_its_turn_skips_it():
+    async with Site(job(startingDeadlineSeconds=70)).stopped() as site:
+        site.lasts = 80
+        node = await site.start_at(185, wait=90)
+        assert (node.caught_up, await read_skips(node)) == ([120], [(60, 1, "downtime"), (180, 1, "starting-deadline")])
+
+
+@virtual
+async def test_a_late_time_does_not_replace_a_newer_run():
+    async with Site(job(concurrencyPolicy="Replace")).stopped() as site:
+        site.lasts, site.slow = 30, {"append": 3}
+        node = await site.start_at(118)
+        assert (node.caught_up, node.on_time, await read_skips(node)) == ([], [120], [(60, 1, "coalesced")])
+
+
+@pytest.mark.parametrize("lives", [0, 0.15, 0.35, 0.55, 0.75, 1.15, 1.55, 3.05])
+@pytest.mark.parametrize("end", ["stop", "kill"])
+@virtual
+async def test_a_daemon_that_ends_early_repeats_nothing_and_its_stop_loses_nothing(end, lives):
+    async with Site(NIGHTLY).stopped() as site:
+        site.slow = {"append": 0.3, "read": 0.1}
+        node = await site.start_at(70, wait=lives)
+        if end == "stop":
+            await node.stop()
+        else:
+            node.kill()
+        await site.start(wait=20)
+        assert site.list_times() == [60] or (end == "kill" and site.starts == [])
+
+
+@virtual
+async def test_after_a_crash_nothing_starts_late_because_the_start_may_have_no_row():
+    async with Site(NIGHTLY).running() as site:
+        node = await site.start()
+        await site.wait_until(59)
+        node.state_down = True
+        await site.wait_until(61)
+        node.kill()
+        await site.start(wait=10)
+        assert site.list_times() == [60]
+
+
+@virtual
+async def test_nothing_starts_late_while_the_store_still_shows_the_stop():
+    async with Site(NIGHTLY).stopped() as site:
+        site.refuses_snapshots = True
+        assert await read_skips(await site.start_at(70, wait=60)) == [(60, 1, "downtime")]
+        assert site.starts == []
+
+
+@virtual
+async def test_a_node_that_leaves_an_election_does_not_repeat_the_start_of_the_next_leader():
+    async with Site(NIGHTLY, election="scripted").stopped() as site:
+        site.leader = "b"
+        await site.start("b")
+        await anyio.sleep(55)
+        site.election = None
+        await site.start(wait=10)
+        assert [start.node for start in site.starts] == ["b"]
