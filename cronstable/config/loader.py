@@ -538,7 +538,8 @@ class _Loader(Struct):
 
     def _load_state(self, source: Source, section: dict[str, Json], backend: StateStoreBackend) -> None:
         try:
-            self.state = backends.parse_state(section, backend, self.validator.schema["properties"]["state"])
+            schema = self.validator.schema["properties"]["state"]
+            self.state = backends.parse_state(section, backend, schema, self.plugins.overridden)
         except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
             owner = self.plugins.state_stores[backend.name].plugin
             prefix = ("state",) if backend.schema is None else ("state", backend.name)

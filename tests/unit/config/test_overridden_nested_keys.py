@@ -43,3 +43,8 @@ def test_shared_defaults_of_a_plugin_reach_no_job(load_with_key, path):
     config = load_with_key(path, "sharedDefaults: {killTimeout: 7}\njobs: [{name: a, command: a, schedule: '@daily'}]")
     assert config.jobs[0].options.kill_timeout == 30
     assert config.sections["sharedDefaults"] == {"killTimeout": 7}
+
+
+def test_the_daemon_has_no_window_if_a_plugin_keeps_the_key(load_with_key):
+    state = load_with_key("state.catchUpWindow", "state: {backend: memory, catchUpWindow: 600}").state
+    assert (state.section["catchUpWindow"], state.catch_up_window) == (600, 0)
