@@ -11,14 +11,20 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.config.model import ClusterConfig, Config, StateConfig
+from cronstable.model.crontab_lines import is_named_by_line
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, Json
 from cronstable.model.redaction import is_secret_variable
 from cronstable.plugin.connection import redact_urls
 
+MAX_JOBS_ON_MACHINE: Final = 100
+"""Each of these names takes a file descriptor."""
+MAX_JOBS_IN_DIRECTORY: Final = 1000
+"""The kernel takes quadratic time for these names, and a tenth of a second for this many."""
+
 _NOT_THE_PLACE: Final = frozenset(
     {"maxRunsPerJob", "onStoreUnavailable", "gcGraceSeconds", "maxOpsPerSecond", "slotTtlSeconds"}
-    | {"ttl", "tls", "password", "value", "fromFile", "fromEnvVar"}
+    | {"catchUpWindow", "ttl", "tls", "password", "value", "fromFile", "fromEnvVar"}
 )
 """The keys that say how to use a store, and not where it is."""
 _URL_PASSWORD: Final = re.compile(r"(://[^:/@]*):.*(?=@)|password=[^&]*")
@@ -35,13 +41,14 @@ class DaemonNames(Struct, frozen=True):
     """The names that a daemon holds on the machine, and those in its state ``directory``, which containers share.
 
     Another value for one of ``command_variables`` makes the holder of a name an independent daemon. These values may be
-    secrets, so they are in no name.
+    secrets, so they are in no name. ``jobs`` has the job of each name that stands for a single one.
     """
 
     on_machine: Sequence[str]
     directory: str | None = None
     in_directory: Sequence[str] = ()
     command_variables: Mapping[str, str] = {}
+    jobs: Mapping[str, str] = {}
 
 
 def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapping[str, str]) -> DaemonNames:
@@ -66,15 +73,39 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
         # Without a store, a copy of the files is an independent daemon.
         of_jobs = _make_name(common, config.job_set_id, files, variables)
         return DaemonNames([of_path, of_jobs], command_variables=_select_command_variables(config.jobs, environ))
-    of_files = _make_name(files, sorted(job.name for job in config.jobs))
-    of_copies = _make_name(config.job_set_id, _describe_surroundings(config.jobs))
-    on_machine = [of_path, _make_name(common, of_files), _make_name(common, of_copies)]
+    by_key = _identify_jobs(config.jobs, node)
+    # Beyond the limits, every daemon picks the lowest keys. Two daemons that share most jobs still share a name.
+    keys = sorted(by_key)[:MAX_JOBS_IN_DIRECTORY]
+    jobs = {_make_name(common, key): by_key[key] for key in keys[:MAX_JOBS_ON_MACHINE]}
+    # A daemon of release 2.8 holds and checks no name for a single job, but these two for all of them.
+    of_all = [
+        _make_name(files, sorted(job.name for job in config.jobs)),
+        _make_name(config.job_set_id, _describe_surroundings(config.jobs)),
+    ]
+    on_machine = [*jobs, of_path, *(_make_name(common, key) for key in of_all)]
     directory = store.get("path")
     if not isinstance(directory, str):
-        return DaemonNames(on_machine)
+        return DaemonNames(on_machine, jobs=jobs)
     # Each container can mount the directory at another path.
     place = (node, store | {"path": None})
-    return DaemonNames(on_machine, directory, [_make_name(place, of_files), _make_name(place, of_copies)])
+    return DaemonNames(on_machine, directory, [_make_name(place, key) for key in (*keys, *of_all)], jobs=jobs)
+
+
+def _identify_jobs(jobs: Iterable[Job], node: str) -> dict[str, str]:
+    """Return the name of each job that runs on this node, by a hash that is equal for the same job of another daemon.
+
+    A store knows a job by its name. The name of a crontab's line can be its number, so its command counts instead.
+    """
+    found = {}
+    for job in jobs:
+        if not (job.options.enabled and job.options.runs_on(node)):
+            continue
+        if is_named_by_line(job):
+            file = job.name.rpartition(":")[0]
+            found[_make_name(file, job.command)] = job.name
+        else:
+            found[_make_name(job.name)] = job.name
+    return found
 
 
 def _select_command_variables(jobs: Iterable[Job], environ: Mapping[str, str]) -> dict[str, str]:

@@ -33,7 +33,7 @@ def _get_place(job: Job) -> str:
     return job.source.rpartition("/")[2]
 
 
-def _is_named_by_line(job: Job) -> bool:
+def is_named_by_line(job: Job) -> bool:
     """Return True for a job whose name is ``FILE:LINE``."""
     return job.options.from_crontab and job.name == _get_place(job)
 
@@ -96,7 +96,7 @@ class CrontabLines:
         if not (before or self.keys):
             self.moves = {}
             return
-        self._lasting = frozenset(name for name, job in jobs.items() if not _is_named_by_line(job))
+        self._lasting = frozenset(name for name, job in jobs.items() if not is_named_by_line(job))
         for name, key in self.keys.items():
             known = tuple((min(since, now), each) for since, each in self.history.get(name, ()))
             self.history[name] = _shorten((*known, (now, key)))

@@ -11,6 +11,7 @@ from tests.integration.daemon import DEADLINE, Daemon, wait_until
 pytestmark = pytest.mark.integration
 
 JOB = {"name": "charge", "command": "sleep 600", "schedule": "@manual"}
+OTHER = JOB | {"name": "other"}
 
 
 @pytest.fixture
@@ -33,7 +34,8 @@ def assert_refused(second, first):
 
 def test_a_frozen_daemon_keeps_a_second_one_out_and_a_dead_one_does_not(daemon, second, config):
     daemon.start(config).send(signal.SIGSTOP)
-    assert_refused(second.start(config, wait=False), daemon)
+    assert_refused(second.start(config | {"jobs": [OTHER, JOB]}, wait=False), daemon)
+    assert "a daemon with the job charge " in second.read_log()
     daemon.kill()
     second.start()
 
@@ -50,10 +52,10 @@ def test_an_active_run_does_not_keep_the_next_daemon_out(daemon, second, config,
     second.start(config)
 
 
-def test_a_reload_to_the_jobs_of_another_daemon_is_an_error(daemon, second, config):
+def test_a_reload_to_a_job_of_another_daemon_is_an_error(daemon, second, config):
     daemon.start(config)
-    second.start(config | {"jobs": [JOB | {"name": "other"}]})
-    second.reload(config)
+    second.start(config | {"jobs": [OTHER]})
+    second.reload(config | {"jobs": [OTHER, JOB]})
     second.wait_for_log(f"already running as process {daemon.process.pid} ")
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from msgspec import structs
 
 from cronstable.cli.loading import load_once
 from cronstable.daemon.identity import DaemonNames, list_daemon_names
@@ -19,7 +20,8 @@ from tests.daemons import virtual
 JOB = {"name": "charge", "command": "true", "schedule": "@daily"}
 SYNC = JOB | {"command": "sync ${TENANT:-all} $HOME $LC_ALL $THEIRS"}
 STATE = {"state": {"path": "state"}}
-EDITED = {"jobs": [JOB | {"command": "false"}]}
+OTHER = JOB | {"name": "other"}
+MANY = [JOB | {"name": f"job-{number}"} for number in range(1100)]
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +30,10 @@ def folder(tmp_path, monkeypatch):
     Path("link").symlink_to(".")
 
 
-def find_names(file="a.yaml", path=None, hostname="host", **sections):
+def find_names(file="a.yaml", path=None, hostname="host", crontab=None, **sections):
+    if crontab is not None:
+        Path(path).mkdir()
+        Path(path, "crontab").write_text(crontab)
     Path(file).write_text(json.dumps({"jobs": [JOB]} | sections))
     result = load_once(path or file)
     assert result.config is not None, result.findings
@@ -48,20 +53,37 @@ def as_node(name):
     return STATE | {"cluster": {"backend": "filesystem", "nodeName": name, "filesystem": {"path": "/srv/lease"}}}
 
 
+def copy_with(*jobs):
+    return STATE | {"file": "b.yaml", "jobs": jobs}
+
+
+def with_crontab(folder, text):
+    return {"file": f"{folder}/a.yaml", "path": folder, "crontab": text, "jobs": [], "state": {"path": "/srv/state"}}
+
+
 SAME = {
     "no state": ({}, {}),
     "a link": ({}, {"path": "link/a.yaml"}),
     "the file's directory": ({}, {"path": "."}),
     "another port": ({}, {"web": {"listen": ["http://127.0.0.1:1"]}}),
-    "an edit before the reload": (STATE, STATE | EDITED),
+    "an edit before the reload": (STATE, STATE | {"jobs": [OTHER]}),
     "a copy": (STATE, {"file": "b.yaml", "state": {"path": "link/state/", "maxRunsPerJob": 5}}),
+    "one more job": (STATE, copy_with(JOB, OTHER)),
+    "one job fewer": (STATE | {"jobs": [JOB, OTHER]}, copy_with(OTHER)),
+    "an edited job": (STATE, copy_with(JOB | {"command": "false", "schedule": "@hourly"})),
+    "another variable": (STATE | with_variable("SHOP", "a"), STATE | with_variable("SHOP", "b") | {"file": "b.yaml"}),
+    "another window": (STATE, copy_with(JOB) | {"state": {"path": "state", "catchUpWindow": "10m"}}),
+    "one more than very many": (STATE | {"jobs": MANY}, copy_with(OTHER, *reversed(MANY))),
+    "a database": (in_postgres("db"), copy_with(JOB, OTHER) | in_postgres("db")),
+    "a line that has moved": (with_crontab("a", "@daily sync\n"), with_crontab("b", "# new\n@hourly sync\n")),
     "a node": (as_node("a"), as_node("a") | {"hostname": "other"}),
 }
 INDEPENDENT = {
     "a copy without state": ({}, {"file": "b.yaml"}),
     "a copy in memory": ({"state": {"backend": "memory"}}, {"file": "b.yaml", "state": {"backend": "memory"}}),
-    "jobs": (STATE, STATE | EDITED | {"file": "b.yaml"}),
-    "environment": (STATE | with_variable("SHOP", "a"), STATE | with_variable("SHOP", "b") | {"file": "b.yaml"}),
+    "jobs": (STATE, copy_with(OTHER)),
+    "a disabled job": (STATE, copy_with(JOB | {"enabled": False}, OTHER)),
+    "lines with the same number": (with_crontab("a", "@daily sync\n"), with_crontab("b", "@daily purge\n")),
     "host": ({}, {"hostname": "other"}),
     "node": (as_node("a"), as_node("b")),
     "election": [{"cluster": {"backend": "etcd", "etcd": {"electionName": name}}} for name in "ab"],
@@ -76,6 +98,17 @@ INDEPENDENT = {
 def test_only_the_same_daemons_share_a_name(case):
     first, second = (SAME | INDEPENDENT)[case]
     assert bool(find_names(**first) & find_names(**second)) == (case in SAME)
+
+
+def test_a_daemon_has_the_names_that_release_2_8_has_for_the_same_jobs(monkeypatch):
+    Path("a.yaml").write_text(json.dumps({"jobs": [JOB], "state": {"path": "/srv/state", "catchUpWindow": 600}}))
+    config = structs.replace(load_once("a.yaml").config, file_keys={"/srv/a.yaml": set()})
+    with monkeypatch.context() as patch:
+        patch.setattr("os.stat", lambda path: Mock(st_dev=1, st_ino=2))
+        names = list_daemon_names(config, path="/srv/a.yaml", hostname="host", environ={})
+    hashes = "170860737cccd576 ecec82b558885922 a5164eeed1910d81 ea44cfa87746a5bd 72fa87fb3bf0eb7b"
+    released = {f"cronstable-{each}" for each in hashes.split()}
+    assert released < {*names.on_machine, *names.in_directory}
 
 
 @pytest.mark.parametrize(
@@ -202,6 +235,24 @@ async def test_the_refusal_names_the_holder(service_uid, holder_uid):
 @virtual
 async def test_another_user_cannot_keep_the_service_from_starting(holder):
     assert await acquire(lambda name: holder, 900) == (None, ["error"])
+
+
+@virtual
+async def test_after_a_conflict_a_running_daemon_keeps_its_other_jobs_and_names_the_shared_one():
+    machine, log = Mock(take=lambda name: Holder(42, 0) if name == "a-0" else None), Mock()
+    lock = InstanceLock(
+        list_names=Mock(),
+        read_environ=Mock(),
+        machine=machine,
+        directory=Mock(),
+        service_uid=None,
+        threads=Mock(run=AsyncMock(return_value=DaemonNames(["a", "b"], jobs={"a": "charge"}))),
+        clock=AsyncMock(),
+        log=log,
+    )
+    await lock.follow(Mock())
+    machine.keep_only.assert_called_once_with({"b-0"})
+    assert "the job charge " in log.error.call_args.args[1]
 
 
 @virtual
