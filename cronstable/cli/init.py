@@ -81,6 +81,7 @@ _STATE: Final = """
 # Keeps history and alerts across restarts. In a cluster, all nodes need the same directory.
 {0}state:
 {0}  path: {1}
+{0}  catchUpWindow: 10m            # what falls due during a restart starts afterwards, up to this late
 """
 
 _LOGS: Final = """
