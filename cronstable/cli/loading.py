@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from msgspec import structs
 
@@ -26,14 +27,21 @@ def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
     return plugins
 
 
-def create_loader(path: str, plugins: Plugins, *, offline: bool = False) -> Callable[[], LoadResult]:
+def load_now(path: str, plugins: Plugins, **options: Any) -> LoadResult:
+    """Call ``load`` with this machine's variables, name and time."""
+    hostname, now = socket.gethostname(), SystemClock().now().wall
+    return load(path, plugins=plugins, environ=os.environ, hostname=hostname, now=now, **options)
+
+
+def create_loader(
+    path: str, plugins: Plugins, *, offline: bool = False, keep_going: bool = False
+) -> Callable[[], LoadResult]:
     """Return a function that loads the configuration at ``path`` each time it is called."""
-    clock = SystemClock()
+    read: Callable[[], LoadResult] = partial(load_now, path, plugins, offline=offline)
+    if keep_going:
+        from cronstable.config.keep_going import TolerantLoader
 
-    def read() -> LoadResult:
-        hostname, now = socket.gethostname(), clock.now().wall
-        return load(path, plugins=plugins, environ=os.environ, hostname=hostname, now=now, offline=offline)
-
+        read = TolerantLoader(read, plugins)
     return partial(load_in_time, read, ShareReads())
 
 
@@ -53,9 +61,7 @@ def load_section(path: str, name: str) -> LoadResult:
         for key, each in plugins.services.items()
     }
     plugins = structs.replace(plugins, services=unparsed)
-    hostname, now = socket.gethostname(), SystemClock().now().wall
-    read = partial(load, path, plugins=plugins, environ=os.environ, hostname=hostname, now=now, make_reader=reader)
-    return load_in_time(partial(read, offline=True), ShareReads())
+    return load_in_time(partial(load_now, path, plugins, make_reader=reader, offline=True), ShareReads())
 
 
 def warn(message: str) -> None:

@@ -26,11 +26,16 @@ _MAX_SNIFFED_BYTES: Final = 256 * 1024
 
 
 class Source(Struct):
-    """One configuration file, either a YAML document or the text of a crontab."""
+    """One configuration file, either a YAML document or the text of a crontab.
+
+    A reader can leave out what has errors: the top-level ``removed_keys``, or the ``skipped_jobs`` by their index.
+    """
 
     path: str
     document: YamlDocument
     crontab: str | None = None
+    removed_keys: frozenset[str] = frozenset()
+    skipped_jobs: frozenset[int] = frozenset()
 
     @property
     def is_empty(self) -> bool:
@@ -79,17 +84,24 @@ class Reader(Struct):
         try:
             if os.path.isfile(path):  # A pipe changes as it is written, and cannot be read again.
                 self.stamps[path] = make_stamp(os.stat(path))
-            text = read_without_timeout(path, MAX_CONFIG_BYTES)
+            text = self.read_text(path)
         except OSError as error:
             self._report_unreadable(path, error)
             return None
-        if is_crontab(path) or (not path.endswith(_YAML_SUFFIXES) and looks_like_crontab(text)):
-            self._sources[key] = Source(path, YamlDocument(path), text)
-            return self._sources[key]
-        source = self._sources[key] = Source(path, parse(path, text))
+        source = self._sources[key] = self.parse_text(path, text)
         for finding in source.document.findings:
             self.findings.add(finding)
         return source
+
+    def read_text(self, path: str) -> str:
+        """Return the content of a file, or raise ``OSError``."""
+        return read_without_timeout(path, MAX_CONFIG_BYTES)
+
+    def parse_text(self, path: str, text: str) -> Source:
+        """Parse the content of a file as a crontab or as YAML."""
+        if is_crontab(path) or (not path.endswith(_YAML_SUFFIXES) and looks_like_crontab(text)):
+            return Source(path, YamlDocument(path), text)
+        return Source(path, parse(path, text))
 
     def warn_of_ignored_crontabs(self) -> None:
         """Name each crontab in the directory that has not been read. Call this last, because a file may include one."""

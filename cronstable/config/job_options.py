@@ -14,7 +14,7 @@ from msgspec import Struct, field
 
 from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.config.merge import Layer, deep_merge
-from cronstable.config.model import MachineProblem
+from cronstable.config.model import LookupProblem
 from cronstable.config.report_sections import check_observer, check_reporters
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.accounts import check_accounts
@@ -99,6 +99,10 @@ class OptionsBuilder(Struct):
     def is_used(self, key: str) -> bool:
         """Return True if a job has this key of a plugin, itself or from its defaults."""
         return any(key in raw for raw, _ in self._raw_cache.values())
+
+    def list_raw_keys(self) -> list[Mapping[str, Json]]:
+        """Return each distinct ``JobOptions.raw``, also those of invalid jobs."""
+        return [raw for raw, _ in self._raw_cache.values()]
 
     def prepare(self, keys: Mapping[str, Json], defaults: FileDefaults) -> JobSettings:
         """Return the options for a job's keys (without name, command and schedule). Equal keys share one object."""
@@ -258,7 +262,7 @@ class OptionsBuilder(Struct):
             return [Problem(("env_file",), f"env_file {path}, {error}")]
         except OSError as error:
             message = f"env_file {path} cannot be read: {error.strerror}"
-            return [MachineProblem(("env_file",), message, hint=hint_at_home(path), subject=f"the env_file {path}")]
+            return [LookupProblem(("env_file",), message, hint=hint_at_home(path), subject=f"the env_file {path}")]
         return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
 
 

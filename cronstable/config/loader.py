@@ -15,6 +15,7 @@ from cronstable.config.backends import Selection
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.calendars import Calendars
 from cronstable.config.document import Map, YamlDocument
+from cronstable.config.fault_reporters import get_reporters, list_refusal_reporters
 from cronstable.config.files import Reader, Source, list_includes
 from cronstable.config.gaps import list_gaps
 from cronstable.config.interpolate import Interpolator
@@ -70,6 +71,8 @@ def load(
     offline: bool = False,
     make_reader: Callable[[Findings], Reader] = Reader,
     withheld: Container[str] = frozenset(),
+    keep_going: bool = False,
+    env_names: dict[str, frozenset[str]] | None = None,
 ) -> LoadResult:
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
@@ -77,8 +80,11 @@ def load(
     for warnings about dates. ``offline`` turns what this machine lacks into notes and ``Config.gaps``. No
     daemon may run such a result. ``make_reader`` can select a part of the files. ``withheld`` names variables that the
     caller has left out of ``environ``. They count as unset even where they have a default.
+
+    ``keep_going`` is as in ``Findings``. ``env_names`` keeps the variable names of each ``env_file`` between loads, so
+    that the job-set ID stays the same while such a file is missing.
     """
-    findings = Findings(offline)
+    findings = Findings(offline, keep_going)
     reader = make_reader(findings)
     composed = compose(plugins)
     if composed.conflicts:
@@ -86,7 +92,8 @@ def load(
             findings.add(Finding(path, 0, 0, (), message))
         return LoadResult(None, findings.sorted(), ())
     validator = Validator(composed)
-    options = OptionsBuilder(environ, validator.job_rule, reader.watched, plugins, offline)
+    env_names = {} if env_names is None else env_names
+    options = OptionsBuilder(environ, validator.job_rule, reader.watched, plugins, offline, env_names)
     calendars = Calendars(plugins, findings, reader.watched, now)
     job_set = JobCollector(options, composed, findings, int(now), calendars)
     variables = VariableChecks(job_set, environ)
@@ -173,8 +180,9 @@ class _Loader(Struct):
         self._watch_zones()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
+        reporters = self._list_refusal_reporters()
         if self.findings.has_errors:
-            return LoadResult(None, findings, watched)
+            return LoadResult(None, findings, watched, stamps=self.reader.stamps, reporters=reporters)
         self.reader.clear_cache()
         jobs = tuple(self.job_set.jobs)
         config = Config(
@@ -195,9 +203,16 @@ class _Loader(Struct):
             min_nodes=read_min_nodes(self.sections.get("notify", {}), self.plugins),
             min_problem_duration=read_min_duration(self.sections.get("notify", {}), self.plugins),
             gaps=tuple(list_gaps(self.job_set, self._unset, self._guessed)),
+            shared_reporters=get_reporters(self.job_set.shared.merged.get("alert")),
+            faults=tuple(self.findings.faults),
         )
         uses = list_uses(config, self.job_set, self._section_documents, node, path)
-        return LoadResult(structs.replace(config, plugin_uses=uses), findings, watched, stamps=self.reader.stamps)
+        config = structs.replace(config, plugin_uses=uses)
+        return LoadResult(config, findings, watched, stamps=self.reader.stamps, reporters=reporters)
+
+    def _list_refusal_reporters(self) -> tuple[Section, ...]:
+        job_keys = [*(defaults.merged for defaults in self._done.values()), *self.options.list_raw_keys()]
+        return list_refusal_reporters(self.sections.get("notify", {}), self.job_set.shared.merged, job_keys)
 
     def _apply_log_store(self) -> None:
         sections = [each.descriptor.section for each in log_stores.list_log_stores(self.plugins, self.settings)]
@@ -287,7 +302,8 @@ class _Loader(Struct):
         defaults = self._load_defaults(source, root, checked, parents)
         self.findings.add_file(source.path)
         self._files.append(_CheckedFile(source, root, checked, selections, defaults, invalid, unset))
-        inherited = self._done[id(source)] = FileDefaults() if root.get("jobs") else defaults
+        has_jobs = root.get("jobs") or "jobs" in source.removed_keys
+        inherited = self._done[id(source)] = FileDefaults() if has_jobs else defaults
         return inherited
 
     def load_files(self) -> None:
@@ -320,7 +336,11 @@ class _Loader(Struct):
         source, root, checked = file.source, file.root, file.checked
         defaults = file.defaults.put_over(self.job_set.shared)
         invalid = [_excuse_if_disabled(problem, root, defaults) for problem in file.invalid]
-        self._report(source, [*invalid, *(_excuse_if_disabled(problem, root, defaults) for problem in file.unset)])
+        unset = (problem for problem in file.unset if not _is_in_jobs(problem, source.skipped_jobs))
+        self._report(source, [*invalid, *(_excuse_if_disabled(problem, root, defaults) for problem in unset)])
+        for i, job in enumerate(_list_jobs(root) if source.skipped_jobs else ()):
+            if i in source.skipped_jobs and isinstance(job, Map):
+                checked.invalid_keys[i] = set(job)  # A job without usable keys is neither added nor checked.
         self.job_set.add_file(source.document, checked, defaults)
         for included in self._includes[source.path]:
             self._file_keys[source.path] |= self._file_keys[included]
@@ -456,6 +476,9 @@ class _Loader(Struct):
             return FileDefaults()
         if (included := self.reader.read(target)) is None:
             return FileDefaults()
+        may_lack_defaults = included.removed_keys and "jobs" not in included.removed_keys
+        if may_lack_defaults and not source.removed_keys:
+            self._report(source, [Problem(path, f"the included file {target} has errors, so its defaults are unknown")])
         self._includes[source.path].append(included.path)
         return self.check_file(included, chain)
 
@@ -593,6 +616,13 @@ def _read_defaults(document: YamlDocument, section: str, checked: Validation) ->
 def _list_jobs(root: Map) -> list[Json]:
     jobs = root.get("jobs")
     return jobs if isinstance(jobs, list) else []
+
+
+def _is_in_jobs(problem: Problem, indexes: Container[int]) -> bool:
+    match problem.path:
+        case ("jobs", int(i), *_):
+            return i in indexes
+    return False
 
 
 def _renumber(problem: Problem, indexes: Sequence[int]) -> Problem:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, replace
 from datetime import date
 from functools import cached_property
@@ -11,9 +11,11 @@ from typing import Any, Final
 
 from msgspec import Struct, field, structs
 
+from cronstable.config.format import format_findings
 from cronstable.config.limits import MAX_FINDINGS
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.clock import Seconds
+from cronstable.model.config_faults import PARTLY_USABLE
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import SECRET_SOURCES, Job, Json
 from cronstable.model.job_rules import NO_RULES, JobRules
@@ -27,6 +29,7 @@ SKIPPED: Final = "skipped "
 """The beginning of each note about a check that offline validation leaves out."""
 DISABLED: Final = " (the job is disabled)"
 """The end of each error that is only an advisory for this reason."""
+_TOLERATED: Final = " (the runs or messages that need it fail)"
 UNREAD_HORIZON: Final = date(1970, 1, 1)
 """The horizon of a calendar whose file has never answered. Any day may be excluded, so none counts as free."""
 _READ_AGAIN: Final = frozenset({"jobs", "defaults", "sharedDefaults", "notify", "heartbeat"})
@@ -103,6 +106,10 @@ class Config(Struct, frozen=True, dict=True):
     includes, with ``jobs`` only if there is a job. ``empty_files`` hold nothing but white space and comments.
     ``job_variables`` has the name of each ``${VAR}`` in a job or in ``defaults``.
     ``job_name_variables`` has those in a job's name.
+    ``shared_reporters`` is the ``report`` block of the alert in ``sharedDefaults``.
+
+    ``faults`` are the errors that ``--keep-going`` has passed over. ``lacks_jobs``: they have left out some jobs, whose
+    names may be unknown. ``lacks_edits``: a file with errors is in force with its last valid text.
     """
 
     jobs: tuple[Job, ...]
@@ -123,6 +130,17 @@ class Config(Struct, frozen=True, dict=True):
     job_variables: Set[str] = frozenset()
     job_name_variables: Set[str] = frozenset()
     plugin_uses: tuple[PluginUse, ...] = ()
+    shared_reporters: Section = {}
+    faults: tuple[Finding, ...] = ()
+    lacks_jobs: bool = False
+    lacks_edits: bool = False
+
+    def explain_faults(self) -> str | None:
+        """Say which parts of the configuration cannot be used, or return None."""
+        lines = filter(None, (format_findings(self.faults), self.explain_unread_calendars()))
+        # An edit that does not apply is an ordinary failed reload, which may keep the next daemon from starting.
+        beginning = PARTLY_USABLE if self.faults and not self.lacks_edits else ""
+        return (beginning + "\n".join(lines)) or None
 
     def explain_unread_calendars(self) -> str | None:
         """Say which calendars hold their jobs back because a file has never answered, or return None."""
@@ -149,6 +167,8 @@ class LoadResult(Struct):
     """The result of a load. ``config`` is None exactly if a finding is an error. ``watched`` is always set.
 
     ``unanswered`` has the paths that ``shares`` has stopped waiting for. ``stamps`` is as in ``Reader``.
+    ``reporters`` has the ``report`` blocks that can tell of a refused start, best first, even after errors.
+    A daemon calls ``on_applied`` when it puts the configuration into force.
     """
 
     config: Config | None
@@ -157,6 +177,8 @@ class LoadResult(Struct):
     unanswered: tuple[str, ...] = ()
     shares: ShareReads = field(default_factory=ShareReads)
     stamps: Mapping[str, tuple[int, ...]] = {}
+    reporters: tuple[Section, ...] = ()
+    on_applied: Callable[[], None] = lambda: None
 
 
 class LoadAborted(Exception):
@@ -170,13 +192,21 @@ class MachineProblem(Problem):
     subject: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class LookupProblem(MachineProblem):
+    """A missing account, file or secret that each run or message looks up again. Each fails while it is missing."""
+
+
 class Findings(Struct):
     """A set of findings. A mistake in defaults is recorded once, however many jobs inherit it.
 
     If ``offline``, a ``MachineProblem`` becomes a note. Its value counts as unknown, and gets no further findings.
+    If ``keep_going``, a ``LookupProblem`` of jobs or reporters becomes an advisory, and is listed in ``faults``.
     """
 
     offline: bool = False
+    keep_going: bool = False
+    faults: dict[Finding, None] = field(default_factory=dict)
     passed_over: dict[Finding, bool] = field(default_factory=dict)  # each gap's finding, and its ``is_mistake``
     _variables: dict[tuple[str, KeyPath], list[str]] = field(default_factory=dict)  # those that each value uses
     _places: dict[str, dict[Finding, None]] = field(default_factory=dict)  # by the message of ``add_once``
@@ -226,7 +256,19 @@ class Findings(Struct):
             self.add_once(Problem(problem.path, SKIPPED + problem.subject, Severity.NOTE), file, line, column)
         elif not self.is_unknown(file, problem.path):
             details = (problem.path, problem.message, _choose_severity(problem), problem.allowed, problem.hint)
-            self.add(Finding(file, line, column, *details, owner))
+            finding = Finding(file, line, column, *details, owner)
+            if self._is_tolerated(problem):
+                finding = structs.replace(finding, message=finding.message + _TOLERATED)
+                self.faults[finding] = None
+                finding = structs.replace(finding, severity=Severity.ADVISORY)
+            self.add(finding)
+
+    def _is_tolerated(self, problem: Problem) -> bool:
+        if not self.keep_going or _choose_severity(problem) is not Severity.ERROR:
+            return False
+        # A malformed ``env_file`` is wrong on every machine, but each run reads it again too.
+        is_looked_up = isinstance(problem, LookupProblem) or problem.message.startswith("env_file ")
+        return is_looked_up and not _READ_AGAIN.isdisjoint(problem.path[:1])
 
     def add_references(self, file: str, references: Iterable[tuple[KeyPath, str]]) -> None:
         """Note the path and name of each ``${VAR}``, so that an error about such a value names its variables."""
@@ -252,7 +294,7 @@ class Findings(Struct):
     def is_error(self, problem: Problem) -> bool:
         """Return True if the problem rejects the configuration."""
         is_skipped = self.offline and isinstance(problem, MachineProblem)
-        return _choose_severity(problem) is Severity.ERROR and not is_skipped
+        return _choose_severity(problem) is Severity.ERROR and not is_skipped and not self._is_tolerated(problem)
 
     def is_unknown(self, file: str, path: KeyPath) -> bool:
         """Return True if the value at ``path`` is unknown, or is a part or a container of an unknown value."""

@@ -21,6 +21,7 @@ from cronstable.daemon.dependencies import Dependencies, Phase
 from cronstable.daemon.features import Features, SnapshotFields
 from cronstable.daemon.phases import Phases, Step
 from cronstable.model.clock import Seconds
+from cronstable.model.config_faults import PARTLY_USABLE
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.printable import format_count
 from cronstable.plugin.contract.host import HostSnapshot
@@ -272,7 +273,7 @@ class Daemon:
 
     async def _reconcile_cluster(self, config: Config) -> None:
         await self._cluster.reconcile(config.cluster, self._prepare_release)
-        self._reloader.postpone(self._cluster.postponed or config.explain_unread_calendars())
+        self._reloader.postpone(self._cluster.postponed or config.explain_faults())
 
     async def _prepare_release(self) -> None:
         """Stop claiming, and end the runs that must not outlive the lease."""
@@ -289,7 +290,9 @@ class Daemon:
         facts = [format_count(len(self._parts.gate.jobs), "job"), running]
         if self._cluster.elects:
             facts.append(self._describe_role())
-        if not self._reloader.health.ok:
+        if (self._reloader.health.error or "").startswith(PARTLY_USABLE):
+            facts.append("the configuration has errors")
+        elif not self._reloader.health.ok:
             facts.append("the last reload failed")
         return ", ".join(facts)
 

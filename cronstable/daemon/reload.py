@@ -58,7 +58,13 @@ class Reloader:
         self.health = ReloadHealth(ok=True, at=at, last_success=at)
         self._previous_success = at
         self._postponed: ReloadHealth | None = None
-        self.postpone(self._config.explain_unread_calendars())
+        self.postpone(self._config.explain_faults())
+        self._first.on_applied()
+
+    @property
+    def has_faults_of_start(self) -> bool:
+        """True while the daemon lacks a part of the configuration that it has started with."""
+        return self._config is self._first.config and bool(self._config.faults)
 
     def postpone(self, why: str | None) -> None:
         """Report the last reload as only partly applied, or as complete if ``why`` is None.
@@ -135,7 +141,7 @@ class Reloader:
             return None
         before = self._seen
         is_old = self._clock.now().boot >= self._refresh_at
-        if not (is_old or self._must_load or rules.list_changed(before, seen)):
+        if not (is_old or self._must_load or rules.list_changed(before, seen) or await self._has_other_faults()):
             return None
         if (result := await self._read_settled(seen)) is None:
             return None
@@ -151,6 +157,13 @@ class Reloader:
         self._must_load = loss is None  # An emptied file applies at the next check. A lost section needs a signal.
         self._refuse(why)
         return None
+
+    async def _has_other_faults(self) -> bool:
+        """Return True if something that was missing may be back. No watched file shows that for a user."""
+        if not self._config.faults or self.health is not self._postponed:
+            return False
+        result = await self._read()
+        return result is None or result.config is None or result.config.faults != self._config.faults
 
     async def _read_settled(self, seen: FileSnapshot) -> LoadResult | None:
         """Load until the files are the same before a load and some seconds later. Return None if that fails."""
@@ -205,6 +218,7 @@ class Reloader:
         now = self._clock.now()
         jobs, switch_times = rules.keep_old_zones(self._config.jobs, config.jobs, int(now.wall))
         self._config = replace(config, jobs=jobs)
+        result.on_applied()
         self._watched = result.watched
         self._applied = self._seen
         self._must_load = bool(result.unanswered)

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
+from cronstable.model.config_faults import NOT_STARTED, PARTLY_USABLE
 from cronstable.model.decision import UNSTORED
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
@@ -58,6 +59,14 @@ _HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
     "store_rollback": ("the store went back in time", "{detail}"),
 }
 """The subject and the message of each event."""
+_CONFIG_TEXTS: Final = {
+    NOT_STARTED: ("node {node} does not start", "Node {node} does not start, and runs no job:\n{detail}"),
+    PARTLY_USABLE: (
+        "node {node} can use only a part of its configuration",
+        "Node {node} can use only a part of its configuration. The other jobs run.\n{detail}",
+    ),
+}
+"""The texts of a ``reload_failure`` whose detail has such a beginning."""
 
 
 def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENVIRONMENT) -> dict[str, Json]:
@@ -110,9 +119,11 @@ def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, 
 
 def _build_health_variables(change: HealthChange, environ: Mapping[str, str]) -> dict[str, Json]:
     why = f" ({change.detail})" if change.detail else ""
-    subject, text = (
-        each.format(node=change.node, why=why, detail=change.detail) for each in _HEALTH_TEXTS[change.event]
-    )
+    texts, detail = _HEALTH_TEXTS[change.event], change.detail
+    for beginning, own_texts in _CONFIG_TEXTS.items():
+        if detail.startswith(beginning):
+            texts, detail = own_texts, detail.removeprefix(beginning)
+    subject, text = (each.format(node=change.node, why=why, detail=detail) for each in texts)
     facts: dict[str, Json] = {"event": change.event, "subject": subject, "message": text}
     if change.event == "quorum_recovery":
         facts["quorate"] = True

@@ -7,6 +7,7 @@ from typing import Final
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.daemon.reload import Reloader
+from cronstable.model.config_faults import shorten_errors
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus, shorten_error
 from cronstable_builtin.monitors.rules.problems import DeploymentFault, Problem, Verdict
 
@@ -23,11 +24,16 @@ class FailingReloads:
         self._fault = DeploymentFault()
 
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
-        own = shorten_error(self._reloader.health.error or "")
-        errors = {each.node: each.symptoms.get(self.topic, "") for each in others} | {self._loaded.node: own}
+        own_errors = self._reloader.health.error or ""
+        own = shorten_error(own_errors)
+        errors = {each.node: each.symptoms.get(self.topic, "") for each in others}
+        errors[self._loaded.node] = shorten_errors(own_errors)
         failing = sorted(node for node, error in errors.items() if error)
         self._fault.record(now, failing, errors.keys() - failing, is_in_contact=is_in_contact)
-        if not self._fault.is_lasting(now, self._loaded.config.min_problem_duration):
+        config = self._loaded.config
+        # Errors at a start cost runs from now on. In a cluster, they may only be a step of a deployment.
+        is_urgent = self._reloader.has_faults_of_start and config.cluster is None and not config.min_problem_duration
+        if not (failing and (is_urgent or self._fault.is_lasting(now, config.min_problem_duration))):
             return Verdict(own, is_over=self._fault.is_over(now))
         first, *rest = failing
         also = f"; the reload also fails on {', '.join(rest)}" if rest else ""

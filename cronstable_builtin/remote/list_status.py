@@ -30,6 +30,7 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
+from cronstable.model.config_faults import PARTLY_USABLE
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.job_state import (
     BAD_STATES,
@@ -446,7 +447,9 @@ def _format_summary(summary: SummaryJson) -> list[Cell]:
     if isinstance(runs, dict) and runs.get("note"):
         lines.append(Cell(sanitize(runs["note"]), WARNING))
     if isinstance(reload, dict) and reload.get("ok") is False:
-        lines.append(Cell(f"the configuration could not be reloaded: {reload.get('error')}", BAD))
+        error = str(reload.get("error"))
+        beginning = "" if error.startswith(PARTLY_USABLE) else "the configuration could not be reloaded: "
+        lines.append(Cell(beginning + error, BAD))
     return lines
 
 

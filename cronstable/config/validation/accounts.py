@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Iterator
 
-from cronstable.config.model import MachineProblem
+from cronstable.config.model import LookupProblem, MachineProblem
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import JobOptions
 
@@ -22,7 +22,7 @@ def check_accounts(options: JobOptions) -> Iterator[Problem]:
             hint = f"correct the name or create the {kind}; validate with --offline if only the server has it"
             if str(name).isdecimal():
                 hint = f"write the number without quotes to name a {kind} id"
-            yield MachineProblem((kind,), f"unknown {kind} `{name}`", hint=hint, subject=subject)
+            yield LookupProblem((kind,), f"unknown {kind} `{name}`", hint=hint, subject=subject)
         elif isinstance(name, int) and name < 0:
             yield Problem((kind,), f"the {kind} id {name} is negative")
         elif options.enabled and not _can_become(kind, number):

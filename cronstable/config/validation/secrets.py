@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from cronstable.config.model import MachineProblem
+from cronstable.config.model import LookupProblem
 from cronstable.config.pasted import check_value
 from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.conversion import Rule
@@ -71,7 +71,7 @@ def _check_source(path: KeyPath, source: Mapping[str, Json], environ: Mapping[st
         if not environ.get(given):
             state = "is empty" if given in environ else "is not set"
             message = f"the variable {given}, which holds the secret, {state}"
-            return MachineProblem(where, message, subject=f"the variable {given}")
+            return LookupProblem(where, message, subject=f"the variable {given}")
         return None
     return Problem(path, "the secret has no source", allowed=SOURCES)
 
@@ -81,7 +81,7 @@ def check_secret_file(where: KeyPath, name: str, *, is_variable: bool = False) -
 
     def describe(state: str, severity: Severity = Severity.ERROR, hint: str | None = None) -> Problem:
         message, subject = f"the secret in {name} {state}", f"the secret file {name}"
-        return MachineProblem(where, message, severity, hint=hint, subject=subject)
+        return LookupProblem(where, message, severity, hint=hint, subject=subject)
 
     try:
         text = read_text_file(name).strip()

@@ -55,6 +55,7 @@ class Presence(Struct, frozen=True):
     ``is_proven``: an orderly stop or a checkpoint shows how far earlier daemons got. A later time without a row has
     therefore not started, even if old rows were trimmed.
     ``former``: the schedule that the job had until ``edited_at``, if it was edited later than ``after``.
+    ``was_left_out``: the last daemon lacked the job, because its file had errors.
     """
 
     after: EpochSeconds | None = None
@@ -62,6 +63,7 @@ class Presence(Struct, frozen=True):
     is_proven: bool = False
     former: FormerSchedule | None = None
     edited_at: EpochSeconds = 0
+    was_left_out: bool = False
 
     def keep_due(self, job: Job, gaps: Iterable[TimeRange]) -> list[TimeRange]:
         """Return the parts of ``gaps`` in which the job's occurrences were due."""
@@ -190,9 +192,9 @@ class JobSetSnapshots:
         if not self._due.is_original(job.name):
             return Presence(loaded_at, loaded_at)
         if stored is None or (former := self._find_former(job)) is None:
-            return self._find_since(job, None if stored is None else stored.since.get(identify_job(job)), checkpoint)
-        since = stored.since[hash_definition(former.name, former.definition, is_every_node(job))]
-        return replace(self._find_since(job, since, checkpoint), former=former, edited_at=loaded_at)
+            return self._find_since(job, identify_job(job), checkpoint)
+        key = hash_definition(former.name, former.definition, is_every_node(job))
+        return replace(self._find_since(job, key, checkpoint), former=former, edited_at=loaded_at)
 
     def find_through(self, job: Job, found: Checkpoint) -> EpochSeconds | None:
         """Return the time up to which a checkpoint has decided the job's occurrences, or None if it does not apply.
@@ -226,10 +228,11 @@ class JobSetSnapshots:
         was_in_force = hash_definition(former.name, former.definition, is_every_node(job)) in stored.since
         return former if was_in_force else None
 
-    def _find_since(self, job: Job, since: EpochSeconds | None, checkpoint: EpochSeconds | None) -> Presence:
-        """Do the work of ``find``. ``since`` is the job's time in the stored snapshot, or None if that lacks it."""
+    def _find_since(self, job: Job, key: bytes, checkpoint: EpochSeconds | None) -> Presence:
+        """Do the work of ``find``. ``key`` is the hash under which the stored snapshot may have the job."""
         loaded_at = self._due.get_loaded_at(job.name)
         stored = self.get_stored(job)
+        since = None if stored is None else stored.since.get(key)
         now = self._clock.now().wall
         if stored is None or since is None:
             # Without a complete and current snapshot, only the checkpoint is known. A checkpoint that is newer than
@@ -242,6 +245,9 @@ class JobSetSnapshots:
         if stored.set_back is not None and now < since <= stored.set_back.until:
             after = min(stored.set_back.after, loaded_at)
         absent_until = after if stored.began < since <= now else 0
+        if (absence := stored.left_out.get(key)) is not None:
+            is_proven = absence.is_proven or checkpoint is not None
+            return Presence(max(after, absence.after), absent_until, is_proven, was_left_out=True)
         if stored is self._own and self._scopes.get(job).checkpoint is StreamChoice.OWN_ELSE_COMMON:
             # Earlier runs may be stored under a former node name. The last daemon has dealt with those times.
             after = max(after, min(stored.running_since, loaded_at if checkpoint is None else checkpoint))
@@ -405,6 +411,10 @@ class JobSetSnapshots:
         began = min([due.since, *(stored.began for stored in (self._common, self._own) if stored is not None)])
         jobs = (job for job in self._gate.jobs.values() if job.name in due)
         schedules = ScheduleRecord.record(jobs, now, SCHEDULE_BYTES - ID_BYTES * len(since))
-        return JobSetSnapshot(
-            now, began, due.running_since, since, through, early, set_back, tuple(self.waits), schedules
-        )
+        waits = tuple(self.waits)
+        snapshot = JobSetSnapshot(now, began, due.running_since, since, through, early, set_back, waits, schedules)
+        last = self._select(self._scopes.of_node.snapshot)
+        if due.known_names is None or last is None:
+            return snapshot
+        # The jobs of a file with errors are unknown, so no job of the last daemon counts as removed.
+        return snapshot.add_left_out(last, due.known_names)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import zip_longest
 from operator import attrgetter
 from types import MappingProxyType
@@ -50,7 +50,7 @@ class _QueuedJob(Struct):
     order: int
     next_at: EpochSeconds | None
     loaded_at: EpochSeconds
-    is_original: bool  # in force since the first load
+    is_original: bool  # in force since the first load that could read it
     handled: tuple[TimeRange, ...] = ()  # in order
     set_back_to: EpochSeconds | None = None  # stands in for `loaded_at` while the clock is before it
 
@@ -92,6 +92,9 @@ class DueQueue:
         self._heap: list[tuple[EpochSeconds, int, str]] = []  # may hold times that `mark` has outdated
         self._view: Mapping[str, EpochSeconds | None] | None = None
         self._is_loaded = False
+        self._late_loads: dict[str, EpochSeconds] = {}  # of the jobs that the start may have left out
+        self.known_names: set[str] | None = None
+        """The names of all jobs so far, as long as the jobs that the start has left out are missing. Otherwise None."""
         self.since: EpochSeconds = 0
         """When the first job set was loaded. Occurrences up to this time belong to the downtime."""
         self.running_since: EpochSeconds = 0
@@ -99,8 +102,11 @@ class DueQueue:
         self.through: EpochSeconds | None = None
         """The time up to which the scheduler has passed on all occurrences."""
 
-    def load(self, jobs: Iterable[Job], wall: float) -> None:
-        """Replace the job set at wall time ``wall``."""
+    def load(self, jobs: Collection[Job], wall: float, *, lacks_jobs: bool = False) -> list[str]:
+        """Replace the job set at wall time ``wall``. ``lacks_jobs``: some jobs are left out because of an error.
+
+        Return the names of the added jobs that the start may have left out. Their downtime ends only now.
+        """
         old = self._entries
         self._entries = {}
         now = int(wall)
@@ -108,12 +114,15 @@ class DueQueue:
         self._is_loaded = True
         if is_first:
             self.since = self.running_since = now
+        returned = self._find_returned(jobs, is_first=is_first, lacks_jobs=lacks_jobs)
+        self._late_loads |= dict.fromkeys(returned, now)
         for order, job in enumerate(jobs):
             if not job.schedule.timed or not job.options.enabled:
                 continue
             before = old.get(job.name)
             handled = before.handled if before else ()
-            entry = _QueuedJob(job, order, next_at=None, loaded_at=now, is_original=is_first, handled=handled)
+            is_original = is_first or job.name in returned
+            entry = _QueuedJob(job, order, next_at=None, loaded_at=now, is_original=is_original, handled=handled)
             self._entries[job.name] = entry
             if before is None or not before.job.schedule.is_written_like(job.schedule):
                 # An occurrence that is due and not yet taken stays, if the new schedule has it too.
@@ -132,6 +141,22 @@ class DueQueue:
                 entry.is_original = before.is_original
                 entry.set_back_to = before.set_back_to
         self._rebuild()
+        return sorted(returned)
+
+    def _find_returned(self, jobs: Collection[Job], *, is_first: bool, lacks_jobs: bool) -> set[str]:
+        """Return the new names if jobs were missing until this load, and update ``known_names``."""
+        known = self.known_names
+        if known is None:
+            if is_first and lacks_jobs:
+                self.known_names = {job.name for job in jobs}
+            return set()
+        returned = {job.name for job in jobs} - known
+        self.known_names = known | returned if lacks_jobs else None
+        return returned
+
+    def get_downtime_end(self, name: str) -> EpochSeconds:
+        """Return the time up to which the job's occurrences belong to the downtime."""
+        return self._late_loads.get(name, self.since)
 
     def reseed(self, wall: float) -> None:
         """Recompute every next occurrence from ``wall``, after the clock was set back."""
@@ -169,7 +194,7 @@ class DueQueue:
         return entry.set_back_to or entry.loaded_at
 
     def is_original(self, name: str) -> bool:
-        """Return True if the job has had its present schedule since the first load."""
+        """Return True if the job has had its present schedule since the first load that could read it."""
         return name in self._entries and self._entries[name].is_original
 
     def list_handled(self, name: str) -> Sequence[TimeRange]:

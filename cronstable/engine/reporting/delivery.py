@@ -31,6 +31,7 @@ from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Back
 from cronstable.engine.reporting.rules.undelivered import FailedDeliveryLog, ReportRoute
 from cronstable.engine.reporting.sections import SectionParser, get_sections, identify_section
 from cronstable.model.clock import Seconds
+from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import MASK_KEY, Json
@@ -118,6 +119,8 @@ class QueuedMessage(Struct, eq=False):
         """Whether it moves to the backlog after a temporary error."""
         if self.audience is Audience.PAGERS:
             return True  # The delivery of its group would count for it too.
+        if name_event(self.message) in RELOAD_EVENTS:
+            return True  # It may be sent at boot, before the mail server is up.
         # ``AlertSender`` resends an alert only until its first receiver has it.
         is_owed = self.is_closing or self.rest is not None or (self.chain.receiver is not None and self.is_alert)
         return is_owed or self.met_local_fault or _as_failure_report(self.message) is not None

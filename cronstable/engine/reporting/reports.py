@@ -21,6 +21,7 @@ from cronstable.engine.reporting.delivery import Chain, MakeNotifier, MessageDel
 from cronstable.engine.reporting.descriptions import name_event, name_page
 from cronstable.engine.reporting.rules.pages import OpenPages
 from cronstable.engine.reporting.sections import SectionParser, get_sections
+from cronstable.model.config_faults import RELOAD_EVENTS
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
 from cronstable.model.job import MASK_KEY, Job, Json
@@ -120,11 +121,21 @@ class ReportSender(RunObserver):
         return self._sections.takes_groups(reporter, section)
 
     def announce(self, message: LeaderChange | QuorumLoss | HealthChange) -> None:
-        """Queue a node's event for the reporters in the ``notify`` section, if it selects the event."""
-        if self.is_selected(name_event(message)):
-            self._submit(message, self._loaded.config.sections.get("notify", {}).get("report"), "")
+        """Queue a node's event for the reporters that have selected it."""
+        event, config = name_event(message), self._loaded.config
+        if self._is_listed(event):
+            self._submit(message, config.sections.get("notify", {}).get("report"), "")
+        elif self.is_selected(event):
+            self._submit(message, config.shared_reporters, "")
 
     def is_selected(self, event: str) -> bool:
+        """Return True if the event is sent. Failed reloads go to ``notify``, or else to the shared alert."""
+        if self._is_listed(event):
+            return True
+        is_left_to_alert = event in RELOAD_EVENTS and not self._is_listed("reload_failure")
+        return is_left_to_alert and bool(self._loaded.config.shared_reporters)
+
+    def _is_listed(self, event: str) -> bool:
         """Return True if ``notify.events`` has the event."""
         events = self._loaded.config.sections.get("notify", {}).get("events")
         return event in (events if isinstance(events, list) else ("leader_change", "quorum_loss"))

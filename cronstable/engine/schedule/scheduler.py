@@ -67,7 +67,8 @@ class Scheduler:
         """Follow the schedules of the gate's jobs."""
         now = self._clock.now()
         self._before = self._before or now
-        self._due.load(self._gate.jobs.values(), now.wall)
+        returned = self._due.load(self._gate.jobs.values(), now.wall, lacks_jobs=self._loaded.config.lacks_jobs)
+        self._late_gaps.add_downtime(returned)
         self._sleep.cancel()
 
     def next_fires(self) -> Mapping[str, EpochSeconds | None]:

@@ -104,7 +104,7 @@ class JobVersions:
         is_name_gone = any(each.until is None and each.job not in jobs for each in versions)
         if is_name_gone or any(each.former_name in jobs for each in versions):
             loaded = describe_jobs(jobs, self._loaded.config.rules, {}, self._loaded.names.lines.keys)
-            versions = apply_edit(versions, loaded, jobs, int(self._clock.now().wall))
+            versions = self._apply_edit(versions, loaded, int(self._clock.now().wall))
         self._loaded.names.load_uses(list_name_uses(versions), jobs)
 
     def follow_leader(self) -> None:
@@ -206,10 +206,24 @@ class JobVersions:
         return policy.max_runs_per_job or MAX_HISTORY_ROWS
 
     def _apply(self, loaded: Mapping[str, JobVersion], at: EpochSeconds) -> list[JobVersion]:
-        jobs = self._jobs
-        return apply_edit(
-            [*follow_lines(self._stored.versions, self._loaded.names.lines.find_job, jobs)], loaded, jobs, at
-        )
+        versions = [*follow_lines(self._stored.versions, self._loaded.names.lines.find_job, self._jobs)]
+        return self._apply_edit(versions, loaded, at)
+
+    def _apply_edit(
+        self, versions: Sequence[JobVersion], loaded: Mapping[str, JobVersion], at: EpochSeconds
+    ) -> list[JobVersion]:
+        left_out = {each.job: each for each in self._select_left_out(versions)}
+        return apply_edit(versions, {**left_out, **loaded}, {*left_out, *self._jobs}, at)
+
+    def _select_left_out(self, versions: Sequence[JobVersion]) -> list[JobVersion]:
+        """Return the versions that stay in force without their job. Any missing job may be in a file with errors."""
+        if not self._loaded.config.lacks_jobs:
+            return []
+        return [each for each in versions if each.until is None and each.job not in self._jobs]
+
+    def list_left_out(self) -> list[str]:
+        """Return the names under which the jobs that are left out have their records."""
+        return [each.job if each.line is None else each.line[0] for each in self._select_left_out(self._indexed)]
 
     def _choose_record(
         self, loaded: Mapping[str, JobVersion], versions: Sequence[JobVersion], now: float

@@ -162,7 +162,7 @@ class ManifestWriter:
         unsettled = (*self._list_unrecovered(), *self._advisers.undone.list_kept_names())
         at_boot = (job.name for job in config.jobs if job.schedule.reboot)
         kept = (name for job in (*unsettled, *at_boot) for name in self._loaded.names.list_stored(job))
-        names = sorted({*self._loaded.jobs, *kept})
+        names = sorted({*self._loaded.jobs, *kept, *self._versions.list_left_out()})
         pieces = [names[i : i + NAMES_PER_RECORD] for i in range(0, len(names), NAMES_PER_RECORD)] or [[]]
         policy = self._state.policy
         keep = count_manifests_to_keep(policy.gc_grace if policy is not None else None) * len(pieces)

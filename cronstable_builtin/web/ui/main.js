@@ -176,6 +176,11 @@ function renderDenial({ version, contact: { reason, since } }) {
 }
 
 function renderReloadError(reload) {
+  const partly = "only a part of the configuration can be used: ";
+  if (reload.error?.startsWith(partly)) {
+    const errors = renderMessage(reload.error.slice(partly.length));
+    return [h("b", {}, "Only a part of the configuration can be used."), " The other jobs run.", h("pre", {}, errors)];
+  }
   return [
     h("b", {}, "The configuration could not be reloaded"),
     [" (", renderTime(reload.at, formatAge(reload.at)), "). "],

@@ -108,7 +108,7 @@ class GapDecider:
             tail = clip(tail, progress.forgot_until)
             forgotten = subtract(open_times, [*holes, *tail])
             self._missed.skip(job, forgotten, Reason.FATE_UNKNOWN, ROLLED_BACK)
-        if not self._scopes.is_elected(job):
+        if not (self._scopes.is_elected(job) or presence.was_left_out):
             # No rollback shows if only the state was restored. This node's disk says when its downtime began.
             down = clip(tail, self._seen_writes.up_until - int(REPLAY_LIMIT))
             holes = [*holes, *subtract(tail, down)]

@@ -63,6 +63,6 @@ class DowntimeDetector:
 
     async def _drop_orphans(self) -> bool:
         """Skip the stored backlog of the jobs that the restart has removed. Return True once that is done."""
-        if not self._snapshots.is_first_store:
-            return True
+        if not self._snapshots.is_first_store or self._gaps.lacks_jobs:
+            return True  # A job that is only left out keeps its backlog.
         return self._snapshots.is_read and await self._checkpoints.drop_orphans(self._snapshots.has_had)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 
 from attrs import define
 
@@ -45,6 +46,11 @@ class LateGapCollector:
         if self._scopes.is_cluster_wide(job):
             self._checkpoints.release(job.name)
         self._woken.set()
+
+    def add_downtime(self, names: Iterable[str]) -> None:
+        """Queue the downtime of the jobs that the start has left out, and that a reload has now brought."""
+        if self._snapshots.is_first_store:
+            self._gaps.add_downtime(names)
 
     def put_behind(self, job: Job, at: EpochSeconds) -> bool:
         """Queue a due occurrence of a ``run-all`` job behind the older ones that are still to be caught up.

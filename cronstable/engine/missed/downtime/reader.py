@@ -79,7 +79,8 @@ class ProgressReader:
         is_held = self._checkpoints.is_held(job.name)
         through = None if is_held else self._snapshots.find_through(job, checkpoint)
         presence = self._snapshots.find(job, through) if job.name in self._due else Presence()
-        downtime = TimeRange(presence.after, self._due.since) if was_down and presence.after is not None else None
+        until = self._due.get_downtime_end(job.name)
+        downtime = TimeRange(presence.after, until) if was_down and presence.after is not None else None
         if downtime is not None and not has_occurrence(job.schedule, downtime):
             downtime = None
         return StoredProgress(checkpoint, is_held, through, presence, downtime)

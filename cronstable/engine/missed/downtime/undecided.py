@@ -33,6 +33,9 @@ class UndecidedGaps:
         self._has_begun = True
         self._down = set(down)
 
+    def add_downtime(self, names: Iterable[str]) -> None:
+        self._down.update(names)
+
     def is_decided(self, name: str) -> bool:
         """Return True if the job has no gap that is still to be decided."""
         return self._has_begun and name not in self._down and name not in self._late
@@ -49,6 +52,11 @@ class UndecidedGaps:
     @property
     def has_any_downtime(self) -> bool:
         return bool(self._down)
+
+    @property
+    def lacks_jobs(self) -> bool:
+        """True while jobs that the start has left out are missing."""
+        return self._due.known_names is not None
 
     def forget(self, name: str) -> None:
         """Forget the job's gaps, because they are decided, or are left to the claim log or another node."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final, TypeVar
 
 from msgspec import Struct, to_builtins
+from msgspec.structs import replace
 
 from cronstable.engine.missed.rules.schedules import ScheduleRecord
 from cronstable.engine.occurrences.ranges import TimeRange
@@ -15,6 +16,8 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job, Json
+
+T = TypeVar("T")
 
 ID_BYTES: Final = 5
 MAX_JOBS: Final = 120_000
@@ -46,6 +49,13 @@ class SavedWait(Struct, frozen=True, array_like=True):
     deadline: float | None
 
 
+class Absence(Struct, frozen=True, array_like=True):
+    """Since when a job has been left out. ``is_proven``: no later time has started, because the stop was orderly."""
+
+    after: EpochSeconds
+    is_proven: bool
+
+
 class _Stored(Struct, rename="camel"):
     """The stored form of ``JobSetSnapshot``. Each entry of ``jobs`` is a time, and the joined hashes of its jobs."""
 
@@ -59,6 +69,7 @@ class _Stored(Struct, rename="camel"):
     waits: tuple[SavedWait, ...] = ()
     schedules: ScheduleRecord = ScheduleRecord()
     stopped_at: int | None = None
+    left_out: list[tuple[Absence, bytes]] = []
 
 
 class JobSetSnapshot(Struct, frozen=True):
@@ -76,6 +87,8 @@ class JobSetSnapshot(Struct, frozen=True):
     ``schedules``: when the jobs were due, for a next daemon that has other schedules.
     ``stopped_at``: set from the beginning of an orderly stop, but not in an election. A later occurrence without a row
     has not started. Unlike ``through``, it says nothing about earlier ones.
+    ``left_out``: the jobs of ``since`` that the daemon lacked, because their file had errors. ``through`` and
+    ``running_since`` do not apply to them.
     """
 
     at: float
@@ -88,16 +101,27 @@ class JobSetSnapshot(Struct, frozen=True):
     waits: tuple[SavedWait, ...] = ()
     schedules: ScheduleRecord = ScheduleRecord()
     stopped_at: EpochSeconds | None = None
+    left_out: Mapping[bytes, Absence] = {}
+
+    def add_left_out(self, stored: JobSetSnapshot, known_names: Collection[str]) -> JobSetSnapshot:
+        """Return this snapshot with the jobs of the last daemon that have none of the ``known_names``."""
+        schedules = stored.schedules.remove(known_names)
+        replaced = set(self.since)
+        for name in known_names:
+            if (definition := stored.schedules.get_definition(name)) is not None:
+                replaced.update(hash_definition(name, definition, on_every_node) for on_every_node in (True, False))
+        since = {job: at for job, at in stored.since.items() if job not in replaced}
+        absence = Absence(stored.through or stored.running_since, is_proven=stored.through is not None)
+        left_out = {job: stored.left_out.get(job, absence) for job in since}
+        return replace(self, since={**self.since, **since}, schedules=self.schedules.add(schedules), left_out=left_out)
 
     def encode(self) -> Mapping[str, Json]:
         """Return the record. Jobs with the same ``since`` share one entry."""
-        groups: dict[int, list[bytes]] = {}
-        for job, since in self.since.items():
-            groups.setdefault(since, []).append(job)
-        jobs = [(since, b"".join(ids)) for since, ids in groups.items()]
+        jobs = _join_ids(self.since)
         early = list(self.early.items())
         times = self.at, self.began, self.running_since
         stored = _Stored(*times, jobs, self.through, early, self.set_back, self.waits, self.schedules, self.stopped_at)
+        stored.left_out = _join_ids(self.left_out)
         record: Mapping[str, Json] = to_builtins(stored)
         return record
 
@@ -110,7 +134,29 @@ class JobSetSnapshot(Struct, frozen=True):
         found = decode_as(_Stored, {"stoppedAt": record.get("through"), **record})
         if found is None:
             return None
-        since = {ids[i : i + ID_BYTES]: at for at, ids in found.jobs for i in range(0, len(ids), ID_BYTES)}
+        since, left_out = _split_ids(found.jobs), _split_ids(found.left_out)
         times = found.at, found.began, found.running_since
         early = dict(found.early)
-        return cls(*times, since, found.through, early, found.set_back, found.waits, found.schedules, found.stopped_at)
+        return cls(
+            *times,
+            since,
+            found.through,
+            early,
+            found.set_back,
+            found.waits,
+            found.schedules,
+            found.stopped_at,
+            left_out,
+        )
+
+
+def _join_ids(by_job: Mapping[bytes, T]) -> list[tuple[T, bytes]]:
+    """Return each value with the joined hashes of the jobs that have it."""
+    groups: dict[T, list[bytes]] = {}
+    for job, value in by_job.items():
+        groups.setdefault(value, []).append(job)
+    return [(value, b"".join(ids)) for value, ids in groups.items()]
+
+
+def _split_ids(groups: Iterable[tuple[T, bytes]]) -> dict[bytes, T]:
+    return {ids[i : i + ID_BYTES]: value for value, ids in groups for i in range(0, len(ids), ID_BYTES)}

@@ -88,6 +88,24 @@ class ScheduleRecord(Struct, frozen=True, omit_defaults=True, dict=True):
                 by_name[hashes[start : start + NAME_DIGITS]] = definition
         return by_name
 
+    def get_definition(self, name: str) -> str | None:
+        """Return the recorded schedule of a job."""
+        return self._by_name.get(_hash_name(name))
+
+    def remove(self, names: Iterable[str]) -> ScheduleRecord:
+        """Return the record without these jobs."""
+        removed = set(map(_hash_name, names))
+        kept: dict[str, list[str]] = {}
+        for name, definition in self._by_name.items():
+            if name not in removed:
+                kept.setdefault(definition, []).append(name)
+        return ScheduleRecord({definition: "".join(each) for definition, each in kept.items()}, self.excluded)
+
+    def add(self, other: ScheduleRecord) -> ScheduleRecord:
+        """Return the record with the jobs of another one."""
+        joined = {definition: self.jobs.get(definition, "") + names for definition, names in other.jobs.items()}
+        return ScheduleRecord(self.jobs | joined, other.excluded | self.excluded)
+
     def find_former(
         self, job: Job, find_zone: Callable[[str], tzinfo | None], former_names: Sequence[str] = ()
     ) -> FormerSchedule | None:
