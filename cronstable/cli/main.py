@@ -18,6 +18,7 @@ from cronstable.system.signals import handle_early_signals
 
 LOG_FORMATS: Final = ("text", "json")
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
+_SWITCH: Final = dict.fromkeys(("1", "true", "yes", "on"), True) | dict.fromkeys(("", "0", "false", "no", "off"), False)
 _SHARED_OPTIONS: Final = ("-c", "--config", "--url", "--socket", "--token-file", "--json")
 """The options of subcommands that may also come before the subcommand's name."""
 
@@ -67,6 +68,12 @@ def _build_parser() -> _Parser:
         "--shutdown-grace",
         metavar="LENGTH",
         help="at shutdown, terminate runs after this time (or CRONSTABLE_SHUTDOWN_GRACE; default: wait for them)",
+    )
+    parser.add_argument(
+        "--keep-going",
+        action="store_true",
+        help="run the other jobs if a job lacks a user or a secret, or a file of jobs has errors "
+        "(or CRONSTABLE_KEEP_GOING=1)",
     )
     parser.add_argument("-v", "--validate-config", action="store_true", help="validate the configuration and exit")
     parser.add_argument(
@@ -158,10 +165,15 @@ def _run_options(options: argparse.Namespace) -> int:
     gc.set_threshold(1_000_000)
     if is_check:
         return _validate(path, options.format, print_id=options.job_set_id, offline=options.offline)
+    switch = os.environ.get("CRONSTABLE_KEEP_GOING", "").lower()
+    if switch not in _SWITCH:
+        print_refusal("CRONSTABLE_KEEP_GOING must be 1 or 0", as_json=as_json)
+        return USAGE
+    keep_going = options.keep_going or _SWITCH[switch]
     with handle_early_signals():
         from cronstable.cli.serve import DaemonOptions, serve
 
-        return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace))
+        return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace, keep_going))
 
 
 def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:

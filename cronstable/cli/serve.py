@@ -9,6 +9,7 @@ import socket
 import sys
 import traceback
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from typing import cast
 
@@ -17,6 +18,7 @@ from msgspec import Struct
 
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings
 from cronstable.cli.refusal import print_refusal
+from cronstable.cli.refusal_record import RefusalRecord
 from cronstable.config import ClusterConfig, Config, LoadResult
 from cronstable.config.format import finding_to_json, format_advisories, format_findings
 from cronstable.config.model import StateConfig
@@ -69,6 +71,7 @@ class DaemonOptions(Struct, frozen=True):
     form: str
     log_format: str = "text"
     grace: Seconds | None = None
+    keep_going: bool = False
 
     @property
     def is_log_json(self) -> bool:
@@ -115,17 +118,30 @@ def _print_refused_config(result: LoadResult, options: DaemonOptions) -> None:
         print(format_json_message(text, level, finding=finding_to_json(finding)), file=sys.stderr)
 
 
+def _tell_of_refusal(path: str, errors: str, plugins: Plugins, log: logging.Logger) -> None:
+    """Send a message, unless a person has typed the command and sees the errors. Process 1 belongs to a container."""
+    if os.isatty(0) and os.isatty(2) and os.getpid() != 1:
+        return
+    # Imported late, because most daemons start.
+    from cronstable.cli.refusal_message import tell_of_refusal
+
+    tell_of_refusal(path, errors, plugins, log)
+
+
 def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
     supervisor = _connect_to_systemd(log)
     plugins = load_plugins_and_warn(log.warning)
-    load = create_loader(options.path, plugins)
+    load = create_loader(options.path, plugins, keep_going=options.keep_going)
     first = load_at_start(load, log.warning)
     if first.config is None:
         _print_refused_config(first, options)
+        errors_found = (finding for finding in first.findings if finding.severity is Severity.ERROR)
+        _tell_of_refusal(options.path, format_findings(errors_found), plugins, log)
         return 1
     for advisory in format_advisories(first.findings):
         log.warning("%s", advisory)
     if not _check_process_start(first.config, log):
+        _tell_of_refusal(options.path, "it cannot start any process; see its log", plugins, log)
         return 1
     configure = _LoggingConfigurator()
     configure(first.config.logging)
@@ -179,7 +195,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
         plugin_importer=PluginImporter(threads, log),
     )
     _tune_garbage_collector()
-    return anyio.run(_run, first, first.config, deps)
+    return anyio.run(_run, first, first.config, deps, options.path)
 
 
 def _check_process_start(config: Config, log: logging.Logger) -> bool:
@@ -229,10 +245,12 @@ def _tune_garbage_collector() -> None:
     gc.set_threshold(20_000, 20, 20)
 
 
-async def _run(first: LoadResult, config: Config, deps: Dependencies) -> int:
+async def _run(first: LoadResult, config: Config, deps: Dependencies, path: str) -> int:
     if deps.instance_lock is not None and (refusal := await deps.instance_lock.acquire(config)):
         print_refusal(refusal, as_json=deps.is_log_json)
         return 1
+    with suppress(OSError):  # This includes the timeout. A home directory that hangs must not hold up the jobs.
+        await deps.seams.threads.run(lambda: RefusalRecord.locate(os.environ, path).clear(), timeout=1.0)
     code = await assemble(first, config, deps).run()
     ignore_late_signals()
     return code

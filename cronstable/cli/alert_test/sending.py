@@ -39,12 +39,18 @@ async def send_sample(
 ) -> AsyncIterator[SampleResult]:
     """Yield the masked answers of each receiver of a destination."""
     sample, end = samples.build(destination)
-    async for result in _send_to_all(destination, sample, samples.build_group(destination), end, host):
+    async for result in _send_to_all(destination, sample, samples.build_group(destination), end, host, closes=True):
         yield replace(result, answer=await secrets.mask_answer(sample, result.answer))
 
 
+async def send_message(destination: Destination, message: Message, host: Host) -> AsyncIterator[SampleResult]:
+    """Yield each receiver's answer to a real message, whose incident stays open. The answers are not masked."""
+    async for result in _send_to_all(destination, message, None, None, host, closes=False):
+        yield result
+
+
 async def _send_to_all(
-    destination: Destination, sample: Message, group: Message | None, end: Message | None, host: Host
+    destination: Destination, sample: Message, group: Message | None, end: Message | None, host: Host, *, closes: bool
 ) -> AsyncIterator[SampleResult]:
     try:
         notifier = await _create_notifier(destination, host)
@@ -55,7 +61,7 @@ async def _send_to_all(
     for receiver in receivers:
         result, may_have_arrived = await _try("sample", notifier, partial(_send, notifier, receiver, sample))
         yield result
-        if not may_have_arrived:
+        if not (may_have_arrived and closes):
             continue
         if group is not None and result.ok:
             result, _ = await _try("group", notifier, partial(_send_group, destination, notifier, receiver, group))

@@ -24,6 +24,7 @@ def started_with(monkeypatch: pytest.MonkeyPatch) -> list[DaemonOptions]:
     monkeypatch.setattr(serve, "serve", remember)
     monkeypatch.delenv("CRONSTABLE_LOG_FORMAT", raising=False)
     monkeypatch.delenv("CRONSTABLE_SHUTDOWN_GRACE", raising=False)
+    monkeypatch.delenv("CRONSTABLE_KEEP_GOING", raising=False)
     return seen
 
 
@@ -74,3 +75,13 @@ def test_an_invalid_grace_in_the_environment_names_the_variable(started_with, mo
     monkeypatch.setenv("CRONSTABLE_SHUTDOWN_GRACE", "x")
     assert run(["-c", str(tmp_path)]) == 2
     assert "CRONSTABLE_SHUTDOWN_GRACE must be" in capsys.readouterr().err
+
+
+def test_keep_going_is_an_option_or_a_variable_and_validation_ignores_it(started_with, monkeypatch, tmp_path):
+    (tmp_path / "typo.yaml").write_text("jobs: [")
+    assert run(["-c", str(tmp_path), "--keep-going"]) == 0
+    for value, code in [("0", 0), ("maybe", 2), ("1", 0)]:
+        monkeypatch.setenv("CRONSTABLE_KEEP_GOING", value)
+        assert run(["-c", str(tmp_path)]) == code
+    assert [each.keep_going for each in started_with] == [True, False, True]
+    assert run(["-c", str(tmp_path), "--keep-going", "--validate-config"]) == 1
