@@ -121,6 +121,7 @@ def test_each_backend_gives_valid_manifests_and_a_valid_configuration(backend, t
         kubernetes_validate.validate(item, "1.31", strict=True)
     assert any(item["kind"] == "Role" for item in objects) == (backend == "kubernetes")
     (container,) = find(objects, "StatefulSet")["spec"]["template"]["spec"]["containers"]
+    assert {"name": "CRONSTABLE_KEEP_GOING", "value": "1"} in container["env"]
     assert container["image"] == f"cronstable:{values.get('image', {}).get('tag', __version__)}"
 
     environ = {"POD_NAME": "jobs-cronstable-1", "PORT": "8080"}

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
+from tests.conftest import LAST_RELEASE
 from tests.packaging.pages import REPO
 
 ROLE = REPO / "packaging/ansible/roles/cronstable"
@@ -185,6 +186,18 @@ def test_a_node_that_fails_goes_back_to_its_version_and_unit(wanted, running, ke
         upgrade.upgrade(service, versions / wanted[0], unit.Additions(*wanted[1:]), 0, 0)
     assert (service.running, environments.UNIT.read_text()) == (running, running[0])
     assert sorted(os.listdir(versions)) == kept.split()
+
+
+def test_a_released_unit_that_was_installed_by_hand_is_replaced_unless_it_is_edited(
+    export_release, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(environments, "CURRENT", tmp_path / "by-hand")
+    monkeypatch.setattr(environments, "UNIT", tmp_path / "UNIT")
+    write_tree(tmp_path / "new", {"UNIT": "new"})
+    released = (export_release(LAST_RELEASE) / "packaging/systemd/cronstable.service").read_text()
+    for text, chosen in [(released, "new/UNIT"), (released + "Nice=5\n", "UNIT")]:
+        environments.UNIT.write_text(text)
+        assert environments.find_unit(tmp_path / "new") == tmp_path / chosen
 
 
 @pytest.mark.parametrize("variables", [{"A B": "1"}, {"A": True}, {"A": None}, {"A": 3.10}, {"A": ["1"]}, "A=1"])

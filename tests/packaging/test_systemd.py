@@ -127,6 +127,14 @@ def test_a_reload_is_announced_and_an_invalid_file_is_refused(manager):
     manager.expect(READY="1", STATUS="2 jobs, 0 running, leader, the last reload failed")
 
 
+def test_the_unit_starts_beside_a_job_without_its_user_and_does_not_retry_at_once(manager):
+    manager.config.write_text("jobs: [{name: one, command: 'true', schedule: '@yearly', user: no-such-user}]\n")
+    manager.listen()
+    manager.start()
+    manager.expect(READY="1", STATUS="1 job, 0 running, the configuration has errors")
+    assert int(*manager.get_values("RestartSec")) >= 10
+
+
 def test_a_stopping_daemon_feeds_the_watchdog_until_its_runs_end(manager):
     assert (manager.get_values("Type"), manager.get_values("KillMode")) == (["notify"], ["mixed"])
     api = f"unix://{manager.directory}/api"

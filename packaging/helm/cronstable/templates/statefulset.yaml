@@ -46,6 +46,8 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - {name: CRONSTABLE_K8S_DEPLOYMENT_ID, value: "{{ .Release.Namespace }}/{{ $name }}"}
+            # An older image ignores the variable, but would refuse the option --keep-going.
+            - {name: CRONSTABLE_KEEP_GOING, value: "1"}
             {{- if $persistence.enabled }}
             - {name: STATE_DIRECTORY, value: /var/lib/cronstable}
             {{- end }}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import shutil
 import tempfile
 from pathlib import Path
@@ -13,6 +14,11 @@ VERSIONS = Path("/opt/cronstable-versions")
 FOR_CHECK = Path("/opt/cronstable-check")
 _COMPLETE = ".complete"
 _BY_HAND = "by-hand-"
+_RELEASED_UNITS = (
+    "c709ae048a2ea059a7d8d3989f7d80235ae70579c434017a666461861550e816",
+    "5b3f8611a5d4680353bbff2e57212067d0e21bc559656055fd728d56b0ff688d",
+)
+"""The SHA-256 of the units of releases 2.1 to 2.8. An installation by hand keeps no copy to compare its unit with."""
 
 
 def locate(bundle: str, python: str) -> Path:
@@ -86,8 +92,12 @@ def install(environment: Path, bundle: str, python: str) -> None:
 def find_unit(environment: Path) -> Path:
     """Return the unit to use with an environment: the packaged one, unless someone has edited the node's."""
     new = environment / UNIT.name
-    packaged = [path.read_bytes() for path in (CURRENT / UNIT.name, new) if path.exists()]
-    return new if new.exists() and (not UNIT.exists() or UNIT.read_bytes() in packaged) else UNIT
+    packaged = [*_RELEASED_UNITS, *(_hash(path) for path in (CURRENT / UNIT.name, new) if path.exists())]
+    return new if new.exists() and (not UNIT.exists() or _hash(UNIT) in packaged) else UNIT
+
+
+def _hash(path: Path) -> str:
+    return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
 def adopt() -> Path:
