@@ -31,6 +31,7 @@ sharedDefaults:
   captureStdout: true           # `cronstable logs` and reports show both streams
   captureStderr: true
   # One message when a job fails, a daily reminder, and one message when it recovers.
+  # The same address is told if the files stay invalid, or if the daemon does not start.
   alert:
     onMissed: true              # a run that was missed, as in an outage, counts as a failure
     repeatAfter: 1d
