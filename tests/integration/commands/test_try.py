@@ -1,5 +1,6 @@
 """``cronstable try`` with real processes, compared with a real daemon."""
 
+import getpass
 import json
 import os
 import pty
@@ -366,10 +367,14 @@ def test_a_job_of_the_service_gets_its_variables_or_is_refused(tmp_path, file, c
         tmp_path,
         {"name": "shell", "command": "echo got ${DB:-prod}"},
         {"name": "key", "command": "echo got $A", "environment": [{"key": "A", "value": "${DB:-prod}"}]},
-        {"name": "plain", "command": "true"},
+        {"name": "plain", "command": "true", "user": getpass.getuser()},
     )
-    set_up = f"from cronstable_builtin.trial import service as s; s.DEFAULT_CONFIG, s._FILES = '.', [{file!r}]"
+    (tmp_path / "cronstable.service").write_text("[Service]\nUser=another\n")
+    set_up = f"from cronstable_builtin.trial import service as s; s.DEFAULT_CONFIG, s._FILES = '.', [{file!r}]\n"
+    set_up += "from cronstable.cli import service_user; service_user._UNIT_FOLDERS = ['.']"
     command = [sys.executable, "-c", set_up + TRY_EACH, "out", "key", "shell", "plain"]
-    output = subprocess.check_output(command, cwd=tmp_path, stdin=subprocess.DEVNULL, text=True, timeout=DEADLINE)
-    assert re.findall(r"exits with (\d)", output) == [str(code), str(code), "0"]
-    assert "got prod" not in output
+    streams = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
+    done = subprocess.run(command, cwd=tmp_path, timeout=DEADLINE, check=True, **streams)
+    assert re.findall(r"exits with (\d)", done.stdout) == [str(code), str(code), "0"]
+    assert "got prod" not in done.stdout
+    assert done.stderr.count(f"the systemd service runs as another, so it cannot run a job as {getpass.getuser()}") == 1

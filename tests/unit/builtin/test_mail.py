@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 from collections.abc import Callable, Mapping
 from email import message_from_bytes, policy
 from email.message import EmailMessage
@@ -12,8 +13,10 @@ import pytest
 
 from cronstable.model.job import Json
 from cronstable.plugin.contract.notifier import LeaderChange, Message, Report
+from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.variables import template_variables
+from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 from cronstable_builtin import mail as mail_reporter
 from cronstable_builtin.mail import MailSettings, make, parse
@@ -200,3 +203,39 @@ def test_terminal_codes_are_removed(fake_host, make_report, output) -> None:
 def test_mailto_takes_the_names_of_local_users(section, expected):
     settings = mail_reporter.parse_mailto(section)
     assert (settings and (settings.sender, settings.receivers, settings.server)) == expected
+
+
+class RealProcesses:
+    async def run(self, argv, *, env, timeout):
+        done = subprocess.run(argv, env=env, capture_output=True, timeout=timeout, check=False)  # noqa: ASYNC221 - short
+        return ProcessEnd(done.returncode, output=done.stderr)
+
+
+@pytest.mark.parametrize(
+    ("script", "error"),
+    [
+        ('echo "$@" >$0.arguments; cat >$0.mail', None),
+        ("echo no such user >&2; exit 67", "ended with 67\nno such user"),
+        (None, "is not installed"),
+    ],
+)
+def test_sendmail_gets_a_long_mail_as_text(tmp_path, monkeypatch, make_report, script, error):
+    program = tmp_path / "sendmail"
+    monkeypatch.setattr(mail_reporter, "SENDMAIL", str(program))
+    if script:
+        program.write_text(f"#!/bin/sh\n{script}\n")
+        program.chmod(0o755)
+    body = "$(date) `id` 100%s \\n \u00e4\n.\n" * 8000
+    settings = mail_reporter.parse_mailto({"to": "alice", "from": "Me <me@example.org>", "body": body})
+
+    async def send():
+        await make(settings, FakeHost(VirtualClock.of_loop(), processes=RealProcesses())).send(make_report())
+
+    if error:
+        with pytest.raises(NotDelivered, match=error):
+            run_virtual(send)
+        return
+    run_virtual(send)
+    mail = message_from_bytes((tmp_path / "sendmail.mail").read_bytes(), policy=policy.default)
+    assert (mail["To"], text_of(mail) == body) == ("alice", True)
+    assert (tmp_path / "sendmail.arguments").read_text() == "-i -t -f me@example.org\n"

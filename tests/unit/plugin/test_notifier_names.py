@@ -27,6 +27,13 @@ def test_a_plugin_keeps_the_notifier_name_apprise(install, monkeypatch):
     assert list(plugins.list_warnings()) == []
 
 
+def test_a_plugin_keeps_the_notifier_name_mailto(install):
+    install("acme-mail", NOTIFIER.replace("apprise", "mailto"))
+    plugins = load_plugins({})
+    assert [plugins.notifiers[name].plugin.builtin for name in ("mailto", "mail")] == [False, True]
+    assert list(plugins.list_warnings()) == []
+
+
 STORE = """
     from cronstable.api import StateStoreBackend, hookimpl
 
