@@ -33,7 +33,7 @@ from cronstable.builtin.sections import reporter, secret, template, text
 if TYPE_CHECKING:
     from email.message import EmailMessage
 
-    from cronstable.api import Host, Message, NotDelivered, Notifier
+    from cronstable.api import Host, Message, NotDelivered, Notifier, Report
     from cronstable_builtin.smtp_errors import SmtpSession
     from cronstable_builtin.templating import Templates
 
@@ -41,6 +41,11 @@ SMTP_TIMEOUT: Final[Seconds] = 30.0
 """Timeout of each SMTP step (connect, greeting, login, each command), in seconds."""
 SEND_TIMEOUT: Final[Seconds] = 90.0
 SENDMAIL: Final = "/usr/sbin/sendmail"
+_MAILTO_SUBJECT: Final = (
+    "{% if success and not alert and schedule %}Cron job '{{ name }}' has printed output on {{ host }}"
+    "{% else %}{{ subject }}{% endif %}"
+)
+"""A run that exits with 0 may have printed an error, so its subject must not say that it has succeeded."""
 _NOT_FOUND: Final = 127  # the exit code of a shell that cannot find a program
 _MAX_SUBJECT_LENGTH: Final = 200
 _PART_LENGTH: Final = 30_000
@@ -50,7 +55,7 @@ SCHEMA = reporter(
     "mail",
     "Report by mail. Needs `from` and `to`.",
     [{"from": "cron@example.org", "to": "ops@example.org", "smtpHost": "localhost"}],
-    smtpHost=text("The mail server. Defaults to `localhost`."),
+    smtpHost=text(f"The mail server, or the path of a program such as `{SENDMAIL}`. Defaults to `localhost`."),
     smtpPort={"type": "integer", "minimum": 1, "maximum": 65535, "default": 25, "description": "The SMTP port."},
     tls={"type": "boolean", "default": False, "description": "Connect with TLS (port 465)."},
     starttls={"type": "boolean", "default": False, "description": "Upgrade to TLS with STARTTLS (port 587)."},
@@ -66,14 +71,14 @@ SCHEMA = reporter(
 
 _MAILTO_SCHEMA = reporter(
     "mailto",
-    "Mail the job's owner, beside `mail` and with its keys. Needs only `to`. Without `smtpHost`, it uses sendmail.",
+    "Mail a run's output to the job's owner, as cron does. It has the keys of `mail`, and needs only `to`.",
     [{"to": "alice"}],
-    **{**SCHEMA["properties"], "smtpHost": text(f"The mail server. Without it, {SENDMAIL} gets the mail.")},
+    **{**SCHEMA["properties"], "smtpHost": text(f"As in `mail`, but it defaults to `{SENDMAIL}`.")},
 )
 
 
 class MailSettings(Struct, frozen=True):
-    """The parsed ``mail`` or ``mailto`` section. An empty ``server`` means sendmail."""
+    """The parsed ``mail`` or ``mailto`` section. ``server`` is a host, or the path of sendmail."""
 
     sender: str
     receivers: tuple[str, ...]
@@ -86,6 +91,10 @@ class MailSettings(Struct, frozen=True):
     username: str | None
     password: SecretSource | None
     templates: tuple[tuple[str, str], ...]
+
+    @property
+    def uses_sendmail(self) -> bool:
+        return self.server.startswith("/")
 
 
 @hookimpl
@@ -103,7 +112,7 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:
     # It gets no groups, because a group lacks the output that cron has mailed.
     yield NotifierBackend(
         name="mailto",
-        factory="cronstable_builtin.mail:make",
+        factory="cronstable_builtin.mail:make_mailto",
         schema=_MAILTO_SCHEMA,
         parse=parse_mailto,
         review_secret=_review_mailto_password,
@@ -161,21 +170,19 @@ def parse(section: Section) -> MailSettings | None:
 
 def parse_mailto(section: Section) -> MailSettings | None:
     """Parse a ``mailto`` section, whose addresses may be the names of local users."""
-    settings = parse(_add_sender(section))
-    if settings is None:
-        return None
-    if not section.get("smtpHost"):
-        return structs.replace(settings, server="")
+    settings = parse(_add_mailto_defaults(section))
+    if settings is None or settings.uses_sendmail:
+        return settings
     # A mail server refuses an address without a domain. Only sendmail adds one.
     return structs.replace(settings, sender=_qualify(settings.sender), receivers=(*map(_qualify, settings.receivers),))
 
 
 def _review_mailto_password(section: Section, problem: Problem, is_empty: bool) -> Problem | None:
-    return review_password(_add_sender(section), problem, is_empty)
+    return review_password(_add_mailto_defaults(section), problem, is_empty)
 
 
-def _add_sender(section: Section) -> Section:
-    return {**section, "from": section.get("from") or "root"}
+def _add_mailto_defaults(section: Section) -> Section:
+    return {**section, "from": section.get("from") or "root", "smtpHost": section.get("smtpHost") or SENDMAIL}
 
 
 def _qualify(address: str) -> str:
@@ -244,6 +251,42 @@ def make(settings: object, host: Host) -> Notifier:
     return Mail(settings, host, Templates(texts), Templates(texts, html=True) if settings.html else None)
 
 
+def make_mailto(settings: object, host: Host) -> Notifier:
+    """Create the notifier of ``mailto``."""
+    assert isinstance(settings, MailSettings)
+    templates = (("subject", _MAILTO_SUBJECT), *settings.templates)  # The section's own subject comes last, and wins.
+    return OwnerMail(make(structs.replace(settings, templates=templates), host))
+
+
+class OwnerMail:
+    """Sends one mail for each run with output, as cron does. An alert adds the failures that have none."""
+
+    longest_send = SEND_TIMEOUT
+
+    def __init__(self, mail: Notifier) -> None:
+        self._mail = mail
+
+    async def send(self, message: Message) -> str:
+        from cronstable.api import Report
+
+        if isinstance(message, Report) and (reason := _explain_unsent(message)):
+            return reason
+        return await self._mail.send(message) or ""
+
+
+def _explain_unsent(report: Report) -> str | None:
+    """Return why the owner gets no mail for this report, or None."""
+    if report.event != "onFailure":
+        return None
+    has_output = bool(report.record.stdout or report.record.stderr)
+    if report.alert is None:
+        return None if has_output else "no mail is sent for a failure without output"
+    on_failure = report.job.options.raw.get("onFailure")
+    reporters = on_failure.get("report") if isinstance(on_failure, Mapping) else None
+    is_mailed = has_output and isinstance(reporters, Mapping) and bool(reporters.get("mailto"))
+    return "`onFailure` has mailed this run" if is_mailed else None
+
+
 class Mail:
     """Sends reports by mail. Implements ``Notifier`` and ``HasSendTimeout``."""
 
@@ -270,7 +313,7 @@ class Mail:
         mail = self.compose(variables)
         if mail is None:
             return "no mail is sent for a success with an empty body"
-        return await self._send(mail) if self._settings.server else await self._pass_to_sendmail(mail)
+        return await self._pass_to_sendmail(mail) if self._settings.uses_sendmail else await self._send(mail)
 
     def compose(self, variables: Mapping[str, Json]) -> EmailMessage | None:
         """Build the mail. Return None for a success with an empty body."""
@@ -317,25 +360,27 @@ class Mail:
         """A plugin's process has no standard input, so a shell feeds the mail to sendmail from its environment."""
         from cronstable.api import NotDelivered
 
+        program = self._settings.server
         content = mail.as_bytes(policy=mail.policy.clone(linesep="\n")).decode()
         starts = range(0, len(content), _PART_LENGTH)
         parts = {f"CRONSTABLE_MAIL_{start}": content[start : start + _PART_LENGTH] for start in starts}
         script = "printf %s " + " ".join(f'"${name}"' for name in parts) + ' | "$@"'
         sender = getaddresses([self._settings.sender])[0][1]
         # Without -f, the mail system chooses the address for bounces, as it does for cron.
-        sender_option = ["-f", sender] if "@" in sender else []
-        argv = ["/bin/sh", "-c", script, "sh", SENDMAIL, "-i", "-t", *sender_option]
+        is_local = _qualify(sender).endswith("@localhost")
+        sender_option = [] if is_local else ["-f", sender]
+        argv = ["/bin/sh", "-c", script, "sh", program, "-i", "-t", *sender_option]
         try:
             end = await self._host.processes.run(argv, env=parts, timeout=SMTP_TIMEOUT)
         except OSError as error:
             raise NotDelivered(str(error)) from None
         if end.timed_out:
-            raise NotDelivered(f"{SENDMAIL} has not taken the mail within {SMTP_TIMEOUT:g} s")
+            raise NotDelivered(f"{program} has not taken the mail within {SMTP_TIMEOUT:g} s")
         if end.exit_code == _NOT_FOUND:
-            raise NotDelivered(f"{SENDMAIL} is not installed; install a mail system, or set `smtpHost`")
+            raise NotDelivered(f"{program} is not installed; install a mail system, or set `smtpHost`")
         if end.exit_code != 0:
-            raise NotDelivered(f"{SENDMAIL} ended with {end.exit_code}\n{end.output.decode('utf-8', 'ignore')}".strip())
-        return f"{SENDMAIL} took the mail for {', '.join(self._recipients)}"
+            raise NotDelivered(f"{program} ended with {end.exit_code}\n{end.output.decode('utf-8', 'ignore')}".strip())
+        return f"{program} took the mail for {', '.join(self._recipients)}"
 
     async def _send(self, mail: EmailMessage) -> str:
         import aiosmtplib

@@ -20,6 +20,7 @@ from cronstable.system.clock import SystemIds
 FILE_NAME: Final = "cronstable.yaml"
 TOKEN_FILE_NAME: Final = "cronstable.token"
 PORTS: Final = range(8080, 8100)
+_SENDMAIL: Final = "/usr/sbin/sendmail"
 
 _STARTER: Final = """\
 # cronstable configuration. Check it with: cronstable -v -c THIS_FILE
@@ -27,7 +28,7 @@ _STARTER: Final = """\
 
 # These apply to the jobs of all files in this directory. A file's own `defaults` override them.
 sharedDefaults:
-  # timezone: Europe/Berlin     # times are UTC without it, and imported crontabs keep the machine's zone
+  # timezone: Europe/Berlin     # for all jobs; without it, times are UTC, but local in imported crontabs
   captureStdout: true           # `cronstable logs` and reports show both streams
   captureStderr: true
   # One message when a job fails, a daily reminder, and one message when it recovers.
@@ -110,7 +111,9 @@ web:
 """
 
 
-def write_starter(directory: str, port: int | None, *, has_store: bool, has_logs: bool = False) -> str:
+def write_starter(
+    directory: str, port: int | None, *, has_store: bool, has_logs: bool = False, has_sendmail: bool = False
+) -> str:
     """Write the starter configuration into ``directory``, which is created if needed. Return the file's path.
 
     Without a ``port``, the file is for the system service, whose user could not read a token of the caller's.
@@ -122,8 +125,10 @@ def write_starter(directory: str, port: int | None, *, has_store: bool, has_logs
     path = os.path.join(directory, FILE_NAME)
     state = "/var/lib/cronstable/state" if port is None else os.path.join(os.path.abspath(directory), "state")
     logs = "/var/log/cronstable" if port is None else os.path.join(os.path.abspath(directory), "logs")
+    # Many machines have sendmail, but no mail server that listens.
+    starter = _STARTER.replace("smtpHost: localhost", f"smtpHost: {_SENDMAIL}") if has_sendmail else _STARTER
     with open(path, "x", encoding="utf-8") as file:
-        file.write(_STARTER if port is None else _STARTER + _WELCOME)
+        file.write(starter if port is None else starter + _WELCOME)
         file.write(_EXAMPLES + _STATE.format("" if has_store else "# ", _quote_path(state)))
         file.write(_LOGS.format("" if has_logs else "# ", _quote_path(logs)))
         file.write(_SERVICE_WEB if port is None else _WEB.format(port))
@@ -166,7 +171,9 @@ def init_command(directory: str) -> int:
     logs_owner = plugins.find_section_owner("logs")
     has_logs = logs_owner is not None and logs_owner.plugin.distribution == PATHS["logs"]
     try:
-        path = write_starter(directory, port, has_store=has_store, has_logs=has_logs)
+        path = write_starter(
+            directory, port, has_store=has_store, has_logs=has_logs, has_sendmail=os.path.exists(_SENDMAIL)
+        )
     except FileExistsError as error:
         print(f"cronstable: {error.filename or error} exists; nothing was written", file=sys.stderr)
         return 1

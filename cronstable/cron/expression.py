@@ -403,7 +403,10 @@ def _explain_whole(expression: str) -> FieldError | None:
 def _to_schedule_error(error: FieldError, expression: str, job_name: str) -> ScheduleError:
     error = _explain_whole(expression) or error
     hint = error.hint
-    if error.column in COLUMNS and len(expression.split()) == 6:
+    words = expression.split()
+    if len(words) == 6 and "?" in (words[3], words[5]):
+        hint = f"Quartz begins with the seconds, and here seconds need seven columns: {' '.join(words)} *"
+    elif len(words) == 6 and error.column in COLUMNS:
         seconds = "the sixth column is the year, seconds need seven columns"
         hint = f"{hint}; {seconds}" if hint else seconds
     prefix = f"job {job_name!r}: " if job_name else ""

@@ -142,6 +142,7 @@ def _make_sample_job(job: Job) -> Job:
         "description": options.description or "A sample job.",
         "tags": [*options.tags] or ["test"],
     }
+    raw.pop("onFailure", None)  # A reporter may leave out an alert about a run that this hook reports.
     return replace(job, name=SAMPLE_NAME, options=replace(options, raw=raw))
 
 

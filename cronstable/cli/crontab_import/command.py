@@ -16,7 +16,8 @@ from cronstable.cli.crontab_import.jobs import ImportedJob, build_job
 from cronstable.cli.crontab_import.machine import Crontab, Machine, find_owner
 from cronstable.cli.crontab_import.names import choose_names
 from cronstable.cli.crontab_import.yaml_text import format_yaml
-from cronstable.cli.loading import warn
+from cronstable.cli.loading import load_once, warn
+from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.service_user import PACKAGED_USER, explain_refused_users, find_service_user
 from cronstable.config.validation.accounts import find_account
 from cronstable.model.finding import Severity
@@ -143,8 +144,8 @@ def _list_warnings(machine: Machine, jobs: Sequence[ImportedJob]) -> Iterator[st
         )
     if names := [job.name for job in jobs if job.entry.is_at_boot and not job.at_each_start]:
         yield (
-            f"a restart of the service ends any program of {format_names(names, _NAMES_SHOWN)}, and does not run it "
-            "again; for a program that must stay, write a systemd service, or add `atEachStart: true`"
+            f"if {format_names(names, _NAMES_SHOWN)} keeps running, a restart of the service waits five minutes for "
+            "it, ends it, and does not start it again; give such a program a systemd service of its own"
         )
     service_user = find_service_user(machine.root) or PACKAGED_USER
     owners = [job.entry.line.user for job in jobs]
@@ -153,8 +154,17 @@ def _list_warnings(machine: Machine, jobs: Sequence[ImportedJob]) -> Iterator[st
             f"the owner of this crontab is unknown, so its jobs will run as the daemon's user ({service_user} under "
             "systemd), and only MAILTO gets mail; name the owner with --user NAME"
         )
+    if names := sorted({job.name for job in jobs} & _list_configured_names(machine)):
+        yield f"{DEFAULT_CONFIG} already has a job {format_names(names, _NAMES_SHOWN)}; rename the imported one"
     if refusal := explain_refused_users(service_user, filter(None, owners)):
         yield refusal
+
+
+def _list_configured_names(machine: Machine) -> set[str]:
+    """Return the names of the service's jobs, or none if its files cannot be loaded."""
+    path = machine.root + DEFAULT_CONFIG
+    config = load_once(path, offline=True).config if os.path.isdir(path) else None
+    return set() if config is None else {job.name for job in config.jobs}
 
 
 def _summarise(jobs: Sequence[ImportedJob]) -> str:

@@ -40,7 +40,7 @@ class Entry(Struct, frozen=True):
 
 def read_entries(crontab: Crontab, report: ProblemCallback) -> list[Entry]:
     """Return the entries that can be converted. Of a file that cron runs, return only those that cron can give up."""
-    is_live = crontab.checksum is not None
+    is_live = crontab.content is not None
     text = crontab.text
     if is_live and crontab.cron is BUSYBOX:
         text = text.replace("%", "\\%")  # BusyBox has no standard input after a percent sign.

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
@@ -27,7 +27,7 @@ _SET_BY_CRON: Final = ("HOME", "LOGNAME", "USER", "SHELL")
 class Crontab(Struct, frozen=True):
     """A file to import. ``owner`` is the user of all its jobs, if that is known and they have no user column.
 
-    ``checksum``, the file's SHA-256, is set only if ``cron`` is known to run the file.
+    ``content``, the file's bytes, is set only if ``cron`` is known to run the file.
     """
 
     path: str
@@ -35,7 +35,7 @@ class Crontab(Struct, frozen=True):
     cron: Cron
     is_system: bool = False
     owner: str | None = None
-    checksum: str | None = None
+    content: bytes | None = None
 
 
 class Machine(Struct, frozen=True):
@@ -79,9 +79,7 @@ class Machine(Struct, frozen=True):
                 on_left(path, "it belongs to a package, so it stays with cron")
             else:
                 text = read_leniently(path, MAX_CONFIG_BYTES)
-                with open(path, "rb") as file:
-                    checksum = hashlib.file_digest(file, "sha256").hexdigest()
-                yield Crontab(path, text, cron, is_system=owner is None, owner=owner, checksum=checksum)
+                yield Crontab(path, text, cron, is_system=owner is None, owner=owner, content=Path(path).read_bytes())
 
     def _list_candidates(self) -> Iterator[tuple[str, Cron, str | None]]:
         """Yield each file's path, its cron, and the user whose crontab it is."""

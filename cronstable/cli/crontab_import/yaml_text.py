@@ -27,7 +27,10 @@ _MAIL: Final = """\
     report:
       mailto: &mailto
 {keys}\
-  alert:                        # a failure with its output, a daily reminder, and the recovery
+  onFailure:                    # the output of a run that fails
+    report:
+      mailto: *mailto
+  alert:                        # the first failure without output, a daily reminder, and the recovery
     report:
       mailto: *mailto
 """
@@ -47,14 +50,15 @@ _NO_MAIL: Final = Mail("")
 
 
 def format_yaml(jobs: Sequence[ImportedJob], *, has_sendmail: bool) -> str:
-    """Return a whole configuration. The variables and the address that most jobs have are in its ``defaults``."""
+    """Return a whole configuration. What the jobs have in common is in its ``defaults``."""
     if not jobs:
         return "jobs: []\n"
     variables = _find_usual_variables(jobs)
     parts = [_HEAD, *_format_variables(variables, indent="  ")]
     mail = _NO_MAIL
-    if any(job.mail.to for job in jobs):
-        mail = Mail(_find_most_common(job.mail.to for job in jobs))
+    if addresses := {job.mail.to for job in jobs} - {""}:
+        # A job that is added to the file later must not mail its output to one of several users.
+        mail = Mail(addresses.pop() if len(addresses) == 1 else "root")
         keys = f"        to: {_quote_literal(mail.to)}\n"
         parts.append(_MAIL.format(keys=keys if has_sendmail else keys + _SMTP))
     parts.append("jobs:\n")
@@ -129,7 +133,7 @@ def _format_variables(variables: Mapping[str, str], indent: str) -> Iterator[str
 def _format_own_mail(mail: Mail, usual: Mail) -> Iterator[str]:
     """Yield the keys in which a job's mail differs from that of ``defaults``."""
     after_success = mail if mail.after_success else _NO_MAIL
-    for hook, wanted in (("onSuccess", after_success), ("alert", mail)):
+    for hook, wanted in (("onSuccess", after_success), ("onFailure", mail), ("alert", mail)):
         keys = []
         if wanted.to != usual.to:
             keys.append(f"to: {_quote_literal(wanted.to)}")

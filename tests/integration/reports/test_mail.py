@@ -1,6 +1,7 @@
 """The mail reporter against a real SMTP server."""
 
 import json
+import socket
 from typing import Any
 
 import pytest
@@ -132,3 +133,25 @@ def test_a_refused_recipient_is_logged_and_the_others_get_one_mail(daemon, mail_
     running.wait_for("mail could not be told: the server refuses gone@example.org (550)")
     assert running.stop() == 0
     assert server.receivers == [["ops@example.org"]]
+
+
+def test_mailto_sends_each_run_with_output_once_and_a_silent_failure_once(daemon, mail_server, tmp_path):
+    server = mail_server()
+    hook = {"report": {"mailto": {"to": "alice", "smtpHost": "localhost", "smtpPort": server.port}}}
+    steps = ["exit 1", "exit 1", "echo disk full; exit 2", "echo warning", "echo denied; exit 2"]
+    cases = " ".join(f"{number}) {step};;" for number, step in enumerate(steps, start=1))
+    job = {"name": "check", "schedule": "* * * * * * *", "concurrencyPolicy": "Forbid", "captureStdout": True}
+    job["command"] = f"echo >>{tmp_path}/runs; case $(wc -l <{tmp_path}/runs) in {cases} esac"
+    running = daemon(json.dumps({"defaults": dict.fromkeys(("onSuccess", "onFailure", "alert"), hook), "jobs": [job]}))
+    server.arrived(6)
+    assert running.stop() == 0
+    mails = [(mail["Subject"].split("' ")[1], mail.get_body().get_content()) for mail in server.arrived(6)]
+    assert sorted(subject.removesuffix(f" on {socket.gethostname()}") for subject, _ in mails) == [
+        *("failed", "failed", "has failed", "has printed output", "has recovered", "has recovered")
+    ]
+    assert [sum(word in body.splitlines() for _, body in mails) for word in ("disk full", "warning", "denied")] == [
+        1,
+        1,
+        1,
+    ]
+    assert server.receivers == [["alice@localhost"]] * 6

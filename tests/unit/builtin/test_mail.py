@@ -192,7 +192,7 @@ def test_terminal_codes_are_removed(fake_host, make_report, output) -> None:
 @pytest.mark.parametrize(
     ("section", "expected"),
     [
-        ({"to": "alice, b@example.org"}, ("root", ("alice", "b@example.org"), "")),
+        ({"to": "alice, b@example.org"}, ("root", ("alice", "b@example.org"), "/usr/sbin/sendmail")),
         (
             {"to": "alice, b@example.org", "smtpHost": "mx"},
             ("root@localhost", ("alice@localhost", "b@example.org"), "mx"),
@@ -219,14 +219,13 @@ class RealProcesses:
         (None, "is not installed"),
     ],
 )
-def test_sendmail_gets_a_long_mail_as_text(tmp_path, monkeypatch, make_report, script, error):
+def test_sendmail_gets_a_long_mail_as_text(tmp_path, make_report, script, error):
     program = tmp_path / "sendmail"
-    monkeypatch.setattr(mail_reporter, "SENDMAIL", str(program))
     if script:
         program.write_text(f"#!/bin/sh\n{script}\n")
         program.chmod(0o755)
     body = "$(date) `id` 100%s \\n \u00e4\n.\n" * 8000
-    settings = mail_reporter.parse_mailto({"to": "alice", "from": "Me <me@example.org>", "body": body})
+    settings = parse({"to": "alice", "from": "Me <me@example.org>", "body": body, "smtpHost": str(program)})
 
     async def send():
         await make(settings, FakeHost(VirtualClock.of_loop(), processes=RealProcesses())).send(make_report())

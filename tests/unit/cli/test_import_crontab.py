@@ -213,6 +213,7 @@ def test_cron_s_mail_goes_to_its_address_and_the_shared_alert_stays(capsys, tmp_
     addresses = [[report["mailto"]["to"] for report in pair] for pair in reports]
     assert addresses == [["daemon", "daemon"], ["ops@x.org", "ops@x.org"], ["", "ops@x.org"], ["", ""]]
     assert [alert["mailto"].get("from") for _, alert in reports] == [None, "me@x.org", "me@x.org", None]
+    assert [job.options.raw["onFailure"]["report"]["mailto"] for job in jobs] == [a["mailto"] for _, a in reports]
     assert [alert["mail"] for _, alert in reports] == [site] * 4
 
 

@@ -60,6 +60,7 @@ def test_debian(import_all):
             "etc/cron.d/stranger": "@daily root /srv/beside\n@daily who-left /srv/gone\n",
             "var/spool/cron/crontabs/nobody": "CRON_TZ=Asia/Tokyo\nRANDOM_DELAY=30\n0 3 * * * /srv/mine\n",
             "var/spool/cron/crontabs/who-left": "@daily /srv/orphan\n",
+            "etc/cronstable.d/a.yaml": "jobs: [{name: own, command: a, schedule: '@daily'}]",
         }
     )
     assert {name: job["user"] for name, job in found.jobs.items()} == {"mine": "nobody", "own": "daemon"}
@@ -68,7 +69,9 @@ def test_debian(import_all):
     assert (mine["schedule"], mine.get("timezone"), mine["workingDirectory"]) == ("0 3 * * *", None, "/")
     for name in ("packaged: ", "old.dpkg-old: ", "stranger:2: ", "who-left: ", "CRON_TZ", "run-parts", "User=root"):
         assert name in found.err
+    assert "already has a job own;" in found.err
     assert "smtpHost" not in found.out
+    assert "mailto: &mailto\n        to: root\n" in found.out
 
 
 @as_root
@@ -120,7 +123,7 @@ def test_only_the_imported_lines_leave_cron_and_all_come_back(import_all, tmp_pa
     first = import_all(DEBIAN_FILES | files)
     assert list(first.jobs) == ["a", "b", "a-2"]
 
-    assert run_commands(first.out, "leave") == 0
+    assert [run_commands(first.out, "leave") for _ in range(2)] == [0, 0]
     active = [line for line in (tmp_path / "etc/crontab").read_text().splitlines(True) if line[0] != "#"]
     assert active == [RUN_PARTS, '@daily root date +"%F"\n']
     again = import_all({})
