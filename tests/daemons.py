@@ -42,6 +42,7 @@ from cronstable.election import manager
 from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH
 from cronstable.engine.state.rules import records
 from cronstable.leadership import LeaseBackend, LeaseTiming
+from cronstable.model.clock import Instant
 from cronstable.model.events import RunStarted
 from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import Job, JobOptions
@@ -304,6 +305,48 @@ class _Log(logging.Logger):
             super().handle(record)
 
 
+class ReadingTime:
+    """The time that a fleet's daemons spend on reading their clocks.
+
+    It puts their reads ahead of the loop until the loop's next jump, so the lead does not add up. The daemons share it,
+    so that no daemon finds another's record dated in the future.
+    """
+
+    STEP = 5e-7
+    """The seconds between two reads. A float can tell wall times apart from half of that on."""
+
+    def __init__(self):
+        self._read_loop_time, self._busy_until = asyncio.get_running_loop().time, 0.0
+
+    @property
+    def lead(self):
+        """How far the end of the last read is ahead of the loop."""
+        return max(0.0, self._busy_until - self._read_loop_time())
+
+    def spend(self):
+        """Count one read, and return how far its beginning is ahead of the loop."""
+        now = self._read_loop_time()
+        begins = max(now, self._busy_until)
+        self._busy_until = begins + self.STEP
+        return begins - now
+
+
+class MovingClock:
+    """A daemon's view of its machine's clock. Two reads differ, as on a real machine."""
+
+    def __init__(self, clock, reading_time):
+        self._clock, self._reading_time = clock, reading_time
+
+    def now(self):
+        wall, boot = self._clock.now()
+        lead = self._reading_time.spend()
+        return Instant(wall + lead, boot + lead)
+
+    async def sleep(self, seconds):
+        # The sleep begins after the last read. Otherwise it would end before its deadline, as no real sleep does.
+        await self._clock.sleep(seconds + self._reading_time.lead if seconds > 0 else 0)
+
+
 class Node:
     """One daemon, and everything that it sees of its machine. A subclass may override how the world answers."""
 
@@ -323,7 +366,7 @@ class Node:
 
     def make_dependencies(self):
         seams = Seams(
-            clock=self.clock,
+            clock=MovingClock(self.clock, self.fleet.reading_time) if self.fleet.clock_moves else self.clock,
             rng=SeededRng(),
             ids=SeededIds(str(self.pid)),
             fs=_Files(self),
@@ -578,9 +621,11 @@ class Fleet:
     ``state``: None, "local" for one store per machine, or "shared". ``at``: the wall time at the beginning.
     ``lasts``: the seconds that a process runs. ``failing``: the jobs whose processes exit with 1.
     ``prepare``: the seconds between the admission of a run and its last check.
+    ``clock_moves``: the daemons get a ``MovingClock``. Their times then differ from the test's by microseconds.
     """
 
     node_class = Node
+    clock_moves = False
     features = tuple(import_features())
 
     def __init__(self, *jobs, election=None, state=None, at=DUE - 8, lasts=0.0, **sections):
@@ -600,7 +645,7 @@ class Fleet:
     async def running(self):
         """Provide the clock and the task group. At the end, no daemon may have logged an unexpected traceback."""
         self.clock, self.context = VirtualClock.of_loop(wall=self.at), copy_context()
-        self.lease_written = Notification()
+        self.lease_written, self.reading_time = Notification(), ReadingTime()
         # A lease announces each change of its view, so the daemon's four polls a second would find nothing.
         has_lease = self.election in ("lease", "claims")
         view_poll = manager.FALLBACK_POLL_INTERVAL if has_lease else manager.POLL_INTERVAL

@@ -175,7 +175,7 @@ class Daemon(Node):
     """A node whose stores and receiver answer as the current faults dictate. ``name`` is that of its machine."""
 
     def __init__(self, fleet, name, clock):
-        self.life, clock.node = Life(name, fleet.now, hostname=fleet.choose_hostname(name)), self
+        self.life = Life(name, fleet.now, hostname=fleet.choose_hostname(name))
         self._random = Random(f"{fleet.plan.seed}/{len(fleet.nodes)}")
         super().__init__(fleet, name, clock)
         self.log_records = _Lines(self)
@@ -191,7 +191,9 @@ class Daemon(Node):
         return result
 
     def make_dependencies(self):
-        return structs.replace(super().make_dependencies(), hostname=self.life.hostname)
+        dependencies = super().make_dependencies()
+        dependencies.seams.clock.node = self  # ``observe`` finds the node here.
+        return structs.replace(dependencies, hostname=self.life.hostname)
 
     def make_election(self, config, context, host):
         capabilities = frozenset({Capability.OCCURRENCE_CLAIMS} if self.fleet.election == "claims" else ())
@@ -286,6 +288,7 @@ class World(Fleet):
     """
 
     node_class = Daemon
+    clock_moves = True
 
     def __init__(self, plan, **keys):
         super().__init__(state=plan.state, at=DUE + plan.begins, **keys)
