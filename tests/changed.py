@@ -23,6 +23,7 @@ RELATED = {
     "heartbeat": ["scenarios/reporting"],
     "leadership": ["unit/election", "unit/test_facades.py"],
     "model": ["scenarios/audit/test_one_state.py"],
+    "monitors": ["scenarios/week"],
     "process": ["scenarios/runs"],
     "repairs": ["scenarios/audit"],
     "reporting": ["scenarios/audit/test_one_state.py", "scenarios/recovery"],
