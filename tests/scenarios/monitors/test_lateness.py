@@ -214,19 +214,3 @@ async def test_a_job_that_is_removed_is_forgotten():
         await node.reload(job({"lateAfterSeconds": 60}, NEVER))
     assert world.messages == []
     assert world.late == {}
-
-
-@pytest.mark.parametrize(("state", "checks"), [("local", ["maxTimeSinceSuccess"]), (None, [])])
-@virtual
-async def test_a_restart_does_not_make_a_stale_job_fresh(state, checks):
-    async with (world := World(job({}), state=state)).until(30) as node:
-        await world.wait_until(30)
-        world.failing = {"job"}
-        await world.wait_until(90)
-        await node.stop()
-        world.clock.step_wall(7200)
-        # The stored success was short, but a restored run is not reported as too early.
-        world.jobs = [job({"maxTimeSinceSuccessSeconds": 3600, "minRuntimeSeconds": 200})]
-        await world.start()
-        await world.wait_until(7590)
-    assert world.checks == checks

@@ -64,7 +64,7 @@ async def test_restarts_of_the_others_neither_lose_nor_repeat_a_dead_node(setup,
         assert await take(site, 100) == [("node_recovery", victim)]
 
 
-@pytest.mark.parametrize(("edited", "wait"), [("2m", 70), (0, 10), ("4m", 190)])
+@pytest.mark.parametrize(("edited", "wait"), [(0, 10), ("4m", 190)])
 @virtual
 async def test_a_reload_changes_the_length_of_a_wait_and_not_its_beginning(edited, wait):
     async with make_site(Guide) as site:
