@@ -55,7 +55,6 @@ the page of onLate             | restart leader rename | lost | the next success
 an alert's recovery            | rename                | lost | the open alert stays under the old name
 alert.repeatAfter              | rename                | lost | the open alert stays under the old name
 a pause                        | rename                | lost | the pause stays under the old name
-that @reboot has run           | timeouts rename       | lost | the edited job runs again in the same boot
 """
 """The cells that do not hold yet, with today's result. Each is an expected failure, but only with that result."""
 
