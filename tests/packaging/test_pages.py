@@ -148,7 +148,8 @@ def follow_the_first_commands(shell, checkout, port):
 def test_three_commands_lead_to_a_run_in_the_dashboard(shell, checkout, free_ports):
     follow_the_first_commands(shell, checkout, *free_ports(1))
     assert not re.search("WARNING|uncomment", shell.output)
-    assert shell.run("git status --porcelain") == ""
+    # The daemon still writes into the same terminal.
+    assert "changed: []\n" in shell.run('echo "changed: [$(git status --porcelain)]"')
 
 
 @pytest.mark.integration
