@@ -29,7 +29,8 @@ def format_handover(entries: Sequence[Entry]) -> Iterator[str]:
     for crontab in numbers:
         yield f"{_LEAVE}{_format_check(crontab)}\n"
     for crontab, imported in numbers.items():
-        script = ";".join(rf"{number}s/^\({MARK}\)*/{MARK}/" for number in imported)
+        # The first command passes over comments, so no line gets a second mark.
+        script = ";".join(["/^#/b", *(f"{number}s/^/{MARK}/" for number in imported)])
         yield f"{_LEAVE}{_format_edit(crontab, script)}\n"
     yield "\n# These commands put the lines back. Stop cronstable first. As root:\n"
     yield f"#   sed -n 's/^{_RETURN}//p' THIS_FILE | sh\n"
