@@ -39,9 +39,11 @@ def create_loader(
     """Return a function that loads the configuration at ``path`` each time it is called."""
     read: Callable[[], LoadResult] = partial(load_now, path, plugins, offline=offline)
     if keep_going:
+        from cronstable.cli.section_record import SectionRecord
         from cronstable.config.keep_going import TolerantLoader
+        from cronstable.system.node_files import StateDirectoryFiles
 
-        read = TolerantLoader(read, plugins)
+        read = TolerantLoader(read, plugins, SectionRecord(StateDirectoryFiles(os.environ, path)))
     return partial(load_in_time, read, ShareReads())
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import socket
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -27,6 +28,7 @@ from cronstable.model.config_faults import NOT_STARTED, shorten_errors
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.contract.notifier import HealthChange
 from cronstable.plugin.descriptors import Section
+from cronstable.plugin.hints import SHARED_DEFAULTS
 from cronstable.plugin.manager import Plugins
 from cronstable.plugin.share_reads import ShareReads
 from cronstable.system.clock import SystemClock
@@ -34,10 +36,15 @@ from cronstable.system.clock import SystemClock
 DESTINATION_TIMEOUT: Final[Seconds] = 20.0
 TOTAL_TIMEOUT: Final[Seconds] = 60.0
 """By default, systemd waits 90 s for a start."""
+_SHARED_ALERT: Final = re.compile(
+    rf"(?m)^{SHARED_DEFAULTS}:.*\n(?:(?:[ \t#].*)?\n)*?"
+    r"(?P<alert>(?P<indent> +)alert:.*\n(?:(?:(?P=indent) .*| *#.*)?\n)*+)"
+)
+"""Matches ``sharedDefaults`` up to its ``alert``, and the lines that are indented below that key."""
 
 
 class _SalvagingReader(Reader):
-    """Presents the top-level keys that are valid YAML, even if their file is not."""
+    """Presents the top-level keys that are valid YAML, even if their file is not. Of the others, it keeps ``alert``."""
 
     def read_text(self, path: str) -> str:
         return super().read_text(path) if os.path.isfile(path) else ""  # A pipe cannot be read again.
@@ -46,7 +53,16 @@ class _SalvagingReader(Reader):
         source = super().parse_text(path, text)
         if not has_syntax_error(source.document):
             return source
-        return super().parse_text(path, keep_blocks(text, lambda block: not has_syntax_error(parse(path, block))))
+
+        def is_valid(block: str) -> bool:
+            return not has_syntax_error(parse(path, block))
+
+        salvaged = keep_blocks(text, is_valid)
+        shared = _SHARED_ALERT.search(text)
+        if shared is not None and _SHARED_ALERT.search(salvaged) is None:
+            block = f"\n{SHARED_DEFAULTS}:\n{shared['alert']}"
+            salvaged += block if is_valid(block) else ""
+        return super().parse_text(path, salvaged)
 
 
 def tell_of_refusal(path: str, errors: str, plugins: Plugins, log: logging.Logger) -> None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -13,6 +13,7 @@ from cronstable.config.file_parts import TopKeys, remove_jobs
 from cronstable.config.files import Reader, Source, is_crontab
 from cronstable.config.model import Config, LoadResult
 from cronstable.config.schema import compose
+from cronstable.config.validation.messages import UNKNOWN_KEY
 from cronstable.model.finding import Finding, Severity
 from cronstable.model.printable import format_count
 from cronstable.plugin.manager import Plugins
@@ -20,6 +21,15 @@ from cronstable.plugin.manager import Plugins
 _FILE_LEFT_OUT: Final = "the jobs of this file are left out"
 _JOB_LEFT_OUT: Final = "this job is left out"
 _FILE_NOT_APPLIED: Final = "the file's last valid version stays in force until a restart"
+_UNOPENED_TEXT: Final = "defaults:\n"
+"""Stands for a YAML file that cannot be opened. The jobs of a file that includes it are then left out too."""
+
+
+class SectionMemory(Protocol):
+    """Keeps the top-level keys of the last configuration whose files could all be opened, also through a reboot."""
+
+    def read(self) -> Set[str] | None: ...
+    def write(self, sections: Set[str]) -> None: ...
 
 
 class _Plan(Struct):
@@ -28,15 +38,17 @@ class _Plan(Struct):
     texts: dict[str, str] = field(default_factory=dict)
     outdated: set[str] = field(default_factory=set)  # the files that have their last valid text
     left_out: set[str] = field(default_factory=set)
+    has_unopened_yaml: bool = False
     skipped_jobs: dict[str, set[int]] = field(default_factory=dict)
     errors: list[Finding] = field(default_factory=list)  # those of all rounds
     faults: list[Finding] = field(default_factory=list)  # one for each file or job, with what became of it
 
     def note(self, errors: Sequence[Finding], effect: str) -> None:
-        """Record the first of the errors that have this effect."""
+        """Record one of the errors that have this effect. A misspelled key explains why another one is missing."""
+        shown = next((error for error in errors if error.message.startswith(UNKNOWN_KEY)), errors[0])
         if more := len(errors) - 1:
             effect = f"and {format_count(more, 'more error')}; {effect}"
-        self.faults.append(replace(errors[0], message=f"{errors[0].message} ({effect})"))
+        self.faults.append(replace(shown, message=f"{shown.message} ({effect})"))
 
 
 class _PlannedReader(Reader, kw_only=True):
@@ -64,8 +76,9 @@ class TolerantLoader:
     ``load`` is ``config.load`` with its other arguments.
     """
 
-    def __init__(self, load: Callable[..., LoadResult], plugins: Plugins) -> None:
+    def __init__(self, load: Callable[..., LoadResult], plugins: Plugins, memory: SectionMemory | None = None) -> None:
         self._load = load
+        self._memory = memory
         self._keys = TopKeys.of(compose(plugins))
         self._in_force: Mapping[str, str] = {}  # the text of each file whose jobs all run
         self._env_names: dict[str, frozenset[str]] = {}
@@ -85,6 +98,8 @@ class TolerantLoader:
         if plan.errors and cluster is not None and cluster.elect_leader:
             # As leader, this node would keep the others from running the missing jobs.
             return _refuse(first, plan, "this node takes part in an election")
+        if not self._has_all_sections(result.config, plan):
+            return _refuse(first, plan, "a file that cannot be opened may hold a section")
         advisories = [replace(finding, severity=Severity.ADVISORY) for finding in plan.faults]
         return replace(
             result,
@@ -94,6 +109,16 @@ class TolerantLoader:
             stamps={**result.stamps, **first.stamps},
             on_applied=partial(self._remember, plan),
         )
+
+    def _has_all_sections(self, config: Config, plan: _Plan) -> bool:
+        """Return False if an unopened file may hold a section. Without ``cluster``, all nodes would run all jobs."""
+        sections = {key for keys in config.file_keys.values() for key in keys} - {"jobs", "defaults", "include"}
+        if not plan.has_unopened_yaml:
+            if self._memory is not None:
+                self._memory.write(sections)
+            return True
+        last = None if self._memory is None else self._memory.read()
+        return last is not None and last <= sections and bool(config.jobs)
 
     def _remember(self, plan: _Plan) -> None:
         incomplete = {*plan.left_out, *plan.skipped_jobs}
@@ -114,7 +139,10 @@ class TolerantLoader:
                 plan.outdated.add(path)
                 plan.note(found, _FILE_NOT_APPLIED)
             elif path not in plan.texts and not is_crontab(path):
-                return False  # A file that cannot be opened may hold any section.
+                plan.texts[path] = _UNOPENED_TEXT
+                plan.has_unopened_yaml = True
+                plan.left_out.add(path)
+                plan.note(found, _FILE_LEFT_OUT)
             elif not _skip_jobs(plan, path, found, is_first_round=is_first_round):
                 plan.texts.setdefault(path, "")
                 plan.left_out.add(path)

@@ -135,6 +135,11 @@ class Config(Struct, frozen=True, dict=True):
     lacks_jobs: bool = False
     lacks_edits: bool = False
 
+    @property
+    def lacks_env_file(self) -> bool:
+        """True if ``--keep-going`` has passed over an ``env_file``. Its variables' names are part of the job-set ID."""
+        return any(fault.path[-1:] == ("env_file",) for fault in self.faults)
+
     def explain_faults(self) -> str | None:
         """Say which parts of the configuration cannot be used, or return None."""
         lines = filter(None, (format_findings(self.faults), self.explain_unread_calendars()))

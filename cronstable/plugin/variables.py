@@ -55,7 +55,7 @@ _HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
         "node {node} cannot reload its configuration",
         "Node {node} cannot reload its configuration{why}. Edits may not apply, and a restart may fail.",
     ),
-    "reload_recovery": ("reloads no longer fail", "All nodes that are up have loaded their configuration."),
+    "reload_recovery": ("the configuration is valid again", "All nodes that are up have loaded their configuration."),
     "store_rollback": ("the store went back in time", "{detail}"),
 }
 """The subject and the message of each event."""

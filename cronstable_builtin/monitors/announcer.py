@@ -90,9 +90,9 @@ class ProblemAnnouncer:
         if is_sender:
             problem_event, end_event = watch.events
             if self._notice.is_open and verdict.is_over:
-                self._send(end_event, self._notice.node, "")
-            elif not self._notice.is_open and verdict.problem is not None:
-                self._send(problem_event, verdict.problem.node, verdict.problem.detail)
+                self._send(end_event, self._notice.node, "", is_open=False)
+            elif verdict.problem is not None and (verdict.has_new_cause or not self._notice.is_open):
+                self._send(problem_event, verdict.problem.node, verdict.problem.detail, is_open=True)
         self._statuses.share_notice(watch.topic, self._notice, verdict.symptom)
 
     def _is_in_contact(self) -> bool:
@@ -101,9 +101,9 @@ class ProblemAnnouncer:
             return True
         return self._cluster.is_quorate and (self._statuses.is_reading or self._statuses.find_transport() is None)
 
-    def _send(self, event: HealthEvent, node: str, detail: str) -> None:
+    def _send(self, event: HealthEvent, node: str, detail: str, *, is_open: bool) -> None:
         wall = self._clock.now().wall
-        self._notice = Notice(max(int(wall), self._notice.order + 1), not self._notice.is_open, node)
+        self._notice = Notice(max(int(wall), self._notice.order + 1), is_open, node)
         self._reports.announce(HealthChange(event, node, wall, detail, self._loaded.hostname))
 
     async def _merge_stored(self, topic: str) -> None:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.daemon.reload import Reloader
-from cronstable.model.config_faults import shorten_errors
+from cronstable.model.config_faults import PARTLY_USABLE, shorten_errors
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus, shorten_error
-from cronstable_builtin.monitors.rules.problems import DeploymentFault, Problem, Verdict
+from cronstable_builtin.monitors.rules.problems import Causes, DeploymentFault, Problem, Verdict
 
 
 class FailingReloads:
@@ -22,6 +23,7 @@ class FailingReloads:
         self._loaded = loaded
         self._reloader = reloader
         self._fault = DeploymentFault()
+        self._own_causes = Causes()
 
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
         own_errors = self._reloader.health.error or ""
@@ -30,6 +32,8 @@ class FailingReloads:
         errors[self._loaded.node] = shorten_errors(own_errors)
         failing = sorted(node for node, error in errors.items() if error)
         self._fault.record(now, failing, errors.keys() - failing, is_in_contact=is_in_contact)
+        # An edit can move an error to another line, or to another position in a list.
+        self._own_causes.record(now, re.sub(r":\d+|\[\d+\]", "", own_errors.removeprefix(PARTLY_USABLE)).splitlines())
         config = self._loaded.config
         # Errors at a start cost runs from now on. In a cluster, they may only be a step of a deployment.
         is_urgent = self._reloader.has_faults_of_start and config.cluster is None and not config.min_problem_duration
@@ -37,4 +41,5 @@ class FailingReloads:
             return Verdict(own, is_over=self._fault.is_over(now))
         first, *rest = failing
         also = f"; the reload also fails on {', '.join(rest)}" if rest else ""
-        return Verdict(own, Problem(first, errors[first] + also))
+        has_new_cause = self._own_causes.take_new(now, config.min_problem_duration)
+        return Verdict(own, Problem(first, errors[first] + also), has_new_cause=has_new_cause)

@@ -85,5 +85,5 @@ def test_a_reboot_runs_the_other_jobs_and_a_refused_start_is_told_once(lab):
     mended_at = time.time()
     for job in ("old", "report"):
         wait_until(lambda job=job: lab.list_starts(job)[-1].at > mended_at, PATIENCE, job)
-    wait_until(lambda: inbox.find("reloads no longer fail"), PATIENCE, "the message about the repair")
+    wait_until(lambda: inbox.find("the configuration is valid again"), PATIENCE, "the message about the repair")
     assert "downtime" in machine.sh("/opt/cronstable/bin/cronstable runs report --json")

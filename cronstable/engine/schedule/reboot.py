@@ -57,6 +57,7 @@ class RebootJobs:
         self._local: list[str] = []
         self._unmarked: dict[str, str] = {}  # the job-set id under which each job ran without a mark
         self._logged_errors: set[str] = set()
+        self._logged_waits: set[str] = set()
         self._wake = EventWakeup()
         self.ran: frozenset[str] = frozenset()
 
@@ -165,6 +166,12 @@ class RebootJobs:
             return False
         if self._no_longer_deferrable(job):
             return True
+        if self._loaded.config.lacks_env_file:
+            # The job set would look new, and the job would run again although nobody has edited anything.
+            if name not in self._logged_waits:
+                self._log.warning("job %s: @reboot waits on this node until each env_file can be read", name)
+            self._logged_waits.add(name)
+            return False
         ledger = self._cluster.ledger
         ran = ledger.reboot_ran(name) if ledger is not None else False
         if ran:

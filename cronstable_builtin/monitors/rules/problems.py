@@ -31,6 +31,7 @@ class Verdict(Struct, frozen=True):
     symptom: str = ""  # for the other nodes: what this node sees now, however briefly
     problem: Problem | None = None  # set if it has lasted long enough for a message
     is_over: bool = False
+    has_new_cause: bool = False  # if so, the problem gets another message although it has had one
 
 
 class DeploymentFault(Struct):
@@ -56,3 +57,27 @@ class DeploymentFault(Struct):
 
     def is_over(self, now: float) -> bool:
         return now >= self.absent_since + RECOVERY_TIME
+
+
+class Causes(Struct):
+    """The causes of a problem, since when each is there, and those that a message has had. Times are boot times."""
+
+    since: dict[str, float] = {}
+    told: frozenset[str] | None = None  # None until the problem's first message
+
+    def record(self, now: float, causes: Collection[str]) -> None:
+        """Take the present causes. One that is gone counts as new when it comes back."""
+        self.since = {cause: self.since.get(cause, now) for cause in causes}
+        if self.told is not None:
+            self.told = self.told.intersection(causes) if causes else None
+
+    def take_new(self, now: float, min_duration: Seconds) -> bool:
+        """Return True once for causes that came after the first message, when one of them has lasted long enough."""
+        if self.told is None:
+            self.told = frozenset(self.since)
+            return False
+        wait = max(DEPLOYMENT_TIME, min_duration)
+        has_new = any(now >= self.since[cause] + wait for cause in self.since.keys() - self.told)
+        if has_new:
+            self.told = frozenset(self.since)
+        return has_new

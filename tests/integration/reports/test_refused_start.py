@@ -39,9 +39,10 @@ def refuse(tmp_path, endpoint):
         ("notify: {<second>}\njobs:\n  - name: 'a\nsharedDefaults:\n  alert: {<first>}\n", ["first"]),
         ("sharedDefaults: {alert: {<broken>}}\ndefaults: {alert: {<second>}}\njobs: [", ["broken", "second"]),
         ("notify: {report: {webhook: {url: {fromFile: gone}}}}\njobs: [{name: a, onFailure: {<first>}}]", ["first"]),
+        ("sharedDefaults:\n timezone: UTC\n  tags: []\n  alert:\n    # why\n    <first>\n  utc: [\n" + JOBS, ["first"]),
         ("defaults: {alert: {enabled: false, <first>}}\n" + JOBS + BAD_STATE, []),
     ],
-    ids=["notify", "syntax-error", "next-destination", "invalid-job", "off"],
+    ids=["notify", "syntax-error", "next-destination", "invalid-job", "beside-the-alert", "off"],
 )
 def test_the_best_destination_that_works_gets_the_errors(refuse, endpoint, text, paths):
     assert refuse(text) == paths

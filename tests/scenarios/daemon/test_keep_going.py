@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from cronstable.api import template_variables
-from cronstable.config import load
+from cronstable.config import Config, load
 from cronstable.config.keep_going import TolerantLoader
 from cronstable.config.validation import accounts
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
@@ -189,3 +189,33 @@ async def test_a_job_that_is_disabled_while_another_is_left_out_misses_nothing()
             node = await site.start()
         await site.wait_until(330)
         assert site.list_times("bill") == [0]
+
+
+@virtual
+async def test_an_error_that_stays_does_not_silence_a_later_one():
+    async with Site().running() as site:
+        site.write("old.yaml", old := make_jobs("old", "@yearly", user="retired"))
+        await site.start()
+        await site.wait_until(10)
+        assert len(site.take_events()) == 1
+        site.write("old.yaml", f"# The error moves down.\n{old}")
+        await site.wait_until(400)
+        assert site.take_events() == []
+        site.write("backup.yaml", TYPO)
+        await site.wait_until(1200)
+        (event,) = site.take_events()
+        assert "backup.yaml:3:" in event["message"]
+
+
+@virtual
+async def test_a_reboot_job_of_the_cluster_waits_until_the_job_set_is_known(monkeypatch):
+    monkeypatch.setattr(Config, "lacks_env_file", True)
+    job = {"name": "migrate", "command": "true", "schedule": "@reboot"}
+    async with Fleet(job, election="claims", state="shared").running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(30)
+        assert (fleet.starts, len(node.logged("until each env_file"))) == ([], 1)
+        monkeypatch.setattr(Config, "lacks_env_file", False)
+        await node.reload(job)
+        await fleet.wait_until(60)
+        assert len(fleet.starts) == 1

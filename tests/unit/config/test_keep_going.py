@@ -4,8 +4,11 @@ from functools import partial
 
 import pytest
 
+from cronstable.cli.section_record import SectionRecord
+from cronstable.config import files as config_files
 from cronstable.config import load
 from cronstable.config.keep_going import TolerantLoader
+from cronstable.system.node_files import StateDirectoryFiles
 from tests.daemons import DUE, get_plugins
 
 GOOD = "jobs:\n  - {name: good, command: x, schedule: '@daily'}\n"
@@ -20,7 +23,8 @@ NEIGHBOUR = "  - {name: neighbour, command: x, schedule: '@daily'}\n"
 def write(tmp_path):
     """Write files beside a valid one, and return a load of all of them. The keys have `_` for the last dot."""
     strict = partial(load, str(tmp_path), plugins=get_plugins(), environ={}, hostname="a", now=DUE)
-    tolerant = TolerantLoader(strict, get_plugins())
+    environ = {"STATE_DIRECTORY": str(tmp_path / "node")}
+    tolerant = TolerantLoader(strict, get_plugins(), SectionRecord(StateDirectoryFiles(environ, "c")))
     (tmp_path / "good.yaml").write_text(GOOD)
 
     def write(*, is_strict=False, **files):
@@ -68,6 +72,7 @@ def test_a_missing_env_file_does_not_change_the_job_set_id(write, tmp_path):
     (tmp_path / "site.env").unlink()
     after = write().config
     assert (after.job_set_id, len(after.faults)) == (before.job_set_id, 1)
+    assert (before.lacks_env_file, after.lacks_env_file) == (False, True)
 
 
 @pytest.mark.parametrize(
@@ -102,11 +107,37 @@ def test_a_file_with_errors_costs_only_its_own_jobs(write, files):
     assert "the jobs of this file are left out" in result.config.explain_faults()
 
 
-def test_a_crontab_that_cannot_be_opened_is_left_out_but_no_such_yaml_file(write, tmp_path):
-    (tmp_path / "a.crontab").symlink_to("gone")
-    assert list_names(write()) == ["good"]
-    (tmp_path / "a.yaml").symlink_to("gone")
-    assert write().config is None
+@pytest.mark.parametrize(
+    ("name", "text", "was_loaded", "names"),
+    [
+        ("a_crontab", "@daily x\n", False, ["good", "own"]),
+        ("a_yaml", "jobs:\n" + NEIGHBOUR, True, ["good", "own"]),
+        ("a_yaml", "jobs:\n" + NEIGHBOUR, False, None),
+        ("a_yaml", ELECTION, True, None),
+        ("a_yaml", "sharedDefaults: {killTimeout: 1}\n", True, None),
+        ("common_yaml", "defaults: {killTimeout: 1}\n", True, ["good"]),
+    ],
+)
+def test_a_file_that_cannot_be_opened_is_left_out_if_it_had_no_section(
+    write, tmp_path, monkeypatch, name, text, was_loaded, names
+):
+    files = {"common_yaml": "", "b_yaml": "include: [common.yaml]\n" + JOBS + STATE, name: text}
+    assert write(is_strict=not was_loaded, **files).config is not None
+    read = config_files.read_without_timeout
+
+    def refuse_one(path, limit):
+        if path.endswith("/" + name.replace("_", ".")):
+            raise PermissionError(13, "Permission denied")
+        return read(path, limit)
+
+    monkeypatch.setattr(config_files, "read_without_timeout", refuse_one)
+    for _ in range(2):
+        result = write()
+        assert (result.config and list_names(result)) == names
+
+
+def test_a_misspelled_key_is_named_before_the_key_that_is_missing(write):
+    assert "unknown key `comand`" in write(a_yaml=JOBS.replace("command", "comand")).config.explain_faults()
 
 
 @pytest.mark.parametrize("jobs", [TYPO, JOBS + "    shell: 'unclosed\n", JOBS + "    usr: root\n"])

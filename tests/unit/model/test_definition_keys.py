@@ -41,7 +41,10 @@ onlyIfLastSucceeded outputAsMessage params.*.choices params.*.default params.*.d
 redactArchivedSecrets report.apprise.maskSecrets report.apprise.timeout report.apprise.url.fromEnvVar
 report.apprise.url.fromFile report.mail.from report.mail.html report.mail.maskSecrets report.mail.password.fromEnvVar
 report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort report.mail.starttls report.mail.subject
-report.mail.tls report.mail.to report.mail.username report.mail.validate_certs report.sentry.dsn.fromEnvVar
+report.mail.tls report.mail.to report.mail.username report.mail.validate_certs report.mailto.from report.mailto.html
+report.mailto.maskSecrets report.mailto.password.fromEnvVar report.mailto.password.fromFile report.mailto.smtpHost
+report.mailto.smtpPort report.mailto.starttls report.mailto.subject report.mailto.tls report.mailto.to
+report.mailto.username report.mailto.validate_certs report.sentry.dsn.fromEnvVar
 report.sentry.dsn.fromFile report.sentry.environment report.sentry.fingerprint report.sentry.level
 report.sentry.maskSecrets report.sentry.maxStringLength report.shell.command report.shell.maskSecrets report.shell.shell
 report.shell.timeout report.webhook.contentType report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile
@@ -58,6 +61,7 @@ HIDDEN: Final = """
 celery.broker.value celery.resultBackend.value celery.tls.key docker.tls.key environment http.body http.headers.*
 http.headers.*.value http.secrets.*.value http.tls.key http.url http.url.value kubernetesJob.env kubernetesJob.env.*
 kubernetesJob.env.*.value monitor.url.value report.apprise.url.value report.mail.body report.mail.password.value
+report.mailto.body report.mailto.password.value
 report.sentry.body report.sentry.dsn.value report.sentry.extra.* report.webhook.body report.webhook.headers.*
 report.webhook.headers.*.value report.webhook.signature.secret.value report.webhook.url.value
 """
