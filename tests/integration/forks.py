@@ -6,6 +6,7 @@ imports, memory, inherited descriptors, the interpreter's exit, or a variable th
 
 import multiprocessing
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -17,11 +18,15 @@ _CONTEXT.set_forkserver_preload([__name__, "tests.integration.preloaded"])
 
 
 class Fork:
-    """``cronstable ARGUMENTS`` with the methods of ``Popen``. It appends to the files ``stdout`` and ``stderr``."""
+    """``cronstable ARGUMENTS`` with the methods of ``Popen``. It appends to the files ``stdout`` and ``stderr``.
 
-    def __init__(self, arguments, *, stdout, stderr, env, cwd="."):
+    With a ``hostname``, the process takes that for the machine's name.
+    """
+
+    def __init__(self, arguments, *, stdout, stderr, env, cwd=".", hostname=None):
         self.args = ["cronstable", *map(str, arguments)]
-        self._process = _CONTEXT.Process(target=_run, args=(self.args, stdout, stderr, dict(env), cwd), daemon=True)
+        values = (self.args, stdout, stderr, dict(env), cwd, hostname)
+        self._process = _CONTEXT.Process(target=_run, args=values, daemon=True)
         self._process.start()
         self.pid = self._process.pid
 
@@ -55,8 +60,10 @@ def run_forked(arguments, *, env, timeout, cwd="."):
             process.kill()
 
 
-def _run(argv, stdout, stderr, env, cwd):
+def _run(argv, stdout, stderr, env, cwd, hostname):
     os.setsid()
+    if hostname is not None:
+        socket.gethostname = lambda: hostname
     for descriptor, path, mode in ((0, os.devnull, "rb"), (1, stdout, "ab"), (2, stderr, "ab")):
         with open(path, mode) as file:
             os.dup2(file.fileno(), descriptor)

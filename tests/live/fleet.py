@@ -66,12 +66,12 @@ class Node:
     process: subprocess.Popen[bytes] | Fork | None = None
     answers: list[Answer] = field(default_factory=list)
 
-    def start(self) -> None:
+    def start(self, hostname: str | None = None) -> None:
         """Start the daemon as a fork, unless PYTHONPATH selects other code, which needs a fresh interpreter."""
         environ = {**os.environ, "NODE": self.name}
         self.log.touch()
         if "PYTHONPATH" not in environ:
-            self.process = Fork(["-c", self.config], stdout=self.log, stderr=self.log, env=environ)
+            self.process = Fork(["-c", self.config], stdout=self.log, stderr=self.log, env=environ, hostname=hostname)
             return
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(

@@ -55,11 +55,8 @@ def deliver_everywhere(deliver, nodes, key):
 
 def start_without_election(fleet):
     for node in fleet.nodes:
-        text = node.config.read_text().replace(f"cluster:\n  nodeName: {node.name}\n", "")
-        # One machine refuses a second daemon with the same jobs, node name and state.
-        own_job = f"  - {{name: only-{node.name}, schedule: '@manual', command: 'true'}}\n"
-        node.config.write_text(text.replace("  - name: hook\n", f"{own_job}  - name: hook\n"))
-        node.start()
+        node.config.write_text(node.config.read_text().replace(f"cluster:\n  nodeName: {node.name}\n", ""))
+        node.start(hostname=node.name)  # One machine refuses a second daemon with the same jobs and state.
     wait_until(lambda: all(node.cluster() for node in fleet.nodes), 60, "the daemons")
 
 
