@@ -68,6 +68,7 @@ class Gate:
 
     def __attrs_post_init__(self) -> None:
         self._jobs_loaded = anyio.Event()
+        self._lacks_jobs = False
         self.jobs: Mapping[str, Job] = MappingProxyType({})
         """The jobs that may start. In a reload they lag behind ``LoadedConfig.jobs`` until the election has changed."""
         self.elsewhere: Mapping[str, Job] = {}
@@ -79,6 +80,7 @@ class Gate:
         """Let the jobs of the current configuration start. Active runs are not affected."""
         jobs, node = self._loaded.jobs, self._loaded.node
         self.configured = jobs
+        self._lacks_jobs = self._loaded.config.lacks_jobs
         excluded = {name: job for name, job in jobs.items() if not job.options.runs_on(node)}
         self.elsewhere = {name: job for name, job in excluded.items() if job.options.enabled}
         off = {name: replace(job, options=replace(job.options, enabled=False)) for name, job in self.elsewhere.items()}
@@ -86,6 +88,10 @@ class Gate:
         loaded = self._jobs_loaded
         self._jobs_loaded = anyio.Event()
         loaded.set()
+
+    def may_be_left_out(self, name: str) -> bool:
+        """Return True if a missing job may be in a file with errors. Its stored work then waits for the repair."""
+        return self._lacks_jobs and self.find_job(name) is None
 
     async def wait_for_load(self) -> None:
         """Wait until another job set is loaded."""

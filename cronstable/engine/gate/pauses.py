@@ -292,7 +292,7 @@ class PauseTracker:
         """Warn once of each pause whose command has been edited or removed."""
         lines = self._loaded.names.lines
         now = self._clock.now().wall
-        if not lines.keys:
+        if not lines.keys or self._loaded.config.lacks_jobs:
             return
         shared = ((name, key, change) for change in self._shared.values() for name, key in self._list_keys(change))
         changes = sorted(chain(shared, self._list_stored()), key=lambda each: each[2].order)
@@ -411,7 +411,9 @@ class PauseTracker:
         await self._versions.wait_current()
         # A catch-up leaves out the times that were paused under a former name.
         jobs = (name for job in self._loaded.jobs for name in self._loaded.names.list_all(job))
-        names = {make_stream_name("paused", name): name for name in (*jobs, *self._loaded.names.lines.history)}
+        # A job that is left out may be due at the moment of its return, so its pauses are read now.
+        wanted = (*jobs, *self._versions.list_left_out(), *self._loaded.names.lines.history)
+        names = {make_stream_name("paused", name): name for name in wanted}
         for name in known:
             if name != GROUP_STREAM and name not in names:
                 continue

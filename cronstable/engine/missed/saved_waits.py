@@ -57,6 +57,7 @@ class SavedWaits:
 
     def __attrs_post_init__(self) -> None:
         self._is_resumed = False
+        self._left_out: list[WaitDocument] = []  # They stay in the store until their jobs are back.
 
     @property
     def is_restored(self) -> bool:
@@ -78,7 +79,20 @@ class SavedWaits:
         # Release 2.2 left its waits in the snapshot.
         node = self._loaded.node
         older = [StoredWait(node, w.job, w.at, w.attempt, w.is_late, w.deadline) for w in self._snapshots.waits]
-        own = [each for each in documents if self._is_own(each)]
+        await self._resume_all([each for each in documents if self._is_own(each)], older)
+        self._is_resumed = True
+
+    async def follow_repairs(self) -> None:
+        """Resume the attempts of the jobs that the start has left out, once a reload has brought those back."""
+        while self._left_out and self._snapshots.is_first_store:
+            if all(self._gate.may_be_left_out(each.wait.job) for each in self._left_out):
+                await self._gate.wait_for_load()
+            else:
+                await self._resume_all(self._left_out)
+
+    async def _resume_all(self, documents: Sequence[WaitDocument], older: Sequence[StoredWait] = ()) -> None:
+        self._left_out = [each for each in documents if self._gate.may_be_left_out(each.wait.job)]
+        own = [each for each in documents if not self._gate.may_be_left_out(each.wait.job)]
         waits = [*older, *(each.wait for each in own)]
         rows: dict[str, Sequence[RunRecord]] = {}
         await for_each({wait.job: None for wait in waits}, partial(self._read, rows))
@@ -94,7 +108,6 @@ class SavedWaits:
         for wait in {wait.key: wait for wait in waits}.values():
             if not self._admissions.queue.has(wait.key):
                 self._resume(wait, rows[wait.job], forgot_until)
-        self._is_resumed = True
 
     async def _read_documents(self) -> list[WaitDocument]:
         """Return the stored waits of all nodes. This waits until the store answers, or a reload replaces the store."""

@@ -111,16 +111,19 @@ class MetricsCollector(RunObserver):
 
         Changing the buckets resets the duration histograms.
         """
-        jobs = self._loaded.jobs
         bounds = parse_duration_bounds(self._loaded.config.sections.get("web"))
         if bounds != self._bounds:
             self._bounds = bounds
             for job in self._jobs.values():
                 job.duration = HistogramBuilder(bounds)
             self._stale.update(self._jobs)
-        for name in [name for name in self._jobs if name not in jobs]:
+        for name in [name for name in self._jobs if not self._may_exist(name)]:
             del self._jobs[name]
             self._stale.add(name)
+
+    def _may_exist(self, name: str) -> bool:
+        """Return True for a configured job, and for one that may only be left out because of an error."""
+        return name in self._loaded.jobs or self._loaded.config.lacks_jobs
 
     # -- counting -----------------------------------------------------------------------------------------------------
 
@@ -171,7 +174,7 @@ class MetricsCollector(RunObserver):
     def restore(self, jobs: Mapping[str, JobMetrics]) -> None:
         """Add the counts that an earlier daemon stored, for the jobs that still exist."""
         for name, counts in jobs.items():
-            if name in self._loaded.jobs:
+            if self._may_exist(name):
                 self._touch_job(name).join(counts)
 
     async def run(self) -> None:

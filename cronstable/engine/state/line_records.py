@@ -37,7 +37,8 @@ class LineRecords:
 
     async def restore(self, generation: int) -> bool:
         """Read the stored history, once for each ``generation`` of the store. Return False without an answer."""
-        if generation == self._generation or not self._loaded.names.lines.keys:
+        may_have_lines = self._loaded.names.lines.keys or self._loaded.config.lacks_jobs
+        if generation == self._generation or not may_have_lines:
             return True
         if (newest := await self._state.newest(STREAM)) is None:
             return False

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from cronstable.api import template_variables
+from cronstable.api import Done, Pause, template_variables
 from cronstable.config import Config, load
 from cronstable.config.keep_going import TolerantLoader
 from cronstable.config.validation import accounts
@@ -173,6 +173,35 @@ async def test_a_job_that_was_left_out_has_missed_its_times_and_keeps_its_histor
         await site.wait_until(330)
         rows = [(row.key.scheduled_at - DUE, row.skip_reason) for row in await node.read_rows(job)]
         assert rows == [(120, "downtime"), (0, None)]
+
+
+@pytest.mark.parametrize("lines", ["", "0 0 * * * other\n"], ids=["no other crontab", "another crontab"])
+@virtual
+async def test_the_window_starts_no_paused_time_of_a_job_that_a_reload_brings_back(lines):
+    async with Site().running() as site:
+        site.sections["state"] = {"path": str(site.directory), "catchUpWindow": "10m"}
+        site.write("other.crontab", lines)
+        site.write("other.yaml", make_jobs("other", "@manual"))
+        files = {"a.yaml": make_jobs("job", "* * * * *"), "a.crontab": "* * * * * paused\n* * * * * free\n"}
+        for name, text in files.items():
+            site.write(name, text)
+        node = await site.start()
+        await site.wait_until(10)
+        for job in ("job", "a.crontab:1"):
+            assert isinstance(await node.do(Pause(job, DUE + 3600)), Done)
+        await node.stop()
+        for name in files:
+            site.write(name, "61 * * * * [\n")
+        node = await site.start()
+        await site.wait_until(70)
+        for name, text in files.items():
+            site.write(name, text)
+        await site.wait_until(190)
+        assert [(start.job, start.at - DUE) for start in site.starts if start.at > DUE] == [
+            ("a.crontab:2", second) for second in (60, 120, 180)
+        ]
+        assert node.logged("the paused command has been edited") == []
+        assert {row.skip_reason for row in node.get_rows("job")} == {None, "paused"}
 
 
 @virtual

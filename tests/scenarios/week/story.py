@@ -188,6 +188,21 @@ class Story:
             subject.keys["name"] += "-renamed"
         await self._reload()
 
+    async def leave_out(self):
+        """Restart as ``--keep-going`` does when the jobs' file has an error, and repair the file with a reload."""
+        site, load = self.site, self.site.load
+
+        def load_the_rest(hostname):
+            result = load(hostname)
+            result.config = replace(result.config, lacks_jobs=True)
+            return result
+
+        site.jobs = [{"name": "rest", "command": "rest", "schedule": "@manual"}]
+        with patch.object(site, "load", load_the_rest):
+            await self.restart()
+            await anyio.sleep(10)
+        await self._reload()
+
     async def forget(self):
         """Replace the machine by one with empty stores and a new boot. This is no ordinary event."""
         (node,) = self.site.running_nodes

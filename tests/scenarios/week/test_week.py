@@ -17,32 +17,33 @@ EVENTS = {
     "texts": Story.edit_texts,  # the description, the tags and the alert's address
     "timeouts": Story.edit_timeouts,  # executionTimeout, and killTimeout in defaults
     "rename": Story.rename,
+    "left-out": Story.leave_out,  # by a start with --keep-going, until a reload
 }
 
 TABLE = """
-                               | restart  leader  texts  timeouts  rename
-sla.maxTimeSinceSuccessSeconds | kept     kept    kept   kept      kept
-sla.lateAfterSeconds           | kept     kept    kept   kept      kept
-sla.maxRuntimeSeconds          | kept     kept    kept   kept      kept
-sla.minRuntimeSeconds          | kept     kept    kept   kept      kept
-that onLate was sent           | kept     kept    kept   kept      kept
-the page of onLate             | kept     kept    kept   kept      kept
-alert.afterFailures            | kept     kept    kept   kept      kept
-an alert's recovery            | kept     kept    kept   kept      kept
-alert.repeatAfter              | kept     kept    kept   kept      kept
-monitor.untilRepaired          | kept     kept    kept   kept      kept
-the metric of the last success | kept     lost    kept   kept      lost
-a waiting retry                | kept     kept    kept   told      told
-a waiting child                | kept     kept    kept   kept      kept
-a pool's maxWaitSeconds        | -        kept    kept   kept      lost
-a pause                        | kept     kept    kept   kept      kept
-a hold                         | kept     kept    kept   kept      kept
-an idempotency key             | kept     kept    kept   kept      lost
-that @reboot has run           | kept     kept    kept   kept      kept
-every                          | kept     kept    kept   kept      kept
-the time of H                  | kept     kept    kept   kept      lost
-a drain                        | lost     -       kept   kept      -
-notify.minDuration             | lost     -       kept   kept      -
+                               | restart  leader  texts  timeouts  rename  left-out
+sla.maxTimeSinceSuccessSeconds | kept     kept    kept   kept      kept    -
+sla.lateAfterSeconds           | kept     kept    kept   kept      kept    -
+sla.maxRuntimeSeconds          | kept     kept    kept   kept      kept    -
+sla.minRuntimeSeconds          | kept     kept    kept   kept      kept    -
+that onLate was sent           | kept     kept    kept   kept      kept    -
+the page of onLate             | kept     kept    kept   kept      kept    -
+alert.afterFailures            | kept     kept    kept   kept      kept    kept
+an alert's recovery            | kept     kept    kept   kept      kept    kept
+alert.repeatAfter              | kept     kept    kept   kept      kept    kept
+monitor.untilRepaired          | kept     kept    kept   kept      kept    kept
+the metric of the last success | kept     lost    kept   kept      lost    kept
+a waiting retry                | kept     kept    kept   told      told    kept
+a waiting child                | kept     kept    kept   kept      kept    kept
+a pool's maxWaitSeconds        | -        kept    kept   kept      lost    -
+a pause                        | kept     kept    kept   kept      kept    kept
+a hold                         | kept     kept    kept   kept      kept    kept
+an idempotency key             | kept     kept    kept   kept      lost    kept
+that @reboot has run           | kept     kept    kept   kept      kept    kept
+every                          | kept     kept    kept   kept      kept    kept
+the time of H                  | kept     kept    kept   kept      lost    kept
+a drain                        | lost     -       kept   kept      -       -
+notify.minDuration             | lost     -       kept   kept      -       -
 """
 
 KNOWN_FAULTS = """

@@ -43,6 +43,7 @@ class JobVisitor:
         """Resume the last daemon's waiting attempts, and then decide the downtime at once."""
         await self._waits.run()
         self._woken.set()
+        await self._waits.follow_repairs()
 
     async def visit(self, runs: RunsSnapshot, job: Job) -> None:
         """Decide the job's gaps, or queue another visit if that is not possible yet."""

@@ -133,6 +133,9 @@ class RetryScan:
     async def _check(self, name: str) -> None:
         """Deal with the job's stored retries, and note when that is needed again."""
         self._agenda.begin_check(name)
+        if self._gate.may_be_left_out(name):
+            self._agenda.check_later(name, RETRY_DELAY)
+            return
         job = self._gate.jobs.get(name)
         async with self._retry_log.get_lock(name):
             delay = await self._restore.check(name) if name in self._agenda.unrestored else None
