@@ -336,6 +336,7 @@ class Daemon:
             job_set_id=self._loaded.config.job_set_id,
             calendars=self._loaded.config.calendars,
             reload=self._reloader.health,
+            left_out_jobs=parts.job_versions.find_left_out(),
             min_nodes=self._loaded.config.min_nodes,
             cluster_configured=self._cluster.configured,
             election_configured=self._cluster.elects,

@@ -38,6 +38,7 @@ def make_judge(snapshot: HostSnapshot, node: str | None = None) -> HealthJudge:
         cluster=snapshot.cluster,
         source=source,
         only_elsewhere=only_elsewhere,
+        left_out=snapshot.left_out_jobs or (),
         stopped_policies=_list_stopped_policies(snapshot),
         has_history=has_history,
         rows_kept=None if state is None else state.max_runs_per_job,

@@ -167,7 +167,7 @@ class JobVersions:
             record = self._choose_record(loaded, versions, now) if is_known else None
             self._indexed = versions if record is None else record.versions
             self._indexed_jobs = jobs
-            self.index = VersionIndex(self._indexed, now + MAX_SKEW)
+            self.index = VersionIndex(self._end_left_out(self._indexed, int(now)), now + MAX_SKEW)
             has_renames = self._loaded.names.load_uses(list_name_uses(self._indexed), jobs)
             is_done = is_known and (record is None or self._write(record))
         before = self.counted, self.counted_until
@@ -220,6 +220,17 @@ class JobVersions:
         if not self._loaded.config.lacks_jobs:
             return []
         return [each for each in versions if each.until is None and each.job not in self._jobs]
+
+    def _end_left_out(self, versions: Sequence[JobVersion], at: EpochSeconds) -> list[JobVersion]:
+        """Let the jobs that are left out look removed, so that the account keeps their work. This is never stored."""
+        left_out = set(self._select_left_out(versions))
+        return [replace(each, until=at) if each in left_out else each for each in versions]
+
+    def find_left_out(self) -> frozenset[str] | None:
+        """Return the value of ``HostSnapshot.left_out_jobs``."""
+        if not self._loaded.config.lacks_jobs:
+            return None
+        return frozenset(each.job for each in self._select_left_out(self._indexed))
 
     def list_left_out(self) -> list[str]:
         """Return the names under which the jobs that are left out have their records."""

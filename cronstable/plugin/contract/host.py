@@ -192,6 +192,8 @@ class HostSnapshot:
     """The jobs whose history this node has not read far enough to know what is to repair."""
     peer_faults: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """The messages about other nodes' broken plugins and undelivered reports, by the reason of their condition."""
+    left_out_jobs: frozenset[str] | None = None
+    """None, unless errors in the files have left out some jobs. It then has those whose names are known."""
 
 
 class Host(Protocol):

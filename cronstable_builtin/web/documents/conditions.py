@@ -14,6 +14,7 @@ from cronstable_builtin.answers.summary import (
 )
 
 MAX_NODES_IN_TEXT = 3
+NAMED_JOBS = 5
 NAMED_REPORTS = 3
 LISTED_REPORTS = 100
 
@@ -55,6 +56,22 @@ def describe_conditions(snapshot: HostSnapshot, **messages: str) -> WithConditio
         for key, text in messages.items()
     ]
     return {"conditions": rows} if rows else {}
+
+
+def describe_left_out(snapshot: HostSnapshot) -> str | None:
+    """Say that errors in the files have left out some jobs, or return None."""
+    if snapshot.left_out_jobs is None:
+        return None
+    names = sorted(snapshot.left_out_jobs)
+    more = f" and {len(names) - NAMED_JOBS:,} more" if len(names) > NAMED_JOBS else ""
+    known = f" ({', '.join(names[:NAMED_JOBS])}{more})" if names else ""
+    return f"errors in the files have left out some jobs{known}; `cronstable status` shows the errors"
+
+
+def add_left_out(text: str, snapshot: HostSnapshot) -> str:
+    """Return the message about a job that was not found, with the reason why it may be missing."""
+    left_out = describe_left_out(snapshot)
+    return text if left_out is None else f"{text}: {left_out}"
 
 
 def _describe_stores(snapshot: HostSnapshot) -> dict[str, str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import aclosing, suppress
 from fnmatch import fnmatchcase
 from functools import partial
@@ -20,6 +20,7 @@ from cronstable_builtin.answers.runs import RunListJson
 from cronstable_builtin.web.documents.account.parents import ParentChecker
 from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest, list_differences
 from cronstable_builtin.web.documents.account.to_repair import ToRepairDocument
+from cronstable_builtin.web.documents.conditions import add_left_out, describe_left_out
 from cronstable_builtin.web.documents.removed_jobs import add_removed
 from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument, list_reaches
 from cronstable_builtin.web.endpoints.job_tags import TAG, echo_tags, resolve_tags
@@ -94,7 +95,7 @@ class PeriodEndpoints:
             fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
         snapshot = await self._context.refresh_runs()
         document = AuditDocument(snapshot, AuditRequest(first, last, cuts, each))
-        document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
+        document.problems |= dict.fromkeys(_list_config_problems(request, snapshot))
         await self._read(names, first, MAX_RUNS, document.add)
         is_for_people = cuts is None and each is None
         year_ago = max(0, last - (MAX_DAYS - 1) * DAY)
@@ -147,7 +148,7 @@ class PeriodEndpoints:
         document = ToRepairDocument(snapshot, names, first, each, confirms)
         if confirms is not None and "from" in request.query:
             document.to_read |= dict.fromkeys(names)  # A job that has recovered may also have run in the period.
-        document.problems |= dict.fromkeys(list_differences(snapshot, request.query.getall("job", ["*"])))
+        document.problems |= dict.fromkeys(_list_config_problems(request, snapshot))
         await self._read(names, since=last, limit=1, add=document.add_newest, only_unsettled=True)
         # One of the other jobs shows whether the store and the other nodes answer.
         await self._read([*document.unseen][:1], since=last, limit=1, add=document.add_newest)
@@ -166,7 +167,7 @@ class PeriodEndpoints:
         jobs = dict.fromkeys((*snapshot.jobs, *removed))
         without = dict.fromkeys(request.query.getall("without", ()))
         unmatched = [name for name in without if name not in jobs]
-        names = [name for name in _select_jobs(resolve_tags(request, snapshot), jobs) if name not in without]
+        names = [name for name in _select_jobs(request, snapshot, jobs) if name not in without]
         fields = UnmatchedJson(**echo_tags(request))
         if unmatched:
             fields["unmatched"] = unmatched
@@ -185,7 +186,7 @@ class PeriodEndpoints:
         )
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
         snapshot = await self._context.refresh_runs()
-        names = _select_jobs(resolve_tags(request, snapshot), snapshot.jobs)
+        names = _select_jobs(request, snapshot, snapshot.jobs)
         with anyio.fail_after(READ_TIMEOUT):
             for since in list_reaches(snapshot, names, wanted, limit):
                 document = RunListDocument(snapshot, wanted, limit, since)
@@ -231,8 +232,19 @@ async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str
     return errors
 
 
-def _select_jobs(patterns: Sequence[str], jobs: Collection[str]) -> list[str]:
-    """Return the ``jobs`` that a name or a pattern selects, in their order, or fail with 404."""
+def _list_config_problems(request: web.Request, snapshot: HostSnapshot) -> Iterator[str]:
+    """Yield why this node's configuration may lack some of the selected jobs, or their latest edit."""
+    patterns = request.query.getall("job", ["*"])
+    yield from list_differences(snapshot, patterns)
+    # Any pattern or tag may select a job that is left out, because its name and its tags can be unknown.
+    names_only_loaded = all(pattern in snapshot.jobs for pattern in patterns)
+    if not names_only_loaded and (left_out := describe_left_out(snapshot)):
+        yield left_out
+
+
+def _select_jobs(request: web.Request, snapshot: HostSnapshot, jobs: Collection[str]) -> list[str]:
+    """Return the ``jobs`` that the request's names, patterns or tags select, in their order, or fail with 404."""
+    patterns = resolve_tags(request, snapshot)
     if not patterns:
         return [*jobs]
     chosen: set[str] = set()
@@ -242,7 +254,7 @@ def _select_jobs(patterns: Sequence[str], jobs: Collection[str]) -> list[str]:
             continue
         found = [name for name in jobs if fnmatchcase(name, pattern)]
         if not found:
-            fail(404, f"no job matches {pattern[:200]!r}")
+            fail(404, add_left_out(f"no job matches {pattern[:200]!r}", snapshot))
         chosen.update(found)
     return [name for name in jobs if name in chosen]
 

@@ -20,6 +20,7 @@ from cronstable_builtin.answers.schedules import (
     WhyJson,
 )
 from cronstable_builtin.web.documents import ical, planning
+from cronstable_builtin.web.documents.conditions import add_left_out
 from cronstable_builtin.web.documents.jobs import describe_job_schedule
 from cronstable_builtin.web.documents.runs import describe_decision
 from cronstable_builtin.web.server.context import ApiContext
@@ -163,9 +164,10 @@ class ScheduleEndpoints:
     def _find_job(self, name: str | None) -> Job:
         if not name:
             fail(400, "job must be the name of a job")
-        job = self._context.host.snapshot().jobs.get(name)
+        snapshot = self._context.host.snapshot()
+        job = snapshot.jobs.get(name)
         if job is None:
-            fail(404, f"there is no job {name!r}")
+            fail(404, add_left_out(f"there is no job {name!r}", snapshot))
         return job
 
     def _parse_schedule(self, request: web.Request) -> Schedule:

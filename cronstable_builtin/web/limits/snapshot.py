@@ -43,6 +43,8 @@ class SnapshotLimiter:
         fields: dict[str, Any] = {name: getattr(whole, name) for name in PASSED}
         fields |= {name: limit.keep(getattr(whole, name)) for name in BY_JOB}
         fields |= {name: frozenset(limit.select(getattr(whole, name))) for name in JOB_SETS}
+        if whole.left_out_jobs is not None:
+            fields["left_out_jobs"] = frozenset(limit.select(whole.left_out_jobs))
         if whole.cluster_runs is not None:
             fields["cluster_runs"] = LimitedRuns(whole.cluster_runs, limit)
         if whole.histories is not None:

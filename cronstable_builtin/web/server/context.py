@@ -29,6 +29,7 @@ from cronstable.api import (
 )
 from cronstable_builtin.answers.common import Answer, RefusalJson
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
+from cronstable_builtin.web.documents.conditions import add_left_out
 from cronstable_builtin.web.documents.encoding import dumps
 from cronstable_builtin.web.documents.removed_jobs import make_stand_in
 from cronstable_builtin.web.server.auth import AccessControl, Caller
@@ -95,7 +96,7 @@ class ApiContext:
         name = request.match_info["name"]
         job = snapshot.jobs.get(name)
         if job is None:
-            fail(404, f"there is no job {name!r}")
+            fail(404, add_left_out(f"there is no job {name!r}", snapshot))
         return snapshot, job
 
     async def find_job_or_removed(self, request: web.Request, *, must_run: bool = False) -> tuple[HostSnapshot, Job]:
@@ -174,7 +175,7 @@ class ApiContext:
             if is_start:
                 self.starts.pending -= 1
         if isinstance(outcome, NoSuchJob):
-            fail(404, f"there is no job {outcome.job!r}")
+            fail(404, add_left_out(f"there is no job {outcome.job!r}", self.host.snapshot()))
         if isinstance(outcome, Refused):
             raise _make_refusal(outcome)
         return outcome

@@ -175,6 +175,30 @@ async def test_a_job_that_was_left_out_has_missed_its_times_and_keeps_its_histor
         assert rows == [(120, "downtime"), (0, None)]
 
 
+@virtual
+async def test_the_commands_say_that_jobs_are_left_out_and_keep_their_work_to_repair():
+    async with Site().running() as site:
+        site.script = lambda process: setattr(process, "exit_code", 3 if process.at == DUE else 0)
+        text = make_jobs("bill", "*/2 * * * *", onMissed="run-all")
+        node = await leave_out(site, "a.yaml", text)
+        notice = "errors in the files have left out some jobs (bill); `cronstable status` shows the errors"
+        for command, code in [("audit", 1), ("audit --to-repair", 1), ("audit --to-repair --digest", 0)]:
+            answer = await type_in(node, command)
+            assert (answer.code, notice in answer.text) == (code, True), answer
+            assert "failed: exit 3; the job's file has errors: correct them to repair it" in answer.text
+        assert (await type_in(node, "audit --since 30s")).code == 1, "its older work is still owed"
+        assert (await type_in(node, "audit --since 30s 'o*'")).code == 3
+        assert (await type_in(node, "audit --since 30s other")).code == 0
+        for command in ("why bill", "runs bill", "run bill", "pause bill --for 1h"):
+            assert notice in str(await type_in(node, command)), command
+
+        site.write("a.yaml", text)
+        await site.wait_until(330)
+        answer = await type_in(node, "audit --to-repair bill")
+        assert "left out" not in answer.text
+        assert ("cronstable rerun bill" in answer.text, answer.text.splitlines()[-1]) == (True, "1 to repair")
+
+
 @pytest.mark.parametrize("lines", ["", "0 0 * * * other\n"], ids=["no other crontab", "another crontab"])
 @virtual
 async def test_the_window_starts_no_paused_time_of_a_job_that_a_reload_brings_back(lines):

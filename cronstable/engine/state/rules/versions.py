@@ -332,6 +332,6 @@ class VersionIndex:
         return {each.job: each.until or 0 for each in former if each.needs_each}
 
     def list_removed(self, names: Container[str]) -> list[JobVersion]:
-        """Return the last version of each job that is not among the configured ``names``, nor only left out."""
+        """Return the last version of each job that is not among the configured ``names``."""
         former = sorted(self._former.items())
-        return [versions[-1] for job, versions in former if job not in names and job not in self._present]
+        return [versions[-1] for job, versions in former if job not in names]
