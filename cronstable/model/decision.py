@@ -66,7 +66,7 @@ class Reason(StrEnum):
     DISABLED = "disabled", "the job is disabled or not configured any more"
     STOPPING = "stopping", "the daemon was stopping"
     LATE_RESYNC = "late-resync", "it was noticed too late: the daemon or machine was suspended, or the clock jumped"
-    DOWNTIME = "downtime", "no daemon was running when it was due"
+    DOWNTIME = "downtime", "no daemon was running when it was due, or its file had errors"
     FATE_UNKNOWN = (
         "fate-unknown",
         "an earlier start could not be ruled out, as when a node was lost or the store was restored",

@@ -157,7 +157,7 @@ async def test_a_node_s_own_waits_are_in_its_status_and_metrics(host, serve, lea
         ("not-admitted", "orders failed", "skipped", "orders failed"),
         ("wait-expired", FULL, "missed", f"it waited for longer than allowed: {FULL}"),
         ("starting-deadline", "waits", "missed", "it was later than startingDeadlineSeconds allows: waits"),
-        ("downtime", None, "missed", "no daemon was running when it was due"),
+        ("downtime", None, "missed", "no daemon was running when it was due, or its file had errors"),
         ("paused", None, "skipped", "the job is paused"),
         ("missed-by-rule", "a\n\x1b[2Jb", "missed", "a\\nb"),
     ],
