@@ -221,7 +221,7 @@ class RepairAdvisor:
         if history.job.name in self._facts.only_elsewhere:
             return _Obstacle(f"{self._facts.node} lacks the job", "deploy it to all nodes")
         if history.job.name in self._facts.left_out:
-            return _Obstacle("the job's file has errors", "correct them")
+            return _Obstacle("its file has errors", "correct them")
         if history.is_removed:
             return _Obstacle("the job was removed", "restore the job")
         if node is not None and not self._can_run(history.job, node):

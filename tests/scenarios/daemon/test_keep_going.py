@@ -186,7 +186,7 @@ async def test_the_commands_say_that_jobs_are_left_out_and_keep_their_work_to_re
         for command, code in [("audit", 1), ("audit --to-repair", 1), ("audit --to-repair --digest", 0)]:
             answer = await type_in(node, command)
             assert (answer.code, notice in answer.text) == (code, True), answer
-            assert "failed: exit 3; the job's file has errors: correct them to repair it" in answer.text
+            assert "failed: exit 3; its file has errors: correct them to repair it" in answer.text
         assert (await type_in(node, "audit --since 30s")).code == 1, "its older work is still owed"
         assert (await type_in(node, "audit --since 30s 'o*'")).code == 3
         assert (await type_in(node, "audit --since 30s other")).code == 0
