@@ -33,7 +33,7 @@ from cronstable.builtin.sections import reporter, secret, template, text
 if TYPE_CHECKING:
     from email.message import EmailMessage
 
-    from cronstable.api import Host, Message, NotDelivered, Notifier, Report
+    from cronstable.api import Host, Message, NotDelivered, Notifier
     from cronstable_builtin.smtp_errors import SmtpSession
     from cronstable_builtin.templating import Templates
 
@@ -41,11 +41,6 @@ SMTP_TIMEOUT: Final[Seconds] = 30.0
 """Timeout of each SMTP step (connect, greeting, login, each command), in seconds."""
 SEND_TIMEOUT: Final[Seconds] = 90.0
 SENDMAIL: Final = "/usr/sbin/sendmail"
-_MAILTO_SUBJECT: Final = (
-    "{% if success and not alert and schedule %}Cron job '{{ name }}' has printed output on {{ host }}"
-    "{% else %}{{ subject }}{% endif %}"
-)
-"""A run that exits with 0 may have printed an error, so its subject must not say that it has succeeded."""
 _NOT_FOUND: Final = 127  # the exit code of a shell that cannot find a program
 _MAX_SUBJECT_LENGTH: Final = 200
 _PART_LENGTH: Final = 30_000
@@ -112,7 +107,7 @@ def cronstable_notifiers() -> Iterable[NotifierBackend]:
     # It gets no groups, because a group lacks the output that cron has mailed.
     yield NotifierBackend(
         name="mailto",
-        factory="cronstable_builtin.mail:make_mailto",
+        factory="cronstable_builtin.mailto:make",
         schema=_MAILTO_SCHEMA,
         parse=parse_mailto,
         review_secret=_review_mailto_password,
@@ -249,42 +244,6 @@ def make(settings: object, host: Host) -> Notifier:
     assert isinstance(settings, MailSettings)
     texts = dict(settings.templates)
     return Mail(settings, host, Templates(texts), Templates(texts, html=True) if settings.html else None)
-
-
-def make_mailto(settings: object, host: Host) -> Notifier:
-    """Create the notifier of ``mailto``."""
-    assert isinstance(settings, MailSettings)
-    templates = (("subject", _MAILTO_SUBJECT), *settings.templates)  # The section's own subject comes last, and wins.
-    return OwnerMail(make(structs.replace(settings, templates=templates), host))
-
-
-class OwnerMail:
-    """Sends one mail for each run with output, as cron does. An alert adds the failures that have none."""
-
-    longest_send = SEND_TIMEOUT
-
-    def __init__(self, mail: Notifier) -> None:
-        self._mail = mail
-
-    async def send(self, message: Message) -> str:
-        from cronstable.api import Report
-
-        if isinstance(message, Report) and (reason := _explain_unsent(message)):
-            return reason
-        return await self._mail.send(message) or ""
-
-
-def _explain_unsent(report: Report) -> str | None:
-    """Return why the owner gets no mail for this report, or None."""
-    if report.event != "onFailure":
-        return None
-    has_output = bool(report.record.stdout or report.record.stderr)
-    if report.alert is None:
-        return None if has_output else "no mail is sent for a failure without output"
-    on_failure = report.job.options.raw.get("onFailure")
-    reporters = on_failure.get("report") if isinstance(on_failure, Mapping) else None
-    is_mailed = has_output and isinstance(reporters, Mapping) and bool(reporters.get("mailto"))
-    return "`onFailure` has mailed this run" if is_mailed else None
 
 
 class Mail:

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct, field, structs
 
-from cronstable.config import backends, log_stores
+from cronstable.config import log_stores
 from cronstable.config.backends import Selection
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.calendars import Calendars
@@ -24,27 +24,21 @@ from cronstable.config.jobs import JobCollector, MergedJobs
 from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.model import (
-    ClusterConfig,
     Config,
     Findings,
     LoadAborted,
     LoadResult,
-    MachineProblem,
-    StateConfig,
     excuse_disabled,
 )
-from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.plugin_uses import list_uses
-from cronstable.config.report_sections import check_destination, check_reporters
-from cronstable.config.schema import compose, fill_defaults
+from cronstable.config.schema import compose
+from cronstable.config.sections import SectionLoader, report_in_file
 from cronstable.config.typed_variables import TypedVariables
 from cronstable.config.validation import all_jobs, no_effect, peers, set_up
 from cronstable.config.validation.alerts import check_alerts
 from cronstable.config.validation.balanced_starts import check_balanced_starts
-from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.host_zone import check_host_zone
 from cronstable.config.validation.notify import check_min_nodes, read_min_duration, read_min_nodes
-from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
 from cronstable.config.validation.variables import VariableChecks
 from cronstable.config.zones import LOCALTIME, list_zone_files
@@ -52,11 +46,10 @@ from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import Job, Json
 from cronstable.model.job_rules import NO_RULES, JobRules
-from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
-from cronstable.plugin.hints import REQUIRED_PLUGINS, SHARED_DEFAULTS
-from cronstable.plugin.manager import PluginInfo, Plugins
+from cronstable.plugin.descriptors import Section
+from cronstable.plugin.hints import SHARED_DEFAULTS
+from cronstable.plugin.manager import Plugins
 
-_NOT_SECTIONS = frozenset({"jobs", "defaults", "include"})
 _UNKNOWN_SCHEDULE: Final = "@daily"
 """Takes the place of a schedule with an unset variable in offline validation, so that other jobs find their parent."""
 
@@ -97,8 +90,9 @@ def load(
     calendars = Calendars(plugins, findings, reader.watched, now)
     job_set = JobCollector(options, composed, findings, int(now), calendars)
     variables = VariableChecks(job_set, environ)
+    top = SectionLoader(plugins, environ, hostname, findings, validator, reader.watched)
     loader = _Loader(
-        plugins, environ, hostname, findings, reader, validator, options, job_set, calendars, variables, withheld
+        plugins, environ, hostname, findings, reader, validator, options, job_set, calendars, variables, withheld, top
     )
     try:
         for entry in reader.list_files(path):
@@ -124,7 +118,7 @@ class _CheckedFile(Struct, frozen=True):
 
 
 class _Loader(Struct):
-    """The state of one call to ``load``.
+    """The state of one call to ``load``. ``top`` loads the top-level sections.
 
     All files are checked before the first job is built, because any file can have ``sharedDefaults``.
     """
@@ -140,11 +134,7 @@ class _Loader(Struct):
     calendars: Calendars
     variables: VariableChecks
     withheld: Container[str]
-    cluster: ClusterConfig | None = None
-    state: StateConfig | None = None
-    sections: dict[str, Section] = field(default_factory=dict)
-    settings: dict[str, object] = field(default_factory=dict)
-    _section_documents: dict[str, YamlDocument] = field(default_factory=dict)
+    top: SectionLoader
     _done: dict[int, FileDefaults] = field(default_factory=dict)
     _files: list[_CheckedFile | Source] = field(default_factory=list)  # in the order of their jobs; crontabs are bare
     _job_variables: set[str] = field(default_factory=set)
@@ -152,16 +142,13 @@ class _Loader(Struct):
     _file_keys: dict[str, set[str]] = field(default_factory=dict)
     _includes: defaultdict[str, list[str]] = field(default_factory=lambda: defaultdict(list))  # by including file
     _empty_files: set[str] = field(default_factory=set)
-    _unset: dict[str, list[KeyPath]] = field(default_factory=dict)  # by file, and only offline
-    _guessed: dict[str, list[KeyPath]] = field(default_factory=dict)  # those of them that have got a stand-in
-    _unparsed_cluster: ClusterConfig | None = None  # offline, if the backend has refused an unset variable
     _job_count: int = 0
 
     def finish(self, path: str) -> LoadResult:
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
         self._apply_log_store()
-        node = self.hostname if self.cluster is None else self.cluster.node_name
+        node = self.hostname if self.top.cluster is None else self.top.cluster.node_name
         self.job_set.check_pinned(node)
         # A job that takes the times of its parents has no schedule yet, and so gets no advisory about its zone.
         check_host_zone(self.job_set, self._list_enabled_yaml_jobs(), self.environ)
@@ -170,13 +157,13 @@ class _Loader(Struct):
         if not self.findings.has_errors:
             self._check_effects()
             check_alerts(self.job_set, self.plugins)
-            all_jobs.check_all_jobs(self.job_set, self.plugins, path, self.sections, self._section_documents)
+            all_jobs.check_all_jobs(self.job_set, self.plugins, path, self.top.sections, self.top.documents)
         all_jobs.warn_of_unseen_crontabs(self.job_set, self.plugins)
         self.reader.warn_of_ignored_crontabs()
-        if "state" not in self._section_documents:
-            set_up.check_jobs_without_state(self.job_set, self.cluster)
-        if self.cluster is not None and peers.has_peers(self.cluster) and not self.findings.has_errors:
-            set_up.check_peer_cluster(self.job_set, self.cluster, self.state, self._section_documents)
+        if "state" not in self.top.documents:
+            set_up.check_jobs_without_state(self.job_set, self.top.cluster)
+        if self.top.cluster is not None and peers.has_peers(self.top.cluster) and not self.findings.has_errors:
+            set_up.check_peer_cluster(self.job_set, self.top.cluster, self.top.state, self.top.documents)
         self._watch_zones()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
@@ -187,38 +174,38 @@ class _Loader(Struct):
         jobs = tuple(self.job_set.jobs)
         config = Config(
             jobs=jobs,
-            cluster=self.cluster or self._unparsed_cluster,
-            sections=self.sections,
-            settings=self.settings,
-            logging=self.sections.pop("logging", None),
+            cluster=self.top.cluster or self.top.unparsed_cluster,
+            sections=self.top.sections,
+            settings=self.top.settings,
+            logging=self.top.sections.pop("logging", None),
             job_set_id=compute_job_set_id(jobs, self._get_env_file_names),
-            state=self.state,
+            state=self.top.state,
             calendars=tuple(self.calendars.usable.values()),
             rules=rules,
-            section_files={key: document.file for key, document in self._section_documents.items()},
+            section_files={key: document.file for key, document in self.top.documents.items()},
             job_variables=self._job_variables,
             job_name_variables=self._job_name_variables,
             file_keys=self._file_keys,
             empty_files=self._empty_files,
-            min_nodes=read_min_nodes(self.sections.get("notify", {}), self.plugins),
-            min_problem_duration=read_min_duration(self.sections.get("notify", {}), self.plugins),
-            gaps=tuple(list_gaps(self.job_set, self._unset, self._guessed)),
+            min_nodes=read_min_nodes(self.top.sections.get("notify", {}), self.plugins),
+            min_problem_duration=read_min_duration(self.top.sections.get("notify", {}), self.plugins),
+            gaps=tuple(list_gaps(self.job_set, self.top.unset, self.top.guessed)),
             shared_reporters=get_reporters(self.job_set.shared.merged.get("alert")),
             faults=tuple(self.findings.faults),
         )
-        uses = list_uses(config, self.job_set, self._section_documents, node, path)
+        uses = list_uses(config, self.job_set, self.top.documents, node, path)
         config = structs.replace(config, plugin_uses=uses)
         return LoadResult(config, findings, watched, stamps=self.reader.stamps, reporters=reporters)
 
     def _list_refusal_reporters(self) -> tuple[Section, ...]:
         job_keys = [*(defaults.merged for defaults in self._done.values()), *self.options.list_raw_keys()]
-        return list_refusal_reporters(self.sections.get("notify", {}), self.job_set.shared.merged, job_keys)
+        return list_refusal_reporters(self.top.sections.get("notify", {}), self.job_set.shared.merged, job_keys)
 
     def _apply_log_store(self) -> None:
-        sections = [each.descriptor.section for each in log_stores.list_log_stores(self.plugins, self.settings)]
+        sections = [each.descriptor.section for each in log_stores.list_log_stores(self.plugins, self.top.settings)]
         for section in sections[1:]:
             problem = Problem((section,), f"`{sections[0]}` is a log store too", hint="keep only one of the two")
-            self.job_set.report_once(Layer(self._section_documents[section], ()), problem)
+            self.job_set.report_once(Layer(self.top.documents[section], ()), problem)
         if sections:
             for job in log_stores.capture_stdout(self.job_set.jobs):
                 self.job_set.replace(job)
@@ -228,17 +215,17 @@ class _Loader(Struct):
 
     def _check_effects(self) -> None:
         """Report the keys that can have no effect."""
-        documents = self._section_documents
+        documents = self.top.documents
         no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), documents, self.plugins)
-        if self.cluster is not None and self.cluster.elect_leader:
+        if self.top.cluster is not None and self.top.cluster.elect_leader:
             set_up.check_elected_starts(self.job_set)
-            check_balanced_starts(self.job_set, self.sections.get("web", {}), self.state)
+            check_balanced_starts(self.job_set, self.top.sections.get("web", {}), self.top.state)
         if "notify" in documents:
             root = Layer(documents["notify"], ())
             jobs = self.job_set.by_name.values()
             for problem in no_effect.check_notify(root.keys["notify"], jobs, documents, self.plugins):
                 self.job_set.report_once(root, problem)
-            for problem in check_min_nodes(root.keys["notify"], self.cluster, documents, self.plugins):
+            for problem in check_min_nodes(root.keys["notify"], self.top.cluster, documents, self.plugins):
                 self.job_set.report_once(root, problem)
 
     def _watch_zones(self) -> None:
@@ -255,7 +242,7 @@ class _Loader(Struct):
         for provided in self.plugins.rules.values():
             keys = provided.descriptor.keys
             is_always_on = not keys
-            has_section = not keys.isdisjoint(self.sections)
+            has_section = not keys.isdisjoint(self.top.sections)
             if is_always_on or has_section or any(map(self.options.is_used, provided.descriptor.job_keys)):
                 providers.append(provided)
         if not providers or self.findings.has_errors:
@@ -263,10 +250,10 @@ class _Loader(Struct):
         # Imported late, because most configurations have no rules.
         from cronstable.config.validation.admission import RuleBuilder
 
-        cluster = self.cluster
-        has_state = "state" in self._section_documents
+        cluster = self.top.cluster
+        has_state = "state" in self.top.documents
         election = cluster.backend.capabilities if cluster is not None and cluster.elect_leader else None
-        builder = RuleBuilder(self.job_set, path, self.sections, self._section_documents, election, has_state)
+        builder = RuleBuilder(self.job_set, path, self.top.sections, self.top.documents, election, has_state)
         return builder.build(providers)
 
     def _get_env_file_names(self, job: Job) -> frozenset[str]:
@@ -290,7 +277,7 @@ class _Loader(Struct):
             return self._done.setdefault(id(source), FileDefaults())
         self._count_jobs(source, len(_list_jobs(root)))
         typed = self._expand_typed(source)
-        selections = self._select_backends(root)
+        selections = self.top.select_backends(root)
         checked = self.validator.check(document, {key: selection.usable for key, selection in selections.items()})
         for selection in selections.values():
             self._report(source, selection.problems)
@@ -344,17 +331,12 @@ class _Loader(Struct):
         self.job_set.add_file(source.document, checked, defaults)
         for included in self._includes[source.path]:
             self._file_keys[source.path] |= self._file_keys[included]
-        self._load_sections(source, root, checked, file.selections)
-        if self._has_calendars and isinstance(section := root.get(CALENDARS), dict):
+        self.top.load(source, root, checked, file.selections)
+        if self.top.has_calendars and isinstance(section := root.get(CALENDARS), dict):
             unusable = [*checked.invalid_paths, *(problem.path for problem in file.unset)]
             self.calendars.add_file(source.document, section, unusable)
         if all(problem.severity is Severity.ADVISORY for problem in invalid):
             self._run_plugin_checks(source, root, defaults, checked)
-
-    @property
-    def _has_calendars(self) -> bool:
-        """False if the key ``calendars`` is not the host's."""
-        return CALENDARS in self.validator.rule.props and CALENDARS not in self.plugins.overridden
 
     def _count_jobs(self, source: Source, count: int) -> None:
         self._job_count += count
@@ -371,33 +353,8 @@ class _Loader(Struct):
         # Imported late, because most files pass the schema.
         from cronstable.config.validation.unknown_keys import add_plugin_hint, name_plugin_user
 
-        problem = add_plugin_hint(problem, self.plugins, self.validator.composed, has_calendars=self._has_calendars)
+        problem = add_plugin_hint(problem, self.plugins, self.validator.composed, has_calendars=self.top.has_calendars)
         return name_plugin_user(problem, _list_jobs(root))
-
-    def _check_required_plugins(self, source: Source, entries: Json) -> None:
-        # Imported late, because it loads a parser of versions.
-        from cronstable.config.validation.required_plugins import check_required_plugins
-
-        if isinstance(entries, list):
-            self._report(source, check_required_plugins(entries, self.plugins))
-
-    def _select_backends(self, root: Map) -> dict[str, Selection]:
-        """Select the backends of the file's ``cluster`` and ``state`` sections, if it has them."""
-        selections = {}
-        for key, select in (("cluster", backends.select_election), ("state", backends.select_store)):
-            section = root.get(key)
-            if isinstance(section, str) and section in NULLS:
-                section = Map()
-            if not isinstance(section, Map):
-                continue
-            chosen = section.get("backend", backends.DEFAULT_BACKENDS[key])
-            if isinstance(chosen, str):
-                # An unset variable is reported when the file is interpolated.
-                interpolator = Interpolator(self.environ, "")
-                selections[key] = select(section, interpolator.expand(chosen, ()), self.plugins)
-                if interpolator.problems and self.findings.offline:
-                    selections[key].problems[:] = [MachineProblem((key,), "", subject=f"the other keys of `{key}`")]
-        return selections
 
     def _expand_typed(self, source: Source) -> TypedVariables:
         verbatim = {name: runner.descriptor.verbatim for name, runner in self.plugins.runners.items()}
@@ -407,7 +364,7 @@ class _Loader(Struct):
         typed.expand(source.document.root)
         self.findings.add_references(source.path, interpolator.references)
         if self.findings.offline:
-            self._guessed[source.path] = typed.guessed
+            self.top.guessed[source.path] = typed.guessed
         return typed
 
     def _interpolate(self, source: Source, root: Map, checked: Validation, interpolator: Interpolator) -> list[Problem]:
@@ -432,8 +389,8 @@ class _Loader(Struct):
                 self._job_name_variables.add(name)
         for remark in interpolator.remarks:
             self.job_set.report_once(Layer(source.document, ()), remark)
-        self._unset[source.path] = [problem.path for problem in interpolator.problems if self.findings.offline]
-        for path in self._unset[source.path]:
+        self.top.unset[source.path] = [problem.path for problem in interpolator.problems if self.findings.offline]
+        for path in self.top.unset[source.path]:
             match path:
                 case ("jobs", int(i), "schedule", *_) if isinstance(job := jobs[i], Map):
                     job["schedule"] = _UNKNOWN_SCHEDULE
@@ -445,7 +402,7 @@ class _Loader(Struct):
         layers: tuple[Layer, ...] = ()
         chain = (*parents, os.path.realpath(source.path))
         for i, path in list_includes(root):
-            if ("include", i) in self._unset[source.path]:
+            if ("include", i) in self.top.unset[source.path]:
                 continue
             target = os.path.join(os.path.dirname(source.path), path)
             inherited = self._include(source, i, target, chain)
@@ -482,112 +439,12 @@ class _Loader(Struct):
         self._includes[source.path].append(included.path)
         return self.check_file(included, chain)
 
-    def _load_sections(
-        self, source: Source, root: Map, checked: Validation, selections: Mapping[str, Selection]
-    ) -> None:
-        schemas = self.validator.schema["properties"]
-        for key, value in root.items():
-            if key in _NOT_SECTIONS or key not in schemas or (key == CALENDARS and self._has_calendars):
-                continue
-            if key == REQUIRED_PLUGINS and key not in self.plugins.overridden:
-                self._check_required_plugins(source, value)
-                continue
-            first = self._section_documents.setdefault(key, source.document)
-            if first is not source.document:
-                message = (
-                    f"`{key}` is configured in {first.file}:{first.locate((key,))[0]} already; it can be given once"
-                )
-                self._report(source, [Problem((key,), message)])
-                continue
-            if key in self.validator.composed.defaults_sections:
-                continue  # Its values are checked in each job that inherits them.
-            selection = selections.get(key)
-            if isinstance(value, dict) and selection is not None and isinstance(selection.backend, ElectionBackend):
-                self._report(source, backends.check_election_mode(value, selection.backend))
-            if not isinstance(value, dict) or any(path[:1] == (key,) for path in checked.invalid_paths):
-                continue
-            problems = self._check_section(key, value)
-            self._report(source, problems)
-            if selection is not None:
-                usable = {k: value.get(k, v) for k, v in selection.usable.items()}
-                if isinstance(selection.backend, ElectionBackend):
-                    self._load_cluster(source, usable, selection.backend)
-                elif selection.backend is not None and not selection.problems:
-                    self._load_state(source, usable, selection.backend)
-            elif not any(map(self.findings.is_error, problems)):
-                section = self.sections[key] = fill_defaults(schemas[key], value)
-                self._load_service(source, key, section)
-
-    def _check_section(self, key: str, section: dict[str, Json]) -> list[Problem]:
-        """Check the secrets and reporters of a top-level section."""
-        rule, watched = self.validator.rule.props[key], self.reader.watched
-        if key == "notify":
-            return list(
-                check_reporters(section, rule, key, self.plugins, self.environ, watched, offline=self.findings.offline)
-            )
-        if key == "heartbeat":
-            return check_destination(section, rule, (key,), self.environ, watched)[1]
-        return check_secrets(section, rule, (key,), self.environ, watched)
-
-    def _load_cluster(self, source: Source, section: dict[str, Json], backend: ElectionBackend) -> None:
-        schema = self.validator.schema["properties"]["cluster"]
-        paths = (service.descriptor.section for service in self.plugins.services.values())
-        services = {path.removeprefix("cluster.") for path in paths if path.startswith("cluster.")}
-        try:
-            self.cluster = backends.parse_cluster(section, backend, schema, self.hostname, services)
-        except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
-            owner = self.plugins.election_backends[backend.name].plugin
-            self._report_invalid(source, ("cluster", backend.name), error, owner)
-            unparsed = replace(backend, parse=None)
-            self._unparsed_cluster = backends.parse_cluster(section, unparsed, schema, self.hostname, services)
-            return
-        for key, value in self.cluster.service_sections.items():
-            if isinstance(value, Mapping):
-                self._load_service(source, f"cluster.{key}", value)
-
-    def _load_service(self, source: Source, section: str, value: Mapping[str, Json]) -> None:
-        """Parse the settings of the service or log store that owns ``section``, if there is one."""
-        service = self.plugins.find_section_owner(section)
-        if service is None:
-            return
-        try:
-            parse = service.descriptor.parse
-            settings = parse(value) if parse is not None else value
-        except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
-            self._report_invalid(source, tuple(section.split(".")), error, service.plugin)
-            return
-        if settings is not None:
-            self.settings[section] = settings
-
-    def _load_state(self, source: Source, section: dict[str, Json], backend: StateStoreBackend) -> None:
-        try:
-            schema = self.validator.schema["properties"]["state"]
-            self.state = backends.parse_state(section, backend, schema, self.plugins.overridden)
-        except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
-            owner = self.plugins.state_stores[backend.name].plugin
-            prefix = ("state",) if backend.schema is None else ("state", backend.name)
-            self._report_invalid(source, prefix, error, owner)
-
-    def _report_invalid(self, source: Source, prefix: KeyPath, error: Exception, owner: PluginInfo) -> None:
-        """Report the problems that a plugin has found in its section.
-
-        If it has refused a value with an unset variable, the other problems may only follow from that. So may any
-        problem of a section with a stand-in, because the plugin may have compared it with another key.
-        """
-        problems = describe_plugin_failure(prefix, owner, error)
-        unset = [path for path in self._unset.get(source.path, ()) if path[: len(prefix)] == prefix]
-        is_refused = any(path[: len(problem.path)] == problem.path for path in unset for problem in problems)
-        if is_refused or any(path in self._guessed[source.path] for path in unset):
-            subject = f"the other keys of `{'.'.join(map(str, prefix))}`"
-            problems = [MachineProblem(prefix, "", subject=subject)]
-        self._report(source, problems, owner.distribution)
-
     def _run_plugin_checks(self, source: Source, root: Map, defaults: FileDefaults, checked: Validation) -> None:
         """Run the plugins' ``cronstable_check_config`` hooks on the parts of a file that passed the schema."""
         hidden = {"jobs", "include", *(path[0] for path in checked.invalid_paths)}
         config: dict[str, Json] = {key: value for key, value in root.items() if key not in hidden}
-        for key in config.keys() & self.sections.keys():
-            config[key] = dict(self.sections[key])
+        for key in config.keys() & self.top.sections.keys():
+            config[key] = dict(self.top.sections[key])
         jobs = _list_jobs(root)
         valid = [i for i in range(len(jobs)) if i not in checked.invalid_keys]
         config["jobs"] = MergedJobs([jobs[i] for i in valid], defaults.merged)  # type: ignore[assignment]  # a lazy list
@@ -595,10 +452,7 @@ class _Loader(Struct):
             self._report(source, [_excuse_if_disabled(_renumber(problem, valid), root, defaults)], plugin.distribution)
 
     def _report(self, source: Source, problems: Iterable[Problem], plugin: str | None = None) -> None:
-        for problem in problems:
-            line, column, _ = source.document.locate(problem.path)
-            owner = plugin or self.validator.composed.find_owner(problem.path)
-            self.findings.add_problem(problem, source.path, line, column, owner)
+        report_in_file(self.findings, self.validator.composed, source, problems, plugin)
 
 
 def _read_defaults(document: YamlDocument, section: str, checked: Validation) -> FileDefaults:
