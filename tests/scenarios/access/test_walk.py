@@ -194,6 +194,7 @@ def test_each_field_of_a_snapshot_is_classified():
     narrowed = {
         "jobs",
         "hidden_jobs",
+        "left_out_jobs",
         "scopes",
         "paused",
         "calendars",

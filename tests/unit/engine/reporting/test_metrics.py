@@ -34,7 +34,7 @@ JOB = make_job("a")
 
 
 def configure(*names: str, **sections: object) -> SimpleNamespace:
-    return SimpleNamespace(jobs=[make_job(name) for name in names], sections=sections)
+    return SimpleNamespace(jobs=[make_job(name) for name in names], sections=sections, lacks_jobs=False)
 
 
 def make_collector(clock: object = None, loaded: LoadedConfig | None = None) -> MetricsCollector:
