@@ -50,7 +50,7 @@ def test_six_commands_give_a_cluster_and_one_deploys_an_edit(lab):
     site.write("extra.yaml", {"include": ["/etc/cronstable.d/_new.yaml"], "jobs": [make_job("{{extra}}", "@yearly")]})
     before = site.describe_nodes()
     plan = site.deploy("--check")
-    assert (plan.count('"+ second '), "alert" in plan.partition('"+ second ')[2]) == (1, True)
+    assert (plan.count('"+ second '), "no alert" in plan) == (1, False)  # It has the shared one.
     assert site.describe_nodes() == before
     site.deploy()
     assert [list_jobs(node) for node in site.nodes] == [["export", "second", "{{extra}}"]] * 3
@@ -196,11 +196,12 @@ def test_a_gossip_cluster_gets_a_plugin_and_its_job_in_one_deployment(lab):
     web = {"listen": ["http://*:8080"], "authToken": {"fromFile": "secrets/token"}}
     site.write("cluster.yaml", sh(f"cronstable certs {RECORDS}/ca 2>/dev/null"))
     site.write("jobs.yaml", {"web": web, "state": {"path": "/var/lib/cronstable/state"}, "jobs": [LONG_RUN]})
+    site.type_in(f"mv {FOLDER}/common.yaml {FOLDER}/_common.yaml")  # Its alert needs a plugin that comes later.
     site.deploy("-e '{cronstable_plugins: [gossip, fs]}'")
 
     leader, processes = wait_for_leader(site.nodes), site.list_processes()
     leader.sh("cronstable run long")
-    site.write("backup.yaml", {"jobs": [make_job("backup", "@yearly")]})
+    site.write("backup.yaml", {"include": ["_common.yaml"], "jobs": [make_job("backup", "@yearly")]})
     plugins = f"-e '{{cronstable_plugins: [gossip, fs, notify-webhook]}}' -e cronstable_confirm=code:{__version__}"
     assert "still has active runs" in site.deploy(f"{plugins} -e cronstable_run_timeout=5", fails=True)
     assert [each in processes for each in site.list_processes()] == [node is leader for node in site.nodes]

@@ -86,4 +86,4 @@ def test_a_reboot_runs_the_other_jobs_and_a_refused_start_is_told_once(lab):
     for job in ("old", "report"):
         wait_until(lambda job=job: lab.list_starts(job)[-1].at > mended_at, PATIENCE, job)
     wait_until(lambda: inbox.find("the configuration is valid again"), PATIENCE, "the message about the repair")
-    assert "downtime" in machine.sh("/opt/cronstable/bin/cronstable runs report --json")
+    assert "downtime" in machine.sh("/opt/cronstable/bin/cronstable runs report -n 500 --json")
