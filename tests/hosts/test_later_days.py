@@ -74,9 +74,10 @@ def test_the_unit_changes_in_a_rolling_restart(lab):
     assert re.search(r"this node runs \S+ again", site.deploy("--vault-pass-file ~/key", fails=True))
     assert len(set(processes) & set(site.list_processes())) == 1
 
-    site.type_in("sed -i '/ExecStartPre/d; s/Berlin/Paris/; s/=root/=www-data/; /Group=/d' ~/site/inventory.yml")
-    site.type_in("sed -i /StateDirectory/d ~/site/inventory.yml")
-    site.type_in(f"sed -i '/user: cronstable/d' {FOLDER}/common.yaml")
+    # The default user goes first, because a daemon of www-data could not run its jobs.
+    site.type_in(f"sed -i /ExecStartPre/d ~/site/inventory.yml; sed -i '/user: cronstable/d' {FOLDER}/common.yaml")
+    site.deploy("--vault-pass-file ~/key")
+    site.type_in("sed -i 's/Berlin/Paris/; s/=root/=www-data/; /Group=/d; /StateDirectory/d' ~/site/inventory.yml")
     assert "timezone: *** -> ***" in site.deploy("--vault-pass-file ~/key")
     assert b.sh("runuser -u www-data cat /var/lib/cronstable/own") == "node-b\n"
     assert b.sh("find /etc/cronstable.d ! -group www-data") == ""
