@@ -136,7 +136,10 @@ def leaves_program(text: str) -> bool:
     layers = _list_layers(text, 0)
     if any(_match_start(_DETACHES, words) for words in layers):
         return True
-    scripts = [text, *(word for words in layers if _match_start(_TAKES_SCRIPT, words) for word in words)]
+    scripts = [text]
+    for words in layers:
+        if _match_start(_TAKES_SCRIPT, words):
+            scripts += words  # One of them is a script, as in `su -c 'worker &'`.
     has_ampersand = any(step.operator == "&" for script in scripts for step in _split_steps(script))
     return has_ampersand and not any(words[0] == "wait" for words in layers)
 

@@ -125,7 +125,7 @@ class TolerantLoader:
         self._in_force = {path: text for path, text in plan.texts.items() if path not in incomplete}
 
     def _set_aside(self, plan: _Plan, errors: Iterable[Finding], *, is_first_round: bool) -> bool:
-        """Change the plan for each file with errors. Return False if that cannot help."""
+        """Leave out the jobs with errors, or use their file's last valid text. Return False if neither can help."""
         by_file: dict[str, list[Finding]] = {}
         for error in errors:
             by_file.setdefault(error.file, []).append(error)

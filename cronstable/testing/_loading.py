@@ -36,7 +36,10 @@ def drop_other_checks(plugins: Plugins, tested: PluginInfo | None) -> Plugins:
     def is_kept(plugin: PluginInfo) -> bool:
         return plugin == tested or plugin.distribution in FIRST_PARTY
 
-    rules = {name: each for name, each in plugins.rules.items() if is_kept(each.plugin) or each.descriptor.schedule_key}
+    rules = {}
+    for name, rule in plugins.rules.items():
+        if is_kept(rule.plugin) or rule.descriptor.schedule_key:
+            rules[name] = rule
     return structs.replace(
         plugins,
         validators=plugins.validators.select(is_kept),

@@ -137,12 +137,15 @@ def _list_warnings(machine: Machine, jobs: Sequence[ImportedJob]) -> Iterator[st
     yield _NOT_CARRIED_OVER
     if not machine.has_sendmail and any(job.mail.to for job in jobs):
         yield _NO_SENDMAIL
-    if names := [job.name for job in jobs if job.entry.is_at_boot]:
+    at_boot = [job for job in jobs if job.entry.is_at_boot]
+    if at_boot:
+        names = [job.name for job in at_boot]
         yield (
             f"the first start of the service runs {format_names(names, _NAMES_SHOWN)}, although cron has done so in "
             "this boot; first stop any program that such a job has left running"
         )
-    if names := [job.name for job in jobs if job.entry.is_at_boot and not job.at_each_start]:
+    names = [job.name for job in at_boot if not job.at_each_start]
+    if names:
         yield (
             f"if {format_names(names, _NAMES_SHOWN)} keeps running, a restart of the service waits five minutes for "
             "it, ends it, and does not start it again; give such a program a systemd service of its own"
