@@ -50,6 +50,11 @@ def strip_controls(text: str, *, keep_colours: bool = False) -> str:
     return _CONTROL.sub("", text)
 
 
+def cut_middle(line: str, length: int) -> str:
+    """Return about ``length`` characters from both ends of a line."""
+    return line if len(line) <= length else f"{line[: length // 2]} [...] {line[-length // 2 :]}"
+
+
 def format_count(count: object, noun: str) -> str:
     """Return text such as "1 job" or "2 jobs". The noun must form its plural with an s."""
     return f"{count} {noun}{'' if count == 1 else 's'}"

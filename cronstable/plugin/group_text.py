@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from cronstable.model.account import is_dropped
 from cronstable.model.decision import STUCK, because
-from cronstable.model.printable import format_count, format_names, strip_controls
+from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
 from cronstable.model.repairs import RepairEntry
 from cronstable.model.runs import Outcome, RowKind, RunRecord
 from cronstable.plugin.contract.notifier import AlertGroup, Report
@@ -20,7 +20,6 @@ from cronstable.plugin.report_text import (
     CHAT_LINE_LENGTH,
     LOST_NODE_TEXTS,
     NAMED_JOBS,
-    cut_middle,
     find_error,
     find_own_node,
     format_time,
@@ -141,7 +140,7 @@ def _find_cause(reports: Sequence[Report]) -> _Cause:
         if len(reports) == 1:
             return _Cause(news)
         news = _News.PASSED
-    error = identify_error(record.key.job, find_error(record, record.stderr))
+    error = identify_error(record.key.job, find_error(record))
     return _Cause(news, _make_line(_explain(record)), error)
 
 
@@ -227,7 +226,7 @@ def _describe_cause(cause: _Cause, reports: Sequence[Report], limit: int) -> dic
 
 def _describe_error(reports: Sequence[Report]) -> dict[str, str]:
     """Return the first job's error by its label, which says whether the other errors differ."""
-    errors = [find_error(each.record, each.record.stderr) for each in reports]
+    errors = [find_error(each.record) for each in reports]
     label = "error" if len(set(errors)) == 1 else f"similar errors, such as that of {_name_job(reports[0])}"
     return {label: _make_line(errors[0])}
 

@@ -10,18 +10,18 @@ from typing import Final, TypeAlias
 from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.cluster_runs import UNENDED
 from cronstable.model.decision import STUCK, UNSTORED, because
+from cronstable.model.error_line import find_error_line
 from cronstable.model.hooks import Alert
 from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
 from cronstable.model.policies import ClusterPolicy
-from cronstable.model.printable import format_count, format_names, strip_controls
+from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
 from cronstable.model.repairs import Repair, RepairEntry, advise_alone
-from cronstable.model.runs import INTERRUPTED, MISSING_OUTPUT, Outcome, RowKind, RunRecord, Trigger
+from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 
 NAMED_JOBS: Final = 10
 NAMED_SERIES: Final = 5
-MAX_ERROR_LENGTH: Final = 300
 LONG_OUTPUT: Final = 1_000
 """Characters of output above which a chat or paging service may shorten the message."""
 CHAT_LINES: Final = 20
@@ -132,11 +132,6 @@ def _format_tail(lines: list[str], count: int) -> str:
     return "\n".join(cut_middle(line, CHAT_LINE_LENGTH) for line in kept)
 
 
-def cut_middle(line: str, length: int) -> str:
-    """Return about ``length`` characters from both ends of a line."""
-    return line if len(line) <= length else f"{line[: length // 2]} [...] {line[-length // 2 :]}"
-
-
 def format_message(report: Report, reason: str, stdout: str | None, stderr: str | None, *, is_cut: bool = False) -> str:
     """Return the report as text. A success without output gives an empty string, which suppresses the mail.
 
@@ -147,7 +142,7 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
         message, _ = truncate_output("\n".join(body) + "\n")
         return message or ""
     record, alert = report.record, report.alert
-    error = find_error(record, stderr)
+    error = find_error(record)
     if alert is not None and (listed := _select_listed(record, alert)):
         return _join_lines(_list_undone(report, listed, error)) + "\n"
     if alert is not None and alert.kind == "recovered" and not alert.undone:
@@ -183,13 +178,9 @@ def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
     yield "reason", LOST_NODE_TEXTS.get(reason, reason)
 
 
-def find_error(record: RunRecord, stderr: str | None) -> str:
-    """Return the last line that a failed run has written to stderr."""
-    if record.outcome is not Outcome.FAILURE or not stderr:
-        return ""
-    written, _, _ = stderr.partition(MISSING_OUTPUT)
-    _, _, last_line = written.rstrip().rpartition("\n")
-    return cut_middle(last_line.strip(), MAX_ERROR_LENGTH)
+def find_error(record: RunRecord) -> str:
+    """Return the error line of a run that has failed, and an empty string for any other row."""
+    return find_error_line(record.stdout, record.stderr) if record.outcome is Outcome.FAILURE else ""
 
 
 def _list_context(report: Report) -> Iterator[_Line]:

@@ -50,6 +50,7 @@ class LogPageJson(LogOriginJson):
     hint: str | None
     detail: str | None
     unfinished: NotRequired[list[LogLineJson]]
+    error_line: NotRequired[str]
 
 
 class LogMatchJson(LogOriginJson, LogLineJson):

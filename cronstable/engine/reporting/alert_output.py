@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -11,12 +10,12 @@ import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.output import shorten_output
-from cronstable.model.runs import Line, Outcome, RunRecord
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable.plugin.contract.cluster_runs import read_last_output
 from cronstable.plugin.contract.host import Host
 
 READ_TIMEOUT: Final[Seconds] = 40.0
 """An idle node can take half a minute to answer."""
-LINES_READ: Final = 50
 
 
 async def add_output(host: Host, record: RunRecord) -> RunRecord:
@@ -26,12 +25,6 @@ async def add_output(host: Host, record: RunRecord) -> RunRecord:
         return record
     with anyio.move_on_after(READ_TIMEOUT), suppress(OSError):
         log = await logs.open(record.key.job, record.key.run_id, record.node)
-        async with aclosing(log.read(max(0, log.total - LINES_READ), "")) as pages:
-            lines = [line async for page in pages for line in page]
-        return shorten_output(replace(record, stdout=_join_lines(lines, "stdout"), stderr=_join_lines(lines, "stderr")))
+        stdout, stderr = await read_last_output(log)
+        return shorten_output(replace(record, stdout=stdout, stderr=stderr))
     return record
-
-
-def _join_lines(lines: Sequence[Line], stream: str) -> str | None:
-    text = "".join(f"{line.text}\n" for line in lines if line.stream == stream)
-    return text or None

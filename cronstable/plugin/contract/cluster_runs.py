@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
@@ -10,6 +11,7 @@ from cronstable.model.account import JobHistory
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
+from cronstable.model.error_line import LINES_READ, find_error_line
 from cronstable.model.job import Job
 from cronstable.model.runs import Line
 
@@ -64,6 +66,19 @@ class RunLog:
     started_at: float | None = None
     gap_hint: str | None = field(default=None, repr=False)
     unfinished: Collection[Line] = field(default=(), repr=False)
+
+    async def read_error_line(self) -> str:
+        """Return the line that best explains a failure, as an alert shows it, or an empty string. Raise ``OSError``."""
+        return find_error_line(*await read_last_output(self))
+
+
+async def read_last_output(log: RunLog) -> tuple[str | None, str | None]:
+    """Return stdout and stderr of the last lines of a log. A stream without lines is None."""
+    async with aclosing(log.read(max(0, log.total - LINES_READ), "")) as pages:
+        lines = [line async for page in pages for line in page]
+    stdout = "".join(f"{line.text}\n" for line in lines if line.stream == "stdout")
+    stderr = "".join(f"{line.text}\n" for line in lines if line.stream == "stderr")
+    return stdout or None, stderr or None
 
 
 class RunLogs(Protocol):

@@ -114,6 +114,8 @@ class LogPageEndpoints:
                 after = max(0, log.total - last)
             try:
                 await page.fill(log, after or 0)
+                if last is not None and (error_line := await log.read_error_line()):
+                    body["error_line"] = error_line
             except OSError as error:
                 body["detail"] = str(error)
             if unfinished := list_unfinished(log):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import partial
 from itertools import pairwise
@@ -44,10 +44,8 @@ READ_TIMEOUT: Final = 240.0
 """Seconds that a request may take, including its wait for others, before it fails with 504."""
 READS_AT_ONCE: Final = 2
 ERRORS_READ: Final = 20
-"""The most failures whose last line of stderr an audit shows. It waits ``ERROR_TIMEOUT`` seconds for all of them."""
+"""The most failures whose error line an audit shows. It waits ``ERROR_TIMEOUT`` seconds for all of them."""
 ERROR_TIMEOUT: Final = 2.0
-ERROR_LINES: Final = 50
-MAX_ERROR_LENGTH: Final = 300
 
 _TEXT: Final = {"type": "string"}
 _TEXTS: Final[dict[str, Json]] = {"type": "array", "items": {"type": "string"}}
@@ -213,17 +211,13 @@ class PeriodEndpoints:
 
 
 async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str, str]:
-    """Return the last line of stderr of the first failures whose output is at hand, by run id."""
+    """Return the error lines of the first failures whose output is at hand, by run id."""
     errors: dict[str, str] = {}
 
     async def read(row: RunRecord) -> None:
         with suppress(OSError):
             log = await logs.open(row.key.job, row.key.run_id, row.node)
-            async with aclosing(log.read(max(0, log.total - ERROR_LINES), "")) as pages:
-                async for page in pages:
-                    for line in page:
-                        if line.stream == "stderr" and line.text.strip():
-                            errors[row.key.run_id] = line.text.strip()[:MAX_ERROR_LENGTH]
+            errors[row.key.run_id] = await log.read_error_line()
 
     with anyio.move_on_after(ERROR_TIMEOUT):
         async with anyio.create_task_group() as tasks:

@@ -46,7 +46,7 @@ class UndoneWorkDocument:
         self._shown_from: dict[tuple[str, str | None], int] = {}  # by job and node, if older series are left out
         self._owed: Counter[str] = Counter()
         self.errors: dict[str, str] = {}
-        """The last line of stderr of some failures, by run id."""
+        """The error lines of some failures, by run id."""
 
     def add(self, history: JobHistory, undone: Sequence[Series]) -> Sequence[Series]:
         """Count the series of one history, which are oldest first. Return the newest series, which are shown."""
