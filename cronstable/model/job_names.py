@@ -6,7 +6,7 @@ is read. The line of a crontab is recognized by its line key, and any other job 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from typing import TypeAlias
 
@@ -21,12 +21,16 @@ Moves: TypeAlias = Mapping[str, str | None]
 
 @dataclass(frozen=True, slots=True)
 class NameUse:
-    """The job that is now called ``job`` had ``name`` up to the time ``until``. A crontab's line has a ``line_key``."""
+    """The job that is now called ``job`` had ``name`` up to the time ``until``. A crontab's line has a ``line_key``.
+
+    ``given_up_at`` is the time of the edit. If another job has got the name since then, ``until`` is later.
+    """
 
     job: str
     name: str
     until: EpochSeconds
     line_key: str | None = None
+    given_up_at: EpochSeconds = 0
 
 
 class JobNames:
@@ -113,6 +117,23 @@ class JobNames:
         present = self.get_present(name)
         return [*self.list_former(present), present]
 
+    # -- renames ------------------------------------------------------------------------------------------------------
+
+    @property
+    def passed_on(self) -> Set[str]:
+        """The names that a job has given up in a rename. Another job may have one of them now."""
+        return self._uses.keys()
+
+    @property
+    def renamed(self) -> Set[str]:
+        """The jobs that have had another name, apart from the lines of crontabs."""
+        return self._former.keys()
+
+    def list_renames(self, job: str) -> list[NameUse]:
+        """Return a job's uses of other names, oldest first."""
+        uses = (use for name in self._former.get(job, ()) for use in self._uses[name])
+        return sorted((use for use in uses if use.job == job), key=lambda use: use.given_up_at)
+
     # -- records ------------------------------------------------------------------------------------------------------
 
     def list_stored(self, job: str, since: float = 0) -> list[str]:
@@ -126,7 +147,7 @@ class JobNames:
     def owns(self, job: str, name: str, at: float) -> bool:
         """Return True if the output that was stored under ``name`` at a wall time belongs to the job."""
         if name in self._uses:
-            return self._find_user(name, at) == self.get_present(job)
+            return self.find_user(name, at) == self.get_present(job)
         if name == job:
             return True  # Output has no line key, and another node may have given the line this name earlier.
         key = self.lines.find_key(name, at)
@@ -161,14 +182,16 @@ class JobNames:
             return row.key.job  # No other job has had this name.
         name = row.former_name or row.key.job
         if name in self._uses:
-            return self._find_user(name, _find_time(row))
+            return self.find_user(name, _find_time(row))
         is_known_job = row.key.job in self.in_use or row.key.job in self._removed_lines
         if name in self.in_use and not is_known_job:
             return name  # The row comes from a node that has a rename which this node lacks.
         return self.get_present(row.key.job)
 
-    def _find_user(self, name: str, at: float) -> str:
+    def find_user(self, name: str, at: float) -> str:
         """Return the job that had a name at a time. A node that lacks the rename uses the name for longer."""
+        if name not in self._uses:
+            return name
         for use in self._uses[name]:
             if at <= use.until:
                 return use.job

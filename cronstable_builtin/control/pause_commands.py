@@ -126,13 +126,13 @@ class PauseCommands:
         key = self._ids.token(6)
         return self._pauses.stamp(change, key + PROTECTED_MARK if protects else key)
 
-    async def _share(self, change: PauseChange, *, protects: bool) -> tuple[bool, str]:
+    async def _share(self, given: PauseChange, *, protects: bool) -> tuple[bool, str]:
         """Return whether the leader has confirmed the change, and a message for the operator."""
         # An election that has not started yet may turn out to have a claim log.
         has_log = self._cluster.claims is not None or not self._cluster.is_running
         uses_exchange = not has_log and self._status_exchange.find_transport() is self._status_exchange.peers
         for _ in range(2):
-            change = self._stamp(change, protects=protects)
+            change = self._stamp(given, protects=protects)
             if not self._pauses.add(change, share=has_log or uses_exchange):
                 return False, self._describe_unshared(is_full=has_log or uses_exchange)
             is_answered = await (self._wait_for_leader(change) if has_log else self._wait_for_peers(change))

@@ -6,7 +6,7 @@ import logging
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase, translate
-from itertools import chain, zip_longest
+from itertools import chain
 from types import MappingProxyType
 from typing import Final
 
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.gate.rules import pause_set as pause_rules
+from cronstable.engine.gate.rules.pause_owners import PauseOwners
 from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.gate.rules.pauses import (
     PauseChange,
@@ -38,6 +39,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
+from cronstable.model.job_names import Moves
 from cronstable.plugin.contract.commands import Pause
 
 POLL_INTERVAL: Final[Seconds] = 15.0
@@ -90,7 +92,9 @@ class PauseTracker:
         self._shared: dict[str, PauseChange] = {}  # those and the changes in the pause set
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
         self._matched_jobs = loaded.jobs
+        self._owners = PauseOwners(loaded.names)
         self._lines_version = loaded.names.lines.version
+        self._are_renames_new = False
         self._told: set[float] = set()  # the orders of the pauses whose command is gone
         self._highest = 0.0
         self._restored = anyio.Event()
@@ -101,6 +105,8 @@ class PauseTracker:
         """The latest pause of each job that has not been resumed. It may have expired."""
         self._watchers: list[Callable[[], None]] = []
         """The functions to call when ``active`` has changed."""
+        loaded.names.watch(self._note_renames)
+        versions.watch(self.load)
 
     def watch(self, on_change: Callable[[], None]) -> None:
         """Have ``on_change`` called whenever the active pauses change."""
@@ -123,6 +129,7 @@ class PauseTracker:
 
     def explain(self, name: str, at: EpochSeconds) -> str | None:
         """Return who has paused a job for the time ``at``, and why, if that is known."""
+        name = self._loaded.names.get_present(name)
         pause: Pause | PauseInterval | None = self.active.get(name)
         if pause is None or not (pause.since or 0) - 1 <= at < pause.until:
             pause = next((each for each in self.list_intervals(name) if each.covers(at)), None)
@@ -148,11 +155,12 @@ class PauseTracker:
     # -- changes ------------------------------------------------------------------------------------------------------
 
     def stamp(self, change: PauseChange, key: str) -> PauseChange:
-        """Return ``change`` with the id ``key``, and an order above that of every change known here, and line keys."""
+        """Return ``change`` with the id ``key``, an order above all that are known here, and its jobs' other names."""
         lines = tuple(self._loaded.names.lines.keys.get(name, "") for name in change.names)
         if not any(lines) or len(lines) > MAX_JOB_RECORDS:
             lines = ()
-        return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP), lines=lines)
+        stamped = replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP), lines=lines)
+        return self._owners.add_former_names(stamped, self.select(change))
 
     def add(self, change: PauseChange, *, share: bool) -> bool:
         """Apply and store a stamped change. Return True if ``share`` is set and it fits into the pause set."""
@@ -182,7 +190,7 @@ class PauseTracker:
     def _store_for_job(self, job: str, change: PauseChange) -> None:
         """Write ``change`` to the job's own stream, with only this job's line key."""
         line_key = self._loaded.names.lines.keys.get(job)
-        own = replace(change, lines=(line_key,) if line_key else ())
+        own = replace(change, lines=(line_key,) if line_key else (), former=())
         self._stored[job] = (*self._stored.get(job, ()), own)[-CHANGES_KEPT:]
         record = {**encode_change(own), "job": job}
         self._written[job] = record
@@ -199,13 +207,18 @@ class PauseTracker:
             self._tell_of_lost_pauses()
 
     def load(self) -> None:
-        """Apply the patterns to the jobs of the current configuration."""
+        """Apply the patterns and the renames to the jobs of the current configuration."""
         self._update(())
         self._tell_of_lost_pauses()
 
+    def _note_renames(self, _moves: Moves) -> None:
+        """Leave the work to ``load``, because a reload has not yet put all names into force."""
+        self._are_renames_new = True
+
     def select(self, change: PauseChange) -> list[str]:
         """Return the jobs that ``change`` names, and the loaded jobs that it matches."""
-        return list(dict.fromkeys(chain(change.names, *map(self.match, change.patterns))))
+        names = (name for name in change.names if name not in change.former)
+        return list(dict.fromkeys(chain(names, *map(self.match, change.patterns))))
 
     def match(self, pattern: str) -> list[str]:
         """Return the loaded jobs whose names match a shell pattern."""
@@ -228,7 +241,7 @@ class PauseTracker:
         by_name: dict[str, list[PauseChange]] = {}
         by_pattern: dict[str, list[PauseChange]] = {}
         for change in self._shared.values():
-            for name in self._list_owners(change):
+            for name in self._owners.list_owners(change):
                 by_name.setdefault(name, []).append(change)
             for pattern in change.patterns:
                 by_pattern.setdefault(pattern, []).append(change)
@@ -238,55 +251,31 @@ class PauseTracker:
             jobs = [*jobs, *self._intervals]
         self._matches = {pattern: self.match(pattern) for pattern in by_pattern}
         self._matched_jobs = self._loaded.jobs
-        outdated = {*jobs, *chain(*map(self._list_owners, changed)), *chain(*map(self.match, patterns))}
+        outdated = {*jobs, *chain(*map(self._owners.list_owners, changed)), *chain(*map(self.match, patterns))}
         if patterns:
             # `match` finds only loaded jobs, but a pattern may also end the pause of a removed job.
             outdated.update(self.active.keys() - self._loaded.jobs.keys())
-        stored, renamed = self._group_stored()
-        if self._lines_version != self._loaded.names.lines.version:
+            outdated.update(self._loaded.names.renamed)  # It may also match a former name.
+        stored = self._owners.group_stored(self._stored)
+        if self._are_renames_new or self._lines_version != self._loaded.names.lines.version:
+            self._are_renames_new = False
             self._lines_version = self._loaded.names.lines.version
-            outdated.update(self._intervals, self.active, by_name, stored)
+            outdated.update(self._intervals, self.active, by_name, stored, self._loaded.names.renamed)
         if outdated:
-            self._replay(outdated | renamed, by_name, by_pattern, stored)
+            self._replay(outdated, by_name, by_pattern, stored)
+            self._share_new_names()
 
-    # -- crontab jobs, whose names can pass to other commands ---------------------------------------------------------
+    # -- jobs whose names have changed --------------------------------------------------------------------------------
 
-    def _find_key(self, name: str, key: str, change: PauseChange) -> str | None:
-        """Return ``key``, or else the line key that the name had at the time. Older versions send none."""
-        return key or self._loaded.names.lines.find_key(name, change.at)
+    def _share_new_names(self) -> None:
+        """Add a copy of each renamed job's pause to the pause set, under the new name.
 
-    def _list_keys(self, change: PauseChange) -> list[tuple[str, str | None]]:
-        """Return each job name in ``change`` with its line key."""
-        pairs = zip_longest(change.names, change.lines[: len(change.names)], fillvalue="")
-        return [(name, self._find_key(name, key, change)) for name, key in pairs]
-
-    def _list_owners(self, change: PauseChange) -> Sequence[str]:
-        """Return today's names of the jobs that ``change`` names."""
-        lines = self._loaded.names.lines
-        if not lines.keys:
-            return change.names
-        owners = (lines.find_job(name, key) for name, key in self._list_keys(change))
-        return [owner for owner in owners if owner is not None]
-
-    def _list_stored(self) -> Iterable[tuple[str, str | None, PauseChange]]:
-        """Yield the job name, the line key and the change for each record in the jobs' own streams."""
-        for name, changes in self._stored.items():
-            for change in changes:
-                stored_key = "".join(change.lines)  # Such a record has at most one line key.
-                yield name, self._find_key(name, stored_key, change), change
-
-    def _group_stored(self) -> tuple[Mapping[str, Sequence[PauseChange]], set[str]]:
-        """Return the stored changes by the job that owns them, and the jobs that own some under another name."""
-        if not self._loaded.names.lines.keys:
-            return self._stored, set()
-        groups: dict[str, list[PauseChange]] = {}
-        renamed = set()
-        for name, key, change in self._list_stored():
-            if (owner := self._loaded.names.lines.find_job(name, key)) is not None:
-                groups.setdefault(owner, []).append(change)
-                if owner != name:
-                    renamed.add(owner)
-        return groups, renamed
+        Some nodes cannot know of the rename: one of release 2.8, and one that has no store or a new store.
+        """
+        for copy in self._owners.copy_for_new_names(self.pause_set.changes, self.active):
+            extended = pause_rules.merge(self.pause_set, PauseSet((copy,)), self._clock.now().wall)
+            if pause_rules.has_capacity(extended, copy):
+                self.merge(extended)
 
     def _tell_of_lost_pauses(self) -> None:
         """Warn once of each pause whose command has been edited or removed."""
@@ -294,15 +283,16 @@ class PauseTracker:
         now = self._clock.now().wall
         if not lines.keys or self._loaded.config.lacks_jobs:
             return
-        shared = ((name, key, change) for change in self._shared.values() for name, key in self._list_keys(change))
-        changes = sorted(chain(shared, self._list_stored()), key=lambda each: each[2].order)
-        latest = {get_command_hash(key): (name, key, change) for name, key, change in changes if key}
-        for name, key, change in latest.values():
-            is_lost = lines.find_job(name, key) not in self._loaded.jobs
+        shared = chain.from_iterable(map(self._owners.list_named, self._shared.values()))
+        named = sorted(chain(shared, self._owners.list_stored(self._stored)), key=lambda each: each.change.order)
+        latest = {get_command_hash(each.line_key): each for each in named if each.line_key}
+        for each in latest.values():
+            change = each.change
+            is_lost = self._owners.find_owner(each) not in self._loaded.jobs
             if is_lost and change.is_in_force(now) and change.order not in self._told:
                 self._told.add(change.order)
                 text = "job %s: the paused command has been edited or removed, and no other command gets its pause"
-                self._log.warning(text, name)
+                self._log.warning(text, each.name)
 
     # -- the pauses of each job ---------------------------------------------------------------------------------------
 
@@ -326,11 +316,15 @@ class PauseTracker:
         results: dict[tuple[str | None, tuple[str, ...]], _JobPauses] = {}
         active = dict(self.active)
         for job in sorted(jobs):
-            is_named = job in by_name or job in stored
-            matching = patterns.get(job, ())
-            key = (job if is_named else None, matching)
+            is_renamed = job in self._loaded.names.renamed
+            is_special = is_renamed or job in by_name or job in stored
+            matching = tuple(by_pattern) if is_renamed else patterns.get(job, ())
+            key = (job if is_special else None, matching)
             if key not in results:
-                shared = chain(by_name.get(job, ()), *(by_pattern[pattern] for pattern in matching))
+                matched = [change for pattern in matching for change in by_pattern[pattern]]
+                if is_renamed:
+                    matched = [change for change in matched if self._owners.is_matched(job, change)]
+                shared = chain(by_name.get(job, ()), matched)
                 results[key] = self._add_up({change.id: change for change in shared}, stored.get(job, ()))
             if (pause := self._remember(job, results[key])) is None:
                 active.pop(job, None)
@@ -409,10 +403,9 @@ class PauseTracker:
                 return None
             unread += 1
         await self._versions.wait_current()
-        # A catch-up leaves out the times that were paused under a former name.
-        jobs = (name for job in self._loaded.jobs for name in self._loaded.names.list_all(job))
         # A job that is left out may be due at the moment of its return, so its pauses are read now.
-        wanted = (*jobs, *self._versions.list_left_out(), *self._loaded.names.lines.history)
+        jobs = (*self._loaded.jobs, *self._versions.list_left_out())
+        wanted = chain(*map(self._loaded.names.list_stored, jobs), self._loaded.names.lines.history)
         names = {make_stream_name("paused", name): name for name in wanted}
         for name in known:
             if name != GROUP_STREAM and name not in names:
@@ -428,9 +421,7 @@ class PauseTracker:
                 self._update(())
             else:
                 self._apply_stored(names[name], records)
-        if self._lines_version != self._loaded.names.lines.version:
-            self._update(())
-        self._tell_of_lost_pauses()
+        self.load()
         return unread
 
     async def _restore_set(self, *, is_stored: bool) -> bool:
@@ -455,12 +446,12 @@ class PauseTracker:
             self._stored_set = self.pause_set
             self._state.write(WriteKind.PAUSE, SET_STREAM, {"set": to_builtins(self.pause_set)}, keep=1)
 
-    def _apply_stored(self, job: str, records: Sequence[Mapping[str, Json]]) -> None:
+    def _apply_stored(self, name: str, records: Sequence[Mapping[str, Json]]) -> None:
         changes = decode_changes(records)
-        if changes != self._stored.get(job, ()) and not self._has_unsaved_change(job, records):
-            self._stored[job] = changes
+        if changes != self._stored.get(name, ()) and not self._has_unsaved_change(name, records):
+            self._stored[name] = changes
             self._highest = max([self._highest, *(change.order for change in changes)])
-            self._update([job])
+            self._update(self._owners.list_stream_owners(name, changes))
 
     def _has_unsaved_change(self, job: str, records: Sequence[Mapping[str, Json]]) -> bool:
         """Return True if a local change has not reached the store. Once it has, the order of the records decides."""

@@ -121,13 +121,8 @@ class CatchUp(RunObserver):
                 self._recorder.record(job, at, Decision(Verdict.SKIP, reason, evidence))
 
     def list_pauses(self, job: Job) -> list[TimeRange]:
-        """Return the times that the job's pauses cover. The pause of a former name ends with the rename."""
-        names = self._snapshots.list_former_names(job)
-        former = [each for name in names for each in self._list_paused(name)]
-        return [*self._snapshots.select_before_rename(job, former), *self._list_paused(job.name)]
-
-    def _list_paused(self, name: str) -> list[TimeRange]:
-        pauses = self._pauses.list_intervals(name)
+        """Return the times that the job's pauses cover."""
+        pauses = self._pauses.list_intervals(job.name)
         return [TimeRange(math.ceil(each.since) - 1, math.ceil(each.until) - 1) for each in pauses]
 
     # -- the backlog and the due occurrences --------------------------------------------------------------------------

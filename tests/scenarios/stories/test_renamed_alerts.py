@@ -162,7 +162,7 @@ async def test_a_time_that_was_paused_under_the_old_name_is_not_caught_up(setup)
     job = make_job(schedule="1 8,9 * * *", onMissed="run-all")
     async with setup(job).running() as site:
         await begin(site)
-        await site.running_nodes[0].do(Pause("old", DUE + 7200))
+        await site.running_nodes[0].do(Pause("old", DUE + 1800))
         await anyio.sleep(5)
         await start_after_outage(site, {**job, "name": "new"})
         assert [each.at - DUE for each in site.starts] == [3660]

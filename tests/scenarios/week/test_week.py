@@ -55,7 +55,6 @@ that onLate was sent           | restart leader rename | told | the same breach 
 the page of onLate             | restart leader rename | lost | the next success does not close the page
 an alert's recovery            | rename                | lost | the open alert stays under the old name
 alert.repeatAfter              | rename                | lost | the open alert stays under the old name
-a pause                        | rename                | lost | the pause stays under the old name
 """
 """The cells that do not hold yet, with today's result. Each is an expected failure, but only with that result."""
 

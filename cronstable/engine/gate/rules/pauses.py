@@ -31,14 +31,16 @@ class PauseInterval(Struct, frozen=True):
         return self.since <= at < self.until
 
 
-class PauseChange(
-    Struct, frozen=True, omit_defaults=True, rename={"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l"}
-):
+_SHORT_KEYS: Final = {"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l", "former": "f"}
+
+
+class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
     """A pause, or a resume if ``pause`` is None, given at the wall time ``at``.
 
     Of two changes to one job, the one with the higher ``order`` wins. ``id`` is empty if only the job's stream has it.
     ``lines`` is empty, or has the line key of each name. That is an empty text unless the job is in a crontab.
     ``limited``: the caller reaches only some jobs.
+    ``former``: those of the ``names`` that are only there for the nodes that still lack a rename.
     """
 
     id: str
@@ -49,6 +51,7 @@ class PauseChange(
     patterns: tuple[str, ...] = ()
     lines: tuple[str, ...] = ()
     limited: bool = False
+    former: tuple[str, ...] = ()
 
     @property
     def is_protected(self) -> bool:

@@ -216,7 +216,7 @@ def list_name_uses(versions: Sequence[JobVersion]) -> Iterator[NameUse]:
         if each.until is not None:
             name, line_key = each.line or (each.stored_name, None)
             reused_at = min((at for at in starts.get(name, ()) if at >= each.until), default=each.until)
-            yield NameUse(each.job, name, (each.until + reused_at) // 2, line_key)
+            yield NameUse(each.job, name, (each.until + reused_at) // 2, line_key, given_up_at=each.until)
 
 
 def _rename(version: JobVersion, renames: Mapping[str, str]) -> JobVersion:
