@@ -12,11 +12,11 @@ from msgspec import Struct, field
 from cronstable.config.document import YamlDocument
 from cronstable.config.interpolate import resolve_path
 from cronstable.config.limits import MAX_EXCLUSIONS
-from cronstable.config.model import UNREAD_HORIZON, Findings, prefix_paths
+from cronstable.config.model import Findings, prefix_paths
 from cronstable.config.plugin_failures import describe_plugin_failure
 from cronstable.config.validation.messages import find_close_match, quote
 from cronstable.cron.clock_changes import find_reached_wall, to_instant
-from cronstable.cron.exclusions import NamedCalendar
+from cronstable.cron.exclusions import UNREAD_HORIZON, NamedCalendar
 from cronstable.cron.expression import Schedule
 from cronstable.cron.lengths import DAY
 from cronstable.model.finding import KeyPath, Problem, Severity

@@ -13,11 +13,12 @@ from cronstable.config.calendars import Calendars, FreeDays
 from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate, locate_variable
-from cronstable.config.model import UNREAD_HORIZON, Findings, MachineProblem, excuse_disabled
+from cronstable.config.model import Findings, MachineProblem, excuse_disabled
 from cronstable.config.pasted import name_character
 from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.conversion import UNWRITTEN
 from cronstable.config.validation.validate import Validation
+from cronstable.cron.exclusions import UNREAD_HORIZON
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule
 from cronstable.cron.lint import Remark

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, replace
-from datetime import date
 from functools import cached_property
 from typing import Any, Final
 
@@ -13,7 +12,7 @@ from msgspec import Struct, field, structs
 
 from cronstable.config.format import format_findings
 from cronstable.config.limits import MAX_FINDINGS
-from cronstable.cron.exclusions import NamedCalendar
+from cronstable.cron.exclusions import UNREAD_HORIZON, NamedCalendar
 from cronstable.model.clock import Seconds
 from cronstable.model.config_faults import PARTLY_USABLE
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
@@ -30,8 +29,6 @@ SKIPPED: Final = "skipped "
 DISABLED: Final = " (the job is disabled)"
 """The end of each error that is only an advisory for this reason."""
 _TOLERATED: Final = " (the runs or messages that need it fail)"
-UNREAD_HORIZON: Final = date(1970, 1, 1)
-"""The horizon of a calendar whose file has never answered. Any day may be excluded, so none counts as free."""
 _READ_AGAIN: Final = frozenset({"jobs", "defaults", "sharedDefaults", "notify", "heartbeat"})
 """The sections whose files are read for each run or message, so the daemon can start without them."""
 

@@ -158,7 +158,7 @@ class ClusterHistories:
             links = []  # The read below adds the links of the next generation.
             missing: dict[str, EpochSeconds] = {}
             for link, first in children:
-                for parent in filter(None, map(self._versions.find_job, link.names)):
+                for parent in filter(None, map(self._versions.find_past_job, link.names)):
                     if (start := self._find_reach(parent, first)) < reach.get(parent.name, math.inf):
                         reach[parent.name] = missing[parent.name] = start
             request = AskHistory((), min(missing.values(), default=0), MAX_HISTORY_ROWS, until=until)
@@ -183,7 +183,7 @@ class ClusterHistories:
         self, names: Sequence[str], request: AskHistory, peer_timeout: Seconds | None, links: list[_Link]
     ) -> list[JobHistory]:
         """Return the histories of the jobs that are known, and add the ``links`` to their parents."""
-        if not (jobs := [*filter(None, map(self._versions.find_job, names))]):
+        if not (jobs := [*filter(None, map(self._versions.find_past_job, names))]):
             return []
         request = replace(request, roster=await self._roster.refresh())
         members = {each.name: each for each in self._runs.list_members()}
@@ -364,6 +364,7 @@ class ClusterHistories:
             paused_after=paused_after,
             lost_until=lost_until,
             may_begin_unknown=not (self._roster.is_in_use or self._own_history.get_cluster_beginning(job)),
+            dates_known_from=self._versions.calendars.find_known_from(job.schedule),
         )
 
     def _add_versions(self, history: JobHistory, share: NodeShare, reading: _Reading, links: list[_Link]) -> JobHistory:
@@ -408,6 +409,7 @@ class ClusterHistories:
             in_force_until=until,
             needs_each=version.needs_each,
             repairs_paused_after=version.repairs_paused_after,
+            dates_known_from=self._versions.calendars.find_known_from(job.schedule),
             # A restart that has lost the rows has lost those of each version.
             origin="restart" if history.origin == "restart" else _name_origin(job, has_lost_rows=False),
         )

@@ -291,7 +291,7 @@ class OwnHistory:
     def _find_asked(self, name: str, request: AskHistory) -> Job | None:
         """Return the job that a peer asks for. Either of the two nodes may lack a rename."""
         names = (self._loaded.names.get_present(name), *request.former_names.get(name, ()))
-        return next(filter(None, map(self._versions.find_job, names)), None)
+        return next(filter(None, map(self._versions.find_past_job, names)), None)
 
 
 def _is_since(row: RunRecord, since: EpochSeconds) -> bool:

@@ -56,6 +56,7 @@ class Presence(Struct, frozen=True):
     therefore not started, even if old rows were trimmed.
     ``former``: the schedule that the job had until ``edited_at``, if it was edited later than ``after``.
     ``was_left_out``: the last daemon lacked the job, because its file had errors.
+    ``excluded``: the times that its calendars excluded before their dates were edited.
     """
 
     after: EpochSeconds | None = None
@@ -64,10 +65,13 @@ class Presence(Struct, frozen=True):
     former: FormerSchedule | None = None
     edited_at: EpochSeconds = 0
     was_left_out: bool = False
+    excluded: Sequence[TimeRange] = ()
 
     def keep_due(self, job: Job, gaps: Iterable[TimeRange]) -> list[TimeRange]:
         """Return the parts of ``gaps`` in which the job's occurrences were due."""
         gaps = clip(gaps, self.absent_until)
+        if self.excluded:
+            gaps = subtract(gaps, self.excluded)
         return gaps if self.former is None else self.former.keep_due(job, gaps, self.edited_at)
 
 
@@ -192,7 +196,8 @@ class JobSetSnapshots:
         if not self._due.is_original(job.name):
             return Presence(loaded_at, loaded_at)
         if stored is None or (former := self._find_former(job)) is None:
-            return self._find_since(job, identify_job(job), checkpoint)
+            presence = self._find_since(job, identify_job(job), checkpoint)
+            return replace(presence, excluded=self._versions.calendars.list_excluded(job.schedule))
         key = hash_definition(former.name, former.definition, is_every_node(job))
         return replace(self._find_since(job, key, checkpoint), former=former, edited_at=loaded_at)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace as replace_fields
 from typing import Final
 
 import anyio
@@ -17,6 +18,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.line_records import LineRecords
+from cronstable.engine.state.rules.calendar_dates import PastCalendars, list_uses, record_dates
 from cronstable.engine.state.rules.earlier_versions import add_earlier_versions
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.rules.rollouts import Arrival, find_arrival, find_deadline, list_edited
@@ -62,6 +64,10 @@ class JobVersions:
         """The jobs that need each occurrence, also removed ones."""
         self.counted_until: Mapping[str, EpochSeconds] = {}
         """When each other job that was once counted was disabled or lost ``run-all``."""
+        self.calendars = PastCalendars((), {}, 0)
+        self._dated_jobs: Mapping[str, Job] | None = None  # the jobs whose calendars ``calendars`` has followed
+        self._has_own_dates = False  # ``calendars`` ends with this node's dates, and not with the leader's
+        self._leader_changed_at = 0.0
         self._watchers: list[Callable[[], None]] = []
         self._jobs: Mapping[str, Job] = {}  # During a reload, they lag behind ``LoadedConfig.jobs``.
         self._has_jobs = anyio.Event()
@@ -110,6 +116,7 @@ class JobVersions:
     def follow_leader(self) -> None:
         """Read the versions again, because another node may have led meanwhile."""
         if self._state.shared:
+            self._leader_changed_at = self._clock.now().wall
             self._woken.set()
 
     def find_job(self, name: str) -> Job | None:
@@ -127,7 +134,18 @@ class JobVersions:
 
     def make_job(self, version: JobVersion) -> Job:
         """Return the job that a former version stands for."""
-        return version.make_job(self._loaded.config.calendars, find_zone)
+        calendars = {each.name: each for each in self._loaded.config.calendars}
+        for record in self.calendars.records:
+            if record.zone == version.zone and (found := self.calendars.find(record.name, record.zone)):
+                calendars[record.name] = found
+        return version.make_job(calendars.values(), find_zone)
+
+    def find_past_job(self, name: str) -> Job | None:
+        """Like ``find_job``, but the job's calendars have the dates that were in force at each time."""
+        if (job := self.find_job(name)) is None:
+            return None
+        schedule = self.calendars.apply(job.schedule)
+        return job if schedule is job.schedule else replace_fields(job, schedule=schedule)
 
     async def run(self) -> None:
         """Store each edit, until cancelled."""
@@ -156,8 +174,9 @@ class JobVersions:
         async with self._lock:
             is_known = await self._read()
             self._deadline = None
+            has_dates = self._follow_calendars(is_known=is_known)
             if self._indexed_jobs is self._jobs and self._indexed == self._stored.versions:
-                return is_known
+                return is_known and has_dates
             jobs = self._jobs
             now = self._clock.now().wall
             limits = dict.fromkeys(self.counted, self._count_rows_kept())
@@ -169,13 +188,34 @@ class JobVersions:
             self._indexed_jobs = jobs
             self.index = VersionIndex(self._end_left_out(self._indexed, int(now)), now + MAX_SKEW)
             has_renames = self._loaded.names.load_uses(list_name_uses(self._indexed), jobs)
-            is_done = is_known and (record is None or self._write(record))
+            is_done = is_known and (record is None or self._write_versions(record)) and has_dates
         before = self.counted, self.counted_until
         self._count()
         if has_renames or (self.counted, self.counted_until) != before:
             for watcher in self._watchers:
                 watcher()
         return is_done
+
+    def _follow_calendars(self, *, is_known: bool) -> bool:
+        """Bring ``calendars`` up to date. Return False if the store has not taken new dates.
+
+        Only the leader's dates are in force, so a follower takes the stored ones.
+        """
+        is_in_force = not self._is_common or self._is_leader()
+        is_current = self._dated_jobs is self._jobs and self.calendars.records == self._stored.calendars
+        if is_current and is_in_force == self._has_own_dates:
+            return True
+        loaded_at = int(self._loaded_at or 0) + 1  # The old dates have decided about the second of the load.
+        since = max(loaded_at, int(self._leader_changed_at)) if self._is_common else loaded_at
+        uses = list_uses(job.schedule for job in self._jobs.values())
+        is_stored = is_known
+        if is_known and is_in_force:
+            records = record_dates(self._stored.calendars, uses, since)
+            is_stored = self._write(replace(self._stored, calendars=records))
+        self.calendars = PastCalendars(self._stored.calendars, uses, loaded_at)
+        self._has_own_dates = is_in_force
+        self._dated_jobs = self._jobs if is_stored else None
+        return is_stored
 
     async def read_record(self) -> StoredVersions | None:
         """Store the last edit, and return all versions. Return None if the store is unavailable."""
@@ -193,7 +233,7 @@ class JobVersions:
         versions = add_earlier_versions(own.versions, by_owner, created_at, int(now))
         if set(versions) == set(own.versions):
             return False
-        if not self._write(StoredVersions(versions, now)):
+        if not self._write_versions(StoredVersions(versions, now)):
             raise OSError("the state store takes no writes")
         await self.refresh()
         return True
@@ -342,8 +382,13 @@ class JobVersions:
         unhashed = (name for name in names if not name.startswith("~"))  # See `make_stream_name`.
         return [JobVersion(name) for name in unhashed if name not in self._jobs]
 
-    def _write(self, record: StoredVersions) -> bool:
+    def _write_versions(self, record: StoredVersions) -> bool:
         if record.versions == self._stored.versions:
+            return True
+        return self._write(replace(record, calendars=self._stored.calendars))
+
+    def _write(self, record: StoredVersions) -> bool:
+        if record == self._stored:
             return True
         data = to_builtins(record)
         streams = self._list_streams() if self._state.configured else ()

@@ -43,6 +43,9 @@ class JobHistory:
 
     ``lost_until``: rows up to this time may have left with a member's store, so a time without one is unknown.
     ``may_begin_unknown``: an older release may have recorded the cluster's first seconds as an unknown fate.
+
+    The job's calendars have the dates that were in force at each time, from ``dates_known_from`` on. An earlier time
+    without a row is unknown, because a calendar may have excluded it.
     """
 
     job: Job
@@ -65,6 +68,7 @@ class JobHistory:
     paused_after: float = field(default=math.inf, repr=False)
     lost_until: EpochSeconds = field(default=0, repr=False)
     may_begin_unknown: bool = field(default=True, repr=False)
+    dates_known_from: EpochSeconds = field(default=0, repr=False)
 
     @property
     def is_removed(self) -> bool:

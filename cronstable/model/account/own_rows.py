@@ -17,6 +17,7 @@ from cronstable.model.account.series import (
     NO_HISTORY,
     NO_RECORD,
     RULED_OUT,
+    UNKNOWN_DATES,
     Series,
     Standing,
     is_dropped,
@@ -59,6 +60,7 @@ def _iter_edges(history: Past) -> Iterator[EpochSeconds]:
     for limit in (*limits, history.repairs_paused_after, history.paused_after, history.lost_until):
         if math.isfinite(limit):
             yield math.floor(limit) + 1
+    yield history.dates_known_from
     for at in history._index.times:
         yield from (at, at + 1)
     for gap in history._index.gaps:
@@ -192,6 +194,8 @@ def _judge_without_result(history: Past, rows: Sequence[RunRecord], at: EpochSec
         return Series(name, Standing.UNKNOWN, NO_HISTORY, at, at)
     if at > history.settled_until:
         return Series(name, Standing.OPEN, DUE, at, at)
+    if at < history.dates_known_from and not was_refused:
+        return Series(name, Standing.UNKNOWN, UNKNOWN_DATES, at, at)
     return Series(name, Standing.NOT_DONE, NO_RECORD, at, at)
 
 

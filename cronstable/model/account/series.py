@@ -17,16 +17,18 @@ DISMISSED: Final = Reason.DISMISSED.value
 NO_RECORD: Final = "no-record"
 NO_HISTORY: Final = "no-history"
 MEMBER_LEFT: Final = "member-left"
+UNKNOWN_DATES: Final = "unknown-dates"
 DUE: Final = "due"
 _TEXTS: Final = {
     NO_RECORD: "it was due, and no run or skip is recorded",
     NO_HISTORY: "the history does not cover it",
     MEMBER_LEFT: "its result has left the cluster with a removed or reinstalled node",
+    UNKNOWN_DATES: "no run is recorded, and it is not known whether a calendar excluded it",
     DUE: "it may still start",
     Outcome.SUCCESS: "succeeded",
 }
 _DOUBTFUL: Final = frozenset(
-    {INTERRUPTED, NO_RECORD, NO_HISTORY, MEMBER_LEFT, Reason.FATE_UNKNOWN, Reason.CLAIMED_NOT_STARTED}
+    {INTERRUPTED, NO_RECORD, NO_HISTORY, MEMBER_LEFT, UNKNOWN_DATES, Reason.FATE_UNKNOWN, Reason.CLAIMED_NOT_STARTED}
 )
 RULED_OUT: Final = (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
 """The skips that a parent may have caused."""
@@ -50,7 +52,8 @@ class Series:
     """``count`` consecutive occurrences of ``job``, from ``first`` to ``last``, with one standing and cause.
 
     ``cause``: an outcome, ``interrupted``, a skip's reason, a value of ``JobHistory.active``, or one of ``due``,
-    ``no-record``, ``no-history`` and ``member-left``. ``row``: the row that decides the last of them, if any.
+    ``no-record``, ``no-history``, ``member-left`` and ``unknown-dates``.
+    ``row``: the row that decides the last of them, if any.
     ``blocked_by``: the occurrences of an ancestor for which they were skipped, if those need a repair first.
     ``left_out_with``: the same, if those were left out.
     """

@@ -93,7 +93,7 @@ def audit_command(
         # A job that fails by this command's exit code would otherwise fail each later audit too.
         query.append(("without", caller))
     query += [("without", name) for name in without]
-    options = _list_node_options(context.params, node)
+    options = list_node_options(context.params, node)
     account: AuditJson | ToRepairJson
     if to_repair:
         account = fetch_period(node, ToRepairJson, "/audit/to-repair", query)
@@ -151,7 +151,7 @@ def _lacks_rows(entry: AuditJobJson | JobBeginningJson) -> bool:
     return reason in REMEDIES or bool(entry.get("unknown") and reason != "new-cluster")
 
 
-def _list_node_options(given: Mapping[str, object], node: NodeClient) -> Reach:
+def list_node_options(given: Mapping[str, object], node: NodeClient) -> Reach:
     """Return the options with which another command reaches the same node. A proxy's password is left out."""
     paths = {"--socket": given.get("socket"), "-c": given.get("config"), "--token-file": given.get("token_file")}
     options = {name: os.path.abspath(path) for name, path in paths.items() if isinstance(path, str)}

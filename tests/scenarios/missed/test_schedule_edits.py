@@ -71,6 +71,20 @@ async def test_what_a_removed_calendar_excluded_was_never_due(setup):
         assert (list_minutes(fleet), count_missed(node)) == ([6], 0)
 
 
+@pytest.mark.parametrize("setup", ["single", "cluster"])
+@virtual
+async def test_a_holiday_in_the_downtime_is_not_caught_up_when_the_restart_removes_its_date(setup):
+    closed = job({**EVEN, "except": ["today"]}, onMissed="run-all")
+    async with make_fleet(setup, closed).running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(10)
+        fleet.sections["calendars"] = {"today": {"dates": ["2027-08-01"]}}
+        node = await restart(fleet, node, 650, closed)
+        await fleet.wait_until(730)
+        # The claim log has only the names of calendars, so a new leader starts what its window holds.
+        assert (list_minutes(fleet), count_missed(node)) == ([12] if setup == "single" else [10, 12], 0)
+
+
 @pytest.mark.rotate("setup")
 @every_setup
 @pytest.mark.parametrize("how", ["stop", "kill"])

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.cron.expression import Schedule
 from cronstable.engine.scope import is_every_node
+from cronstable.engine.state.rules.calendar_dates import CalendarRecord
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.fingerprint import identify_schedule, read_schedule
 from cronstable.model.job import Job, JobOptions
@@ -257,11 +258,13 @@ class StoredVersions(Struct, frozen=True, rename="camel"):
     """The stored record, which was written ``at`` a wall time.
 
     ``arrived_at``: when the node that stored the last edit had got it. Release 2.5 leaves that out.
+    ``calendars``: the dates that were in force. Releases before 2.9 leave them out.
     """
 
     versions: Sequence[JobVersion]
     at: float = 0.0
     arrived_at: float | None = None
+    calendars: tuple[CalendarRecord, ...] = ()
 
     @property
     def edited_at(self) -> float:

@@ -36,6 +36,7 @@ from cronstable_builtin.web.documents.planning import is_due_at
 _CellCount: TypeAlias = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired"]
 _CELL_COUNTS: Final[tuple[_CellCount, ...]] = get_args(_CellCount)
 _RANKS: Final = {standing: rank for rank, standing in enumerate(Standing)}
+_UNKNOWN_DATES: Final = "unknown-dates"
 _BEGINNINGS: Final = {
     "trimmed": "no older rows are kept",
     "new": "the job is new",
@@ -166,6 +167,9 @@ def _explain_unknown(snapshot: HostSnapshot, history: JobHistory, unknown: Seque
     without_row = [each for each in unknown if each.row is None]
     if without_row and not history.problems:  # After a failed read, the rows may still exist.
         last_lost = without_row[-1].last
+        if without_row[-1].cause == _UNKNOWN_DATES:
+            text = "the earlier dates of its calendars are not known, so a time without a run may have been excluded"
+            return _make_beginning("edited", history.get_version(last_lost).dates_known_from, text)
         reason = _name_loss(snapshot, history, last_lost)
         return _make_beginning(reason, _find_known_from(snapshot, history, last_lost))
 
