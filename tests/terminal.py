@@ -41,6 +41,11 @@ class Result(NamedTuple):
         return re.findall(r"^    cronstable (.*)", self.text, re.MULTILINE)
 
 
+def shorten(iso):
+    """Return a time such as 2027-01-15T08:00:00Z as the commands print it in a sentence."""
+    return f"{iso[:10]} {iso[11:19].removesuffix(':00')} UTC"
+
+
 async def type_in(node, line):
     """Run `cronstable LINE` against a node. ``--url URL-OF-NAME``, as the audit prints it, selects another."""
     wishes, answers, output = queue.Queue(), queue.Queue(), io.StringIO()
@@ -59,9 +64,9 @@ async def type_in(node, line):
                 declared.append(_find_route(chosen, method, path)[0].response)
                 return answer
 
-            def _parse_object(self, kind, status, body):
+            def _parse_object(self, kind, path, status, body):
                 assert status != 200 or kind is declared[-1], "the command expects another type than the route's"
-                return super()._parse_object(kind, status, body)
+                return super()._parse_object(kind, path, status, body)
 
         return Client(name, None)
 

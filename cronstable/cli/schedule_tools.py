@@ -223,7 +223,11 @@ def parse_zone(name: str) -> tzinfo:
 
 
 def read_iso(text: str) -> datetime | None:
-    """Parse a date or time as in the configuration, or in any other form of ISO 8601. Return None if it is neither."""
+    """Parse a date or time as in the configuration, or in any other form of ISO 8601. Return None if it is neither.
+
+    The time may end in UTC, as the commands print it.
+    """
+    text = re.sub(r"(?<=:\d\d) UTC$", "Z", text)
     try:
         return datetime.fromisoformat(to_iso(text) or text)
     except ValueError:

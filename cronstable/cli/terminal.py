@@ -7,7 +7,7 @@ import re
 import sys
 from collections.abc import Container, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import click
 from msgspec import Struct
@@ -19,7 +19,18 @@ if TYPE_CHECKING:
     from rich.console import Console
     from rich.text import Text
 
-_UTC_TIME: Final = re.compile(r"\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ\b")
+Moment: TypeAlias = "Json | datetime"
+"""A timestamp of the API, a Unix time, or a datetime."""
+
+_COMMAND_OR_TIME: Final = re.compile(
+    r"""
+    `[^`\n]*`  # a quoted command
+    | (?:^[ ]*|:[ ])cronstable[ ].*  # a command that ends its line
+    | --(?:scheduled-at|from|to|until|since)[ =]\S+  # an option with its value
+    | \b(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)\b
+    """,
+    re.MULTILINE | re.VERBOSE,
+)
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 GOOD: Final = "green"
@@ -135,18 +146,50 @@ def format_duration(seconds: Json) -> str:
     return f"{seconds:.1f} s" if seconds < 60 else format_span(seconds)
 
 
-def format_time(iso: Json, zone: tzinfo | None = UTC) -> str:
-    """Format an API timestamp like 2026-11-30T19:50:00Z or 2026-11-30T20:50:00+01:00, or return "" if it is invalid.
+def format_time(time: Moment, zone: tzinfo | None = UTC) -> str:
+    """Format a time for a sentence, such as 2026-11-30 19:50 UTC. Seconds show only if they are not 0.
 
-    The ``zone`` None stands for local time.
+    The ``zone`` None stands for local time. A missing or invalid time gives "".
     """
-    moment = parse_time(iso)
-    return "" if moment is None else moment.astimezone(zone).isoformat(timespec="seconds").replace("+00:00", "Z")
+    moment = _to_datetime(time, zone)
+    if moment is None:
+        return ""
+    wall = moment.replace(tzinfo=None).isoformat(" ", "seconds").removesuffix(":00")
+    name = moment.tzname() or ""
+    # Many zones have no abbreviation, and UTC may be named "Etc/UTC".
+    if not (name.isalpha() and name.isupper()):
+        name = f"{moment:%z}" if moment.utcoffset() else "UTC"
+    return f"{wall} {name}"
+
+
+def format_iso_time(time: Moment, zone: tzinfo | None = UTC) -> str:
+    """Format a time for a command to paste or for a script: 2026-11-30T19:50:00Z or 2026-11-30T20:50:00+01:00."""
+    moment = _to_datetime(time, zone)
+    return "" if moment is None else moment.isoformat(timespec="seconds").replace("+00:00", "Z")
+
+
+def format_table_time(time: Moment, zone: tzinfo | None = UTC) -> str:
+    """Format a time for a column: short on a terminal, and in ISO 8601 for a pipe, where it must be one word."""
+    return format_time(time, zone) if is_terminal() else format_iso_time(time, zone)
 
 
 def convert_times(text: str, zone: tzinfo | None) -> str:
-    """Return a message with its UTC times, such as 2026-11-30T19:50:00Z, in ``zone``."""
-    return _UTC_TIME.sub(lambda match: format_time(match[0], zone) or match[0], text)
+    """Return a message with its times, such as 2026-11-30T19:50:00Z, in the short form and in ``zone``.
+
+    A time inside a command to paste stays as it is.
+    """
+
+    def shorten(match: re.Match[str]) -> str:
+        return format_time(match["time"], zone) or match[0]
+
+    return _COMMAND_OR_TIME.sub(shorten, text)
+
+
+def _to_datetime(time: Moment, zone: tzinfo | None) -> datetime | None:
+    if isinstance(time, int | float):
+        return datetime.fromtimestamp(time, UTC).astimezone(zone)
+    moment = time if isinstance(time, datetime) else parse_time(time)
+    return None if moment is None else moment.astimezone(zone)
 
 
 def parse_time(iso: Json) -> datetime | None:

@@ -25,6 +25,7 @@ from cronstable.plugin.text_files import read_leniently
 from cronstable.plugin.trust import UNKNOWN_ISSUER, describe_cas, load_system_cas
 from cronstable_builtin.answers.common import Answer, ErrorJson
 from cronstable_builtin.answers.runs import RunRowJson, RunsJson
+from cronstable_builtin.remote.refusals import is_about_node, read_job, reword
 
 if TYPE_CHECKING:
     from cronstable_builtin.answers.events import LogEndJson, LogGapJson, LogStartJson, UnfinishedJson
@@ -170,14 +171,14 @@ class NodeClient:
 
     def get(self, kind: type[_Answer], path: str, timeout: Seconds = NODE_TIMEOUT) -> _Answer:
         """Fetch the JSON object at ``path``, or raise ``NodeError``."""
-        return self._parse_object(kind, *self._exchange("GET", path, timeout=timeout))
+        return self._parse_object(kind, path, *self._exchange("GET", path, timeout=timeout))
 
     def get_rows(self, kind: type[_Answer], path: str) -> list[_Answer]:
         """Fetch the list of JSON objects at ``path``, or raise ``NodeError``."""
         status, body = self._exchange("GET", path)
         rows = _parse_json(body)
         if status != http.HTTPStatus.OK or not isinstance(rows, list):
-            self._parse_object(ErrorJson, status, body)
+            self._parse_object(ErrorJson, path, status, body)
             raise self._explain_bad_response(status)
         return to_rows(rows)
 
@@ -189,7 +190,7 @@ class NodeClient:
         """Fetch the body at ``path`` in the media type ``kind``, or raise ``NodeError``."""
         status, body = self._exchange("GET", path, accept=kind)
         if status != http.HTTPStatus.OK:
-            self._parse_object(ErrorJson, status, body)
+            self._parse_object(ErrorJson, path, status, body)
         return body
 
     def post(
@@ -202,7 +203,7 @@ class NodeClient:
         if self.reason is not None:
             body = {**(body or {}), "reason": self.reason}
         content = b"" if body is None else json.dumps(body).encode("ascii")
-        return self._parse_object(kind, *self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
+        return self._parse_object(kind, path, *self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
 
     def stream(self, path: str, after: str = "", idle: Seconds | None = None) -> Generator[Message, None, None]:
         """Yield the events that follow the ID ``after``, until the node closes the stream.
@@ -217,7 +218,7 @@ class NodeClient:
             sock, response = self._send(connection, "GET", path, b"", headers)
             with closing(response):
                 if response.status != http.HTTPStatus.OK:
-                    self._parse_object(ErrorJson, response.status, response.read(MAX_RESPONSE_BYTES))
+                    self._parse_object(ErrorJson, path, response.status, response.read(MAX_RESPONSE_BYTES))
                     raise self._explain_bad_response(response.status)
                 sock.settimeout(STREAM_TIMEOUT)
                 with closing(_parse_events(response)) as messages:
@@ -277,14 +278,17 @@ class NodeClient:
             headers["Authorization"] = f"Bearer {self.token}"
         return headers
 
-    def _parse_object(self, kind: type[_Answer], status: int, body: bytes) -> _Answer:
+    def _parse_object(self, kind: type[_Answer], path: str, status: int, body: bytes) -> _Answer:
         document: ErrorJson | None = _parse_json(body)
         if not isinstance(document, dict):
             raise self._explain_bad_response(status)
         if status == http.HTTPStatus.UNAUTHORIZED and self.token is not None and self.token_source:
             raise ErrorResponse(f"{self.label}: the token in {self.token_source} was refused", status, document)
         if status != http.HTTPStatus.OK:
-            message = f"{self.label}: {document.get('error', f'status {status}')}"
+            refusal = str(document.get("error", f"status {status}"))
+            message = reword(refusal, read_job(path))
+            if is_about_node(status, refusal):
+                message = f"{self.label}: {message}"
             if status == http.HTTPStatus.UNAUTHORIZED:
                 if self.proxy_login:
                     message += "; the proxy has sent none that is valid"

@@ -89,20 +89,21 @@ def pause_command(
     if length is not None:
         body["durationSeconds"] = _parse_for(length)
     selection = _select(node, jobs, tags, is_all)
-    local = ""
+    zone: tzinfo | None = UTC
     if until is not None:
         moment, is_local = _parse_until(node, None if selection else jobs[0], until)
         body["until"] = moment.astimezone(UTC).isoformat()
-        local = f" ({moment.astimezone(moment.tzinfo):%a %H:%M %Z})" if is_local else ""
+        if is_local:
+            zone = moment.tzinfo
     confirmed = None
     if not yes and can_ask():
         confirmed = _confirm_shortening(node, (selection or {"jobs": [*jobs]}) | body)
     response = _post(node, "/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
     paused = to_object(response.get("paused"))
-    end = format_time(paused.get("until")) if paused else ""
+    end = format_time(paused.get("until"), zone) if paused else ""
     text = f"paused {_name_jobs(jobs, response)}"
     if end:
-        text += f" until {end}{local}"
+        text += f" until {end}"
     _print(response, as_json, text)
     if response.get("warning") != confirmed:
         _warn(response)

@@ -5,13 +5,13 @@ Commands read a date in the job's present zone, but an occurrence keeps the date
 
 from __future__ import annotations
 
-from datetime import datetime, tzinfo
+from datetime import tzinfo
 from functools import partial
 from typing import Final
 
 import click
 
-from cronstable.cli.terminal import sanitize
+from cronstable.cli.terminal import format_iso_time, sanitize
 from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.remote.client import NodeClient
 from cronstable_builtin.remote.repair.backfill_account import Account
@@ -58,5 +58,5 @@ def explain_other_date(node: NodeClient, job: str, zone: tzinfo | None, moment: 
         return None
     text = f"{job} had another time zone then, so {wanted} selects the occurrence of {selected[0]}; give a full time"
     if times := [at for at, day in dates.items() if day == wanted]:
-        text += f" (its time for {wanted} was {datetime.fromtimestamp(times[0], zone).isoformat()})"
+        text += f" (its time for {wanted} was {format_iso_time(times[0], zone)})"
     return sanitize(text)

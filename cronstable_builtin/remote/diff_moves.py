@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
 from typing import NamedTuple
 
+from cronstable.cli.terminal import format_time
 from cronstable.cron.counting import count_occurrences
 from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds
@@ -29,8 +30,7 @@ def explain_move(old: Schedule, new: Schedule, now: EpochSeconds) -> str | None:
     if (period := _find_uneven(old, new, now)) is None:
         return None
     if _find_uneven(old, new, period.last) is None:
-        later = datetime.fromtimestamp(period.last, new.zone)
-        remedy = f"deploy it just after {later.isoformat()}, or settle that by hand"
+        remedy = f"deploy it just after {format_time(period.last, new.zone)}, or settle that by hand"
     else:
         remedy = "waiting for the end of that period does not help, so settle that by hand"
     count = format_count(period.runs, "run") if period.runs else "no run"

@@ -470,7 +470,7 @@ def _format_nodes(nodes: NodeCountsJson, summary: SummaryJson) -> Cell:
         if since and now and since.date() == now.date():
             text += f" since {since:%H:%M} UTC"
         elif since:
-            text += f" since {since:%Y-%m-%d %H:%M} UTC"
+            text += f" since {format_time(since.replace(second=0))}"
         parts.append(text)
     parts += [f"{name} drained" for name in nodes.get("drained") or ()]
     if any(row.get("reason") == "node-unreachable" for row in to_rows(summary.get("conditions"))):

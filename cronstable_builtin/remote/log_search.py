@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.cli.terminal import format_time, sanitize, sanitize_output
+from cronstable.cli.terminal import format_table_time, sanitize, sanitize_output
 from cronstable.model.clock import Seconds
 from cronstable.model.printable import format_count, format_names
 from cronstable_builtin.answers.logs import LogMatchJson, LogPageJson, LogSearchJson
@@ -116,7 +116,7 @@ class LogSearch(Struct, kw_only=True):
 
     def _format_match(self, match: LogMatchJson) -> str:
         run_start = match.get("started_at") or match.get("at")
-        when = format_time(match.get("at") if self.times else run_start, self.zone)
+        when = format_table_time(match.get("at") if self.times else run_start, self.zone)
         place = sanitize(f"{match.get('run_id')}  {when}  {match.get('number')}")
         return f"{place}: {sanitize_output(str(match.get('line', '')))}"
 

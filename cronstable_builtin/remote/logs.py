@@ -15,7 +15,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.cli.registry import FAILED
-from cronstable.cli.terminal import convert_times, format_time, is_terminal, parse_time, sanitize_output
+from cronstable.cli.terminal import format_table_time, format_time, is_terminal, parse_time, sanitize_output
 from cronstable.model.clock import Seconds
 from cronstable_builtin.answers.events import LogStartJson
 from cronstable_builtin.answers.job_state import name_outcome
@@ -187,7 +187,7 @@ class _RunPrinter(Struct, kw_only=True):
         if self.options.as_json:
             self.writer.add(json.dumps({**line, "unfinished": True} if is_unfinished else line))
             return
-        when = f"{format_time(line.get('at'), self.zone)}  " if has_time else ""
+        when = f"{format_table_time(line.get('at'), self.zone)}  " if has_time else ""
         self.writer.add(when + sanitize_output(str(line.get("line", ""))), is_stderr=line.get("stream") == "stderr")
 
     def _show_unfinished(self, lines: Sequence[LineTextJson]) -> None:
@@ -215,9 +215,9 @@ class _RunPrinter(Struct, kw_only=True):
     def _print_heading(self, other: str | None) -> None:
         node, job = self.options.node, self.options.job
         history = [] if self.options.follow else node.get_runs(job, build_query(node=self.options.ran_on))
-        if heading := _format_heading(history, self.shown, other, self._fetch_handle(history)):
-            in_zone = bool(history) and is_terminal()
-            self.writer.notify(convert_times(heading, _fetch_zone(node, job)) if in_zone else heading)
+        zone = _fetch_zone(node, job) if history and is_terminal() else UTC
+        if heading := _format_heading(history, self.shown, other, self._fetch_handle(history), zone):
+            self.writer.notify(heading)
 
     def _fetch_handle(self, history: Sequence[RunRowJson]) -> str | None:
         """Return the runner's name for the shown run, which says where it ran."""
@@ -384,7 +384,9 @@ def _fetch_zone(node: NodeClient, job: str) -> tzinfo | None:
     return find_zone(node.get(JobJson, build_job_path(job, "?removed=true")))
 
 
-def _format_heading(history: Sequence[RunRowJson], run_id: str, other: str | None, handle: str | None) -> str:
+def _format_heading(
+    history: Sequence[RunRowJson], run_id: str, other: str | None, handle: str | None, zone: tzinfo | None
+) -> str:
     """Say which run is shown, unless it is this node's command and nothing has happened to the job since."""
     index = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
     has_newer_rows = index is not None and index > 0
@@ -396,9 +398,9 @@ def _format_heading(history: Sequence[RunRowJson], run_id: str, other: str | Non
     if handle is not None:
         text += f" as {handle}"
     if index is not None:
-        text += f", started {format_time(history[index].get('started_at'))}: {name_outcome(history[index])}"
+        text += f", started {format_time(history[index].get('started_at'), zone)}: {name_outcome(history[index])}"
     if has_newer_rows and history[0].get("skip_reason"):
-        text += f"; the job was skipped later, at {format_time(history[0].get('finished_at'))}"
+        text += f"; the job was skipped later, at {format_time(history[0].get('finished_at'), zone)}"
     return text
 
 

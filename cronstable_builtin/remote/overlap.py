@@ -8,9 +8,9 @@ from typing import Final, Literal
 
 import click
 
-from cronstable.cli.terminal import sanitize
 from cronstable_builtin.answers.actions import StartedJson
 from cronstable_builtin.remote.client import ErrorResponse
+from cronstable_builtin.remote.refusals import reword
 
 _QUERIES: Final[Mapping[Literal["overlaps", "repeats"], str]] = {"overlaps": "onOverlap", "repeats": "onRepeat"}
 """The query parameter that causes each kind of refusal, by the field that marks it."""
@@ -37,7 +37,7 @@ def start_with_consent(post: Callable[[dict[str, str]], StartedJson], *, yes: bo
             if not liftable:
                 raise
             answered.append(str(error.document.get("error")))
-            if not click.confirm(f"{sanitize(answered[-1])}. Start another run?", err=True):
+            if not click.confirm(f"{reword(answered[-1])}. Start another run?", err=True):
                 raise click.ClickException("not started") from None
             del query[liftable[0]]
             continue
@@ -45,7 +45,7 @@ def start_with_consent(post: Callable[[dict[str, str]], StartedJson], *, yes: bo
         for text in answered:
             warning = warning.replace(text, "").strip("; ")
         if warning:
-            click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
+            click.echo(f"cronstable: warning: {reword(warning)}", err=True)
         return response
 
 

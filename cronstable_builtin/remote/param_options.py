@@ -132,4 +132,4 @@ def check_params(node: NodeClient, entry: JobJson, given: Mapping[str, str]) -> 
     try:
         return accept_values(read_param_options(entry), given)
     except InvalidParams as error:
-        raise NodeError(f"{node.label}: {sanitize(error)}") from None
+        raise NodeError(sanitize(error)) from None

@@ -7,7 +7,17 @@ from urllib.parse import urlencode
 
 import click
 
-from cronstable.cli.terminal import BUSY, DIM, WARNING, Cell, format_time, sanitize, show_json, show_table
+from cronstable.cli.terminal import (
+    BUSY,
+    DIM,
+    WARNING,
+    Cell,
+    format_table_time,
+    format_time,
+    sanitize,
+    show_json,
+    show_table,
+)
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.schedules import (
     BusyMinuteJson,
@@ -43,7 +53,7 @@ def pressure_command(node: NodeClient, count: int, as_json: bool) -> None:
     click.echo(f"{format_count(sum(minutes), 'start')} in {busy} until {until}")
     _warn_if_incomplete(document)
     rows = [
-        [Cell(format_time(row.get("at"))), Cell(str(row.get("count")), BUSY), Cell(_format_names(row), DIM)]
+        [Cell(format_table_time(row.get("at"))), Cell(str(row.get("count")), BUSY), Cell(_format_names(row), DIM)]
         for row in to_rows(document.get("busiest"))
     ]
     show_table(["MINUTE", "STARTS", "JOBS"], rows)

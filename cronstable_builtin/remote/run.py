@@ -125,7 +125,7 @@ def _post_start(
     try:
         return node.post(StartedJson, path, body or None, key)
     except ErrorResponse as error:
-        if error.document.get("admission"):
+        if error.document.get("admission") and "--force" not in error.message:
             raise NodeError(f"{sanitize(error.message)} (--force)") from None
         raise
 

@@ -6,7 +6,6 @@ from datetime import UTC
 
 import click
 
-from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import convert_times, format_time, sanitize
 from cronstable.model.account import MEMBER_LEFT, NO_HISTORY
 from cronstable.model.runs import INTERRUPTED
@@ -37,7 +36,7 @@ def choose_run_time(
     if force:
         return at
     zone = choose_shown_zone(to_object(entry))
-    shown = format_time(format_rfc3339(at), zone)
+    shown = format_time(at, zone)
     if at > now:
         today = f"{moment.text} means today, and " if (moment.instant or moment.on or moment.day) is None else ""
         raise click.ClickException(

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from datetime import datetime, tzinfo
+from datetime import tzinfo
 from typing import Final
 
 import click
 
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import parse_time
+from cronstable.cli.terminal import format_iso_time, parse_time
 from cronstable_builtin.answers.schedules import PreviewJson
 from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
@@ -72,7 +72,7 @@ def choose_occurrence(
     spans = moment.get_spans(now, zone)
     due = [at for start, end in spans for at in list_due(start, end - 1, min(end - start, 60))]
     if moment.day is not None and len(due) > 1:
-        first = datetime.fromtimestamp(due[0], zone).isoformat()
+        first = format_iso_time(due[0], zone)
         raise click.ClickException(f"{job} is due more than once on {moment.day}; give a time (hint: {first})")
     if not due:
         return moment.get_first_second(now, zone), False

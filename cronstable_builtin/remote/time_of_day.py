@@ -8,9 +8,10 @@ from zoneinfo import ZoneInfo
 
 import click
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.cli.schedule_tools import read_iso
-from cronstable.cli.terminal import is_terminal
+from cronstable.cli.terminal import format_iso_time, format_time, is_terminal
 from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable_builtin.answers.common import ZonedJson
 from cronstable_builtin.remote.client import NodeError
@@ -20,7 +21,7 @@ from cronstable_builtin.remote.why_not_due import is_in_dst_gap
 class TimeArgument(Struct, frozen=True):
     """The argument T: an instant, a whole ``day``, or a time of day that covers ``length`` seconds.
 
-    The time of day is ``on`` a date, or else today.
+    The time of day is ``on`` a date, or else today. ``zone_name`` is the abbreviation that followed it, such as CET.
     """
 
     text: str
@@ -31,6 +32,7 @@ class TimeArgument(Struct, frozen=True):
     length: int = 1
     day: date | None = None
     on: date | None = None
+    zone_name: str = ""
 
     def get_spans(self, now: float, zone: tzinfo | None) -> list[tuple[int, int]]:
         """Return the (start, end) ranges that T covers, in Unix time.
@@ -47,6 +49,11 @@ class TimeArgument(Struct, frozen=True):
             return [(start, end)]
         wall = self._to_wall_time(now, zone)
         starts = sorted({int(wall.replace(fold=fold).timestamp()) for fold in (0, 1)})
+        if self.zone_name:
+            starts = [start for start in starts if format_time(start, zone).endswith(f" {self.zone_name}")]
+            if not starts:
+                hint = format_iso_time(wall.timestamp(), zone)
+                raise click.UsageError(f"{self.text!r} is not in the job's time zone; give an offset (hint: {hint})")
         return [(start, start + self.length) for start in starts]
 
     def get_first_second(self, now: float, zone: tzinfo | None) -> int:
@@ -72,12 +79,14 @@ class TimeArgument(Struct, frozen=True):
 
 
 def parse_moment(text: str) -> TimeArgument:
-    """Parse a date, a time of day, or both with an optional offset. Raise ``click.UsageError`` for any other text."""
+    """Parse a date, a time of day, or both with an optional offset or zone. Raise ``click.UsageError`` otherwise."""
     if found := re.fullmatch(r"(\d\d?):(\d\d)(?::(\d\d))?", text, re.ASCII):
         hour, minute, second = map(int, found.groups("0"))
         if hour > 23 or minute > 59 or second > 59:
             raise click.UsageError(f"{text!r} is not a time of day (hint: 02:30)")
         return TimeArgument(text, hour=hour, minute=minute, second=second, length=1 if found[3] else 60)
+    if found := re.fullmatch(r"(\S+ [\d:]+) (?!UTC)([A-Z]{3,5})", text):
+        return replace(parse_moment(found[1]), text=text, zone_name=found[2])
     moment = read_iso(text)
     is_date = bool(re.fullmatch(r"\d{4}-\d\d-\d\d", text))
     if moment is not None and moment.tzinfo is not None:

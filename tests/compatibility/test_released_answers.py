@@ -100,7 +100,7 @@ COMMANDS = {
     "duplicates": "fails, child",
     "suggest": "* * *",
     "run works": "started works, run",
-    "pause rests": "paused rests until 2027-01-15T08:59:59Z",
+    "pause rests": "paused rests until 2027-01-15 08:59:59 UTC",
     "resume --all": "resumed 7 jobs",
     "cancel waits": "1 waiting attempt on a",
     "rerun fails --dry-run": "would rerun 2 occurrences",

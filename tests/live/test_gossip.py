@@ -11,6 +11,7 @@ from cronstable.cli.main import run
 from tests.integration.daemon import wait_until
 from tests.live.fleet import ROUNDS, STAMP, Fleet, call
 from tests.live.mesh import BOUND, INTERVAL, LONG_TIMEOUT, SLACK, TIMEOUT, Mesh, settle
+from tests.terminal import shorten
 
 pytestmark = pytest.mark.integration
 
@@ -121,7 +122,7 @@ class TestThreeNodes:
         code = run(command)
         output = capsys.readouterr()
         lines = output.out.splitlines()
-        assert (code, output.err, lines[0]) == (0, "", f"tick, due {due}")
+        assert (code, output.err, lines[0]) == (0, "", f"tick, due {shorten(due)}")
         assert lines[1].startswith(f"  ran on {name}")
         assert [node for node in wanted if node != name and node in output.out] == []
         last.kill()

@@ -7,7 +7,7 @@ from typing import Final
 
 import click
 
-from cronstable.cli.terminal import WARNING, Cell, format_time, sanitize, show_json, show_table
+from cronstable.cli.terminal import WARNING, Cell, format_table_time, sanitize, show_json, show_table
 from cronstable.model.printable import format_names
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
@@ -76,7 +76,7 @@ def _format_action(row: ActionJson) -> list[Cell]:
     names = [*row.get("jobs", ()), *row.get("patterns", ()), *(f"token {label}" for label in row.get("tokens", ()))]
     what = " ".join(filter(None, ("forced" if row.get("forced") else "", row.get("action"), row.get("detail"))))
     return [
-        Cell(format_time(row.get("at"))),
+        Cell(format_table_time(row.get("at"))),
         Cell(sanitize(f"{caller} (as {alias})" if alias else caller), "bold"),
         Cell(sanitize(what)),
         Cell(sanitize(format_names(names, NAMES_SHOWN))),

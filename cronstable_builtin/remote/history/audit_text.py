@@ -12,7 +12,7 @@ from typing import Final, Literal, TypeAlias
 import click
 from msgspec import Struct
 
-from cronstable.cli.terminal import convert_times, format_time, sanitize
+from cronstable.cli.terminal import convert_times, format_table_time, format_time, sanitize
 from cronstable.model.printable import format_count
 from cronstable.plugin.report_text import CHAT_LINE_LENGTH
 from cronstable_builtin.answers.audit import (
@@ -101,7 +101,7 @@ def format_incident(row: IncidentJson, reach: Reach) -> list[str]:
     repair = to_object(row.get("repair"))
     cause = sanitize(f"{row.get('text')}; {repair.get('note')}")
     command = format_command(repair.get("command"), repair, reach)
-    return [f"{name}  {format_time(row.get('at'), find_zone(row))}  {cause}", command]
+    return [f"{name}  {format_table_time(row.get('at'), find_zone(row))}  {cause}", command]
 
 
 def format_repair_holes(document: ToRepairJson) -> Iterator[str]:
@@ -237,7 +237,7 @@ def format_series(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[l
 
 
 def _format_times(row: SpanJson) -> str:
-    first, last = (format_time(row.get(key), find_zone(row)) for key in ("first", "last"))
+    first, last = (format_table_time(row.get(key), find_zone(row)) for key in ("first", "last"))
     return first if row.get("count") == 1 else f"{first} to {last} ({row.get('count'):,} occurrences)"
 
 

@@ -19,6 +19,7 @@ from cronstable.cli.terminal import (
     WARNING,
     Cell,
     format_duration,
+    format_table_time,
     format_time,
     insert_column,
     is_terminal,
@@ -226,7 +227,7 @@ def _list_request_columns(
     runs: Sequence[HistoryRow], zones: Sequence[tzinfo | None]
 ) -> Iterator[tuple[str, list[str]]]:
     """Yield the columns that say which time each run was for, and which parameters it had."""
-    yield "FOR", [format_time(row.get("scheduled_at"), zone) for row, zone in zip(runs, zones, strict=True)]
+    yield "FOR", [format_table_time(row.get("scheduled_at"), zone) for row, zone in zip(runs, zones, strict=True)]
     given = (to_object(row.get("params")) for row in runs)
     yield "PARAMS", [" ".join(f"{name}={shlex.quote(str(value))}" for name, value in each.items()) for each in given]
 
@@ -245,7 +246,7 @@ def format_run(row: HistoryRow, zone: tzinfo | None, *, keeps_unknown: bool = Fa
     by = attempt or str(row.get("trigger") or "")
     if starter := _format_caller(row.get("started_by")):
         by = f"{by} ({starter})" if by else starter
-    when = format_time(row.get("started_at"), zone) or format_time(row.get("finished_at"), zone)  # A skip has no start.
+    when = format_table_time(row.get("started_at") or row.get("finished_at"), zone)  # A skip has no start.
     code = row.get("exit_code")
     return [
         Cell(when),

@@ -13,7 +13,17 @@ from msgspec import Struct
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import BAD, DIM, GOOD, convert_times, is_terminal, sanitize
+from cronstable.cli.terminal import (
+    BAD,
+    DIM,
+    GOOD,
+    convert_times,
+    format_iso_time,
+    format_table_time,
+    format_time,
+    is_terminal,
+    sanitize,
+)
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.printable import format_count
@@ -191,10 +201,10 @@ def _fill(
     if options.dry_run:
         planner.planned[job] = {*todo}
         for at in todo:
-            click.echo(f"{_format_time(at, zone)}  {_describe_state(tracker, at, times[at], timer.now())}")
+            click.echo(f"{format_table_time(at, zone)}  {_describe_state(tracker, at, times[at], timer.now())}")
         return code
     if history.entry.get("enabled") is False:
-        raise NodeError(f"{node.label}: the job is disabled")
+        raise NodeError(f"{job} is disabled")
     can_drain = history.entry.get("clusterPolicy") is not None
     plan = BackfillPlan(
         job,
@@ -237,12 +247,8 @@ def _explain_left_out(left: Left, judged: Times, zone: tzinfo | None, *, can_for
         _warn(f"{_name_times(times, zone)} left out, because {convert_times(sanitize(why), zone)}; {remedy}")
 
 
-def _format_time(at: EpochSeconds, zone: tzinfo | None) -> str:
-    return convert_times(format_rfc3339(at), zone)
-
-
 def _name_times(times: Sequence[EpochSeconds], zone: tzinfo | None) -> str:
-    first, last = _format_time(times[0], zone), _format_time(times[-1], zone)
+    first, last = format_time(times[0], zone), format_time(times[-1], zone)
     return f"{first} is" if len(times) == 1 else f"{_count(len(times))} from {first} to {last} are"
 
 
@@ -251,7 +257,7 @@ def _parse_range(entry: JobJson, bounds: tuple[str, str], now: float) -> tuple[E
     first, last = parse_range(*bounds, now, get_job_zone(entry))
     shown = choose_shown_zone(entry)
     if first > now:
-        raise click.ClickException(f"{_format_time(first, shown)} is in the future; only past occurrences can be run")
+        raise click.ClickException(f"{format_time(first, shown)} is in the future; only past occurrences can be run")
     if not 0 < first <= LAST_TIME:
         raise click.UsageError("a time must be after 1970-01-01T00:00:00Z and before 2100")
     return first, last
@@ -261,7 +267,7 @@ def _list_times(account: Account, span: tuple[EpochSeconds, EpochSeconds], zone:
     """Return the past occurrences of the range."""
     times = account.fetch(*span, MAX_OCCURRENCES + 1)
     if len(times) > MAX_OCCURRENCES:
-        end = _format_time([*times][MAX_OCCURRENCES - 1], zone)
+        end = format_iso_time([*times][MAX_OCCURRENCES - 1], zone)
         raise click.ClickException(f"the range has more than {MAX_OCCURRENCES:,} occurrences; begin with --to {end}")
     return times
 
@@ -269,7 +275,7 @@ def _list_times(account: Account, span: tuple[EpochSeconds, EpochSeconds], zone:
 def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None, zone: tzinfo | None) -> str:
     limit = "" if kept is None else f" (it keeps {kept} rows)"
     return (
-        f"{_count(len(unknown))} from {_format_time(unknown[0], zone)} to {_format_time(unknown[-1], zone)} may have "
+        f"{_count(len(unknown))} from {format_time(unknown[0], zone)} to {format_time(unknown[-1], zone)} may have "
         f"succeeded, but the history does not reach back that far{limit}; "
         "choose a later --from, or --force to run them"
     )
@@ -304,7 +310,7 @@ def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds], zone: t
         _note(f"{job}: {', '.join(counts)}, {len(todo) - len(ends)} left")
         rest = [at for at in todo if ends.get(at) in (None, Step.FAILED)]
         if rest:
-            _note(f"the same command continues at {_format_time(rest[0], zone)}")
+            _note(f"the same command continues at {format_time(rest[0], zone)}")
     if backfill.is_stopped:
         return STOPPED
     return FAILED if rest else OK
@@ -326,7 +332,7 @@ def _show_progress(job: str, total: int, zone: tzinfo | None) -> Iterator[Callab
 
         def show(event: Event, done: int) -> None:
             if event.step is Step.STARTED:
-                progress.update(task, description=f"{sanitize(job)} {_format_time(event.at, zone)}")
+                progress.update(task, description=f"{sanitize(job)} {format_time(event.at, zone)}")
             else:
                 line = convert_times(_format_event(event), zone)
                 progress.console.print(Text(line, _STYLES.get(event.step, DIM)), soft_wrap=True)

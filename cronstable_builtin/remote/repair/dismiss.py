@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from datetime import UTC, datetime, tzinfo
+from datetime import UTC, tzinfo
 from http import HTTPStatus
 from typing import Final
 
@@ -12,7 +12,7 @@ import click
 
 from cronstable.cli.registry import OK
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import sanitize, show_json
+from cronstable.cli.terminal import format_time, sanitize, show_json
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import DismissedJson
@@ -26,7 +26,7 @@ from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.repair.confirm_list import confirm_listed
 from cronstable_builtin.remote.selection import Selection
-from cronstable_builtin.remote.start_options import read_node_time, read_time
+from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment, parse_range
 
 YEAR: Final = 365 * DAY
@@ -237,7 +237,7 @@ def _format(document: DismissedJson, zone: tzinfo | None) -> str:
         verb = "would dismiss" if is_plan else "dismissed"
     lines = [f"{verb} {total} of {document.get('job')}:"]
     for row in to_rows(document.get("dismissed")):
-        first, last = (_format_time(row.get(key), zone) for key in ("first", "last"))
+        first, last = (format_time(row.get(key), zone) for key in ("first", "last"))
         times = first if first == last else f"{first} to {last}"
         lines.append(f"  {times} ({row.get('text')})")
     blocks = ", ".join(document.get("blocks") or ())
@@ -247,7 +247,3 @@ def _format(document: DismissedJson, zone: tzinfo | None) -> str:
         effect = "then start" if is_confirmation else "are given up too"
         lines.append(f"descendants that were skipped for that time {effect}: {blocks}")
     return "\n".join(map(sanitize, lines))
-
-
-def _format_time(text: str | None, zone: tzinfo | None) -> str:
-    return datetime.fromtimestamp(read_time(text) or 0, UTC).astimezone(zone).isoformat()

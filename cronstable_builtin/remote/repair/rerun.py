@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import convert_times, is_terminal, sanitize, show_json
+from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.model.job import Json
 from cronstable_builtin.answers.actions import RerunBatchJson, RerunsJson
 from cronstable_builtin.answers.common import Answer
@@ -20,6 +20,7 @@ from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_pa
 from cronstable_builtin.remote.date_check import resolve_moment
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
 from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.refusals import reword
 from cronstable_builtin.remote.repair.rerun_list import rerun_listed
 from cronstable_builtin.remote.repair.rerun_plans import (
     RerunEnds,
@@ -126,7 +127,7 @@ def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
         refusal = plan.get("refusal")
         _show_plan(plan, format_plans([plan], "the rerun covers" if refusal else "would rerun", zone), options)
         if refusal:
-            raise NodeError(f"{node.label}: {convert_times(sanitize(refusal), zone)}")
+            raise NodeError(reword(refusal, zone=zone))
         if not _confirm([plan], options):
             return OK
         body |= select_again(plan)

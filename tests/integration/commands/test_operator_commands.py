@@ -138,7 +138,7 @@ def test_logs_of_an_endless_run_stops_at_the_time_of_the_request(cronstable):
     assert cronstable("cancel", "chatty")[1] == "cancelled chatty: 1 run\n"
     code, _, err = cronstable("cancel", "good")
     assert code == 1
-    assert err.endswith("the job is not running\n")
+    assert err.endswith("Error: good is not running\n")
 
 
 def test_logs_follow_continues_with_later_runs_until_ctrl_c(daemon, cronstable):
@@ -161,7 +161,7 @@ def test_pause_sets_an_end_and_note_and_resume_clears_it(cronstable):
     assert cronstable("pause", "good", "--until", "2000-01-01T00:00:00Z")[0] == 1
     assert cronstable("pause", "good", "--until", "2099-02-30 00:00")[0] == 2
     tomorrow = f"{datetime.now(UTC) + timedelta(days=1):%F}"
-    assert f"until {tomorrow}T09:30:00Z" in cronstable("pause", "good", "--until", f"{tomorrow} 9:30")[1]
+    assert f"until {tomorrow} 09:30 UTC" in cronstable("pause", "good", "--until", f"{tomorrow} 9:30")[1]
     assert cronstable("resume", "good")[0] == 0
     assert cronstable("pause", "good", "--for", "1h", "--until", "2099-01-01T00:00:00Z")[0] == 2
 
@@ -188,8 +188,8 @@ def test_a_single_daemon_cannot_be_drained(cronstable):
 
 
 def test_a_pause_ends_at_a_time_of_day(cronstable):
-    assert "T23:00:00Z (" in cronstable("pause", "good", "--until", "23:00")[1]
-    assert "T14:00:00Z (" in cronstable("pause", "good", "--until", "23:00+09:00")[1]
+    assert " 23:00 UTC\n" in cronstable("pause", "good", "--until", "23:00")[1]
+    assert " 23:00 +0900\n" in cronstable("pause", "good", "--until", "23:00+09:00")[1]
     assert cronstable("resume", "good")[0] == 0
 
 
@@ -354,9 +354,9 @@ def test_run_wait_gives_up_after_the_daemon_is_killed_and_restarted(tmp_path):
 
 
 def test_rerun_repeats_an_occurrence_and_waits_for_it(cronstable, monkeypatch):
-    at = "2025-01-01T00:00:00Z"
+    at = "2025-01-01 00:00 UTC"
     code, out, err = cronstable("rerun", "good", "--scheduled-at", at, "--dry-run")
-    assert (code, out.splitlines()[1], "force the rerun" in err) == (1, f"  good for {at} (unknown)", True)
+    assert (code, out.splitlines()[1], "use --force" in err) == (1, f"  good for {at} (unknown)", True)
     assert cronstable("rerun", "good", "--scheduled-at", at, "--force", "--wait")[:2] == (
         0,
         f"good for {at}: success\n",

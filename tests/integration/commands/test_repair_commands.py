@@ -8,6 +8,7 @@ import pytest
 from cronstable.cli.main import run
 from cronstable_builtin.remote import overlap
 from cronstable_builtin.remote.repair import rerun as rerun_module
+from tests.terminal import shorten
 
 pytestmark = pytest.mark.integration
 
@@ -60,7 +61,7 @@ def test_a_backfill_follows_the_chain(shop):
 
     code, said = shop.send("backfill", "invoice", *RANGE)
     assert (code, shop.list_done("invoice")) == (1, [0, 2])
-    assert f"{NIGHTS[1]} is left out, because its parent orders has not succeeded" in said
+    assert f"{shorten(NIGHTS[1])} is left out, because its parent orders has not succeeded" in said
 
     shop.breaks("orders", 1).unlink()
     assert shop.send("backfill", "users", *RANGE)[0] == 0
@@ -76,13 +77,13 @@ def test_a_rerun_fails_until_all_work_is_done(shop):
     shop.breaks("users", 0).touch()
     assert shop.send(*rerun, "users", "--force")[0] == 1
     code, said = shop.send(*rerun, "orders", "--force")
-    assert (code, f"report for {NIGHTS[0]}: blocked: users failed" in said) == (1, True)
-    assert f"not done: report for {NIGHTS[0]}\n" in said
+    assert (code, f"report for {shorten(NIGHTS[0])}: blocked: users failed" in said) == (1, True)
+    assert f"not done: report for {shorten(NIGHTS[0])}\n" in said
 
     shop.breaks("users", 0).unlink()
     (shop.folder / "slow").touch()
     code, said = shop.send(*rerun, "users")
-    assert (code, shop.list_done("report"), f"waiting for users for {NIGHTS[0]}: " in said) == (0, [0], True)
+    assert (code, shop.list_done("report"), f"waiting for users for {shorten(NIGHTS[0])}: " in said) == (0, [0], True)
     (shop.folder / "slow").unlink()
     code, said = shop.send(*rerun, "orders", "--force")
     assert (code, "also repeats work that has or may have succeeded: " in said) == (0, True)
@@ -106,7 +107,11 @@ def test_a_pattern_reruns_what_has_failed_once_and_asks_first(shop, monkeypatch)
     code, said = shop.send(*rerun, "*")
     assert (code, said.count("  report for"), "would rerun" in said, shop.list_done("orders")) == (1, 1, True, [])
     code, said = shop.send(*rerun, "*")
-    assert (code, shop.list_done("charge"), f"users for {NIGHTS[0]}" in said.splitlines()[-1]) == (1, [0], True)
+    assert (code, shop.list_done("charge"), f"users for {shorten(NIGHTS[0])}" in said.splitlines()[-1]) == (
+        1,
+        [0],
+        True,
+    )
 
     shop.breaks("users", 0).unlink()
     code, said = shop.send(*rerun, "*", "--yes", "--json")
@@ -124,7 +129,7 @@ def test_a_second_run_for_a_time_is_asked_about_or_warned_of(shop, monkeypatch, 
     monkeypatch.setattr(overlap, "can_ask", lambda: answer is not None)
     monkeypatch.setattr(overlap.click, "confirm", lambda text, err: questions.append(text) or answer)
     _, said = shop.send(*start)
-    assert ("".join(questions) + said).count(f"{NIGHTS[0]} has already succeeded") == 1
+    assert ("".join(questions) + said).count(f"{shorten(NIGHTS[0])} has already succeeded") == 1
     assert (len(shop.list_done("charge")), len(questions)) == (runs, answer is not None)
 
 
@@ -134,7 +139,7 @@ def test_a_dismissal_covers_what_is_undone_and_can_be_rerun(shop):
     assert [shop.send(*rerun, night, "--force")[0] for night in NIGHTS[:2]] == [1, 1]
     for arguments in ((), RANGE, (*RANGE[:2], *reason), (*RANGE, "--scheduled-at", NIGHTS[0], *reason)):
         assert shop.send("dismiss", "users", *arguments)[0] == 2
-    listed = f"1 occurrence of users:\n  {NIGHTS[0].replace('Z', '+00:00')} (failed: exit 1)\n"
+    listed = f"1 occurrence of users:\n  {shorten(NIGHTS[0])} (failed: exit 1)\n"
     assert f"would dismiss {listed}" in shop.send("dismiss", "users", *RANGE, "--dry-run")[1]
     code, said = shop.send("dismiss", "users", "--scheduled-at", NIGHTS[0][:10], *reason)
     assert (code, said) == (

@@ -21,6 +21,7 @@ from cronstable.model.clock import Instant
 from cronstable.model.decision import REASON_TEXTS, Reason
 from cronstable_builtin.remote.client import create_client
 from cronstable_builtin.remote.why import why_command
+from tests.terminal import shorten
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
 
@@ -161,10 +162,10 @@ def test_a_skip_shows_its_reason_evidence_and_the_node_to_ask(served: FakeNode) 
     result = why("backup", "2026-01-01T03:30:00+01:00", "--url", served.url)
     assert result.exit_code == 0
     assert result.stdout.splitlines() == [
-        "backup, due 2026-01-01T02:30:00Z",
+        "backup, due 2026-01-01 02:30 UTC",
         "  skipped on node-a: another node leads (not-leader)",
-        "    leader: node-b, expiry: 2026-01-01T00:00:00Z, quorate: yes",
-        "    decided 2026-01-01T02:30:00Z",
+        "    leader: node-b, expiry: 2026-01-01 00:00 UTC, quorate: yes",
+        "    decided 2026-01-01 02:30 UTC",
         "    ask node-b what it did",
     ]
 
@@ -174,7 +175,7 @@ def test_a_run_shows_its_outcome(served: FakeNode) -> None:
     served.runs = [ended("r1", "failure", "exit code 3")]
     result = why("backup", "02:30", "--url", served.url)
     assert result.stdout.splitlines() == [
-        "backup, due 2026-01-01T02:30:00Z",
+        "backup, due 2026-01-01 02:30 UTC",
         "  ran on node-a: failure in 1.5 s: exit code 3",
         "    run r1",
     ]
@@ -210,7 +211,7 @@ def test_without_a_time_the_newest_decision_is_shown(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual"), decision("2026-01-01T02:30:00+00:00", "run", "leader")]
     result = why("backup", "--url", served.url)
     assert result.stdout.splitlines()[:2] == [
-        "backup, started by hand at 2026-01-01T11:00:00Z",
+        "backup, started by hand at 2026-01-01 11:00 UTC",
         "  ran on node-a",
     ]
 
@@ -219,7 +220,7 @@ def test_a_manual_run_for_a_scheduled_time_names_that_time(served: FakeNode) -> 
     served.decisions = [decision(None, "run", "manual", "r1")]
     served.runs = [ended("r1", "success", at="2026-01-01T02:30:00+00:00")]
     heading = why("backup", "--url", served.url).stdout.splitlines()[0]
-    assert heading == "backup, started by hand at 2026-01-01T11:00:00Z for 2026-01-01T02:30:00Z"
+    assert heading == "backup, started by hand at 2026-01-01 11:00 UTC for 2026-01-01 02:30 UTC"
 
 
 def test_a_time_of_day_means_today_in_the_zone_of_the_job(served: FakeNode) -> None:
@@ -230,7 +231,7 @@ def test_a_time_of_day_means_today_in_the_zone_of_the_job(served: FakeNode) -> N
     ]
     result = why("backup", "10:30", "--url", served.url)
     assert result.exit_code == 0
-    assert "due 2026-01-01T01:30:00Z" in result.stdout
+    assert "due 2026-01-01 01:30 UTC" in result.stdout
     assert "paused" not in result.stdout
 
 
@@ -252,7 +253,7 @@ def test_a_minute_holds_all_its_seconds_and_text_shows_ten_of_them(served: FakeN
     assert text.count("backup, due") == 10
     assert text.splitlines()[-1] == "and 50 earlier ones; --json shows all"
     assert len(listed["decisions"]) == 60
-    assert one.splitlines()[0] == "backup, due 2026-01-01T02:30:07Z"
+    assert one.splitlines()[0] == "backup, due 2026-01-01 02:30:07 UTC"
 
 
 def test_a_missed_occurrence_matches_the_decision_that_covers_it(served: FakeNode) -> None:
@@ -260,7 +261,7 @@ def test_a_missed_occurrence_matches_the_decision_that_covers_it(served: FakeNod
     served.decisions = [decision("2026-01-01T02:00:00+00:00", "skip", "late-resync", first=first, last=last)]
     result = why("backup", "01:30", "--url", served.url)
     assert "it was noticed too late" in result.stdout
-    assert "first: 2026-01-01T01:00:00Z, last: 2026-01-01T02:00:00Z" in result.stdout
+    assert "first: 2026-01-01 01:00 UTC, last: 2026-01-01 02:00 UTC" in result.stdout
     assert why("backup", "00:30", "--url", served.url).exit_code == 1
 
 
@@ -288,14 +289,14 @@ def test_a_missing_decision_shows_how_far_back_the_history_goes(served: FakeNode
     result = why("backup", "02:00", "--url", served.url)
     assert (result.exit_code, result.stdout) == (1, "")
     assert result.stderr == (
-        f"Error: {served.url} remembers no decision about 'backup' at 2026-01-01T02:00:00Z (it remembers 1, back to "
-        "2026-01-01T02:30:00Z); it is due next at 2026-01-01T12:01:00Z\n"
+        f"Error: {served.url} remembers no decision about 'backup' at 2026-01-01 02:00 UTC (it remembers 1, back to "
+        "2026-01-01 02:30 UTC); it is due next at 2026-01-01 12:01 UTC\n"
     )
 
 
 def test_a_future_time_and_a_disabled_job_are_explained(served: FakeNode) -> None:
     ahead = why("backup", "13:00", "--url", served.url)
-    assert "'backup' at 2026-01-01T13:00:00Z: that time is in the future; it is due next at" in ahead.stderr
+    assert "'backup' at 2026-01-01 13:00 UTC: that time is in the future; it is due next at" in ahead.stderr
     served.job = {"enabled": False, "timezone": None, "scheduled_in": None}
     disabled = why("backup", "--url", served.url)
     assert disabled.stderr == f"Error: {served.url} has not decided about 'backup' yet; the job is disabled\n"
@@ -483,10 +484,10 @@ def test_decisions_are_grouped_by_time_and_unresponsive_nodes_listed(served: Fak
     served.runs = [ended("r1", "success", at=due)]
     for arguments in (("backup", "02:30"), ("backup",)):
         assert why(*arguments, "--url", served.url).stdout.splitlines() == [
-            "backup, due 2026-01-01T02:30:00Z",
+            "backup, due 2026-01-01 02:30 UTC",
             "  ran on node-b: success in 1.5 s",
             "    run r1",
-            "  no decision of node-d (it reports 1, back to 2026-01-01T01:00:00Z)",
+            "  no decision of node-d (it reports 1, back to 2026-01-01 01:00 UTC)",
             "no answer from node-c: no answer in time",
             "no answer from e:1: not in contact",
         ]
@@ -537,11 +538,11 @@ def test_a_time_not_due_shows_mismatches_and_adjacent_occurrences(served: FakeNo
     result = why("a&b", "02:00", "--url", served.url)
     assert (result.exit_code, result.stderr) == (0, "")
     assert result.stdout.splitlines() == [
-        "a&b, 2026-01-01T02:00:00Z",
+        "a&b, 2026-01-01 02:00 UTC",
         "  was not due, by the schedule it has now: 30 2 * * 1 (at 02:30 on Mondays)",
         "  that is 2026-01-01T02:00:00+00:00 in its time zone, UTC",
         "  does not match: minute, day of the month or week",
-        "  due before: 2025-12-29T02:30:00Z (2025-12-29T02:30:00+00:00)",
+        "  due before: 2025-12-29 02:30 UTC (2025-12-29T02:30:00+00:00)",
         "  due after: never",
     ]
     assert served.asked[-1] == "/schedule/why?job=a%26b&at=2026-01-01T02:00:00Z"
@@ -562,7 +563,7 @@ def test_a_forgotten_occurrence_is_not_reported_as_not_due(served: FakeNode, cha
     served.schedule = scheduled(**changes)
     result = why("backup", "02:00", "--url", served.url)
     assert result.exit_code == 1
-    assert "remembers no decision about 'backup' at 2026-01-01T02:00:00Z" in result.stderr
+    assert "remembers no decision about 'backup' at 2026-01-01 02:00 UTC" in result.stderr
 
 
 def test_the_schedule_is_not_queried_for_a_future_time(served: FakeNode) -> None:
@@ -583,7 +584,7 @@ def test_a_time_in_a_dst_gap_is_explained(served: FakeNode) -> None:
         "  clocks go forward on that day and skip this time",
     ]
     assert result.stdout.splitlines()[4:] == [
-        "  due after: 2026-03-29T01:00:00Z (2026-03-29T03:00:00+02:00, clocks go forward: moved to the end of the gap)"
+        "  due after: 2026-03-29 01:00 UTC (2026-03-29T03:00:00+02:00, clocks go forward: moved to the end of the gap)"
     ]
     served.schedule = scheduled()
     with_offset = why("backup", "2026-03-29T02:30:00+01:00", "--url", served.url, wall=noon)
@@ -612,10 +613,10 @@ def test_the_history_answers_for_a_time_in_a_gap(served: FakeNode, hour: int, fo
     result = why("job", f"{at}Z", "--url", served.url)
     assert result.exit_code == 0
     assert result.output.splitlines() == [
-        f"job, due {at}Z",
+        f"job, due {shorten(at)}",
         f"  missed on node-b: {Reason.OUTSIDE_WINDOW.clause} (outside-window)",
-        "    count: 4, first: 2026-01-01T02:00:00Z, last: 2026-01-01T05:00:00Z",
-        "    decided 2026-01-01T06:10:00Z",
+        "    count: 4, first: 2026-01-01 02:00 UTC, last: 2026-01-01 05:00 UTC",
+        "    decided 2026-01-01 06:10 UTC",
     ]
     *own, row = json.loads(why("job", f"{at}Z", "--url", served.url, "--json").output)["decisions"]
     assert [row["reason"] for row in own] == ["not-leader"] * follower
@@ -640,7 +641,7 @@ def test_the_node_that_recorded_a_gap_shows_it_once(served: FakeNode) -> None:
     own = decision(GAP["skipped_until"], "skip", "outside-window", first=NEW_YEAR + 7200, count=4)
     served.decisions, served.runs = [{**own, "node": "node-b"}], [GAP]
     output = why("job", "03:00", "--url", served.url).output
-    assert (output.splitlines()[0], output.count("missed on")) == ("job, due 2026-01-01T03:00:00Z", 1)
+    assert (output.splitlines()[0], output.count("missed on")) == ("job, due 2026-01-01 03:00 UTC", 1)
 
 
 def test_a_time_after_a_gap_is_not_explained_by_it(served: FakeNode) -> None:
@@ -682,12 +683,12 @@ def test_the_stored_run_and_its_retries_come_first(served, follower, when):
     served.runs = [stored("r2", "failure", "node-c", began="02:31:00", attempt=1), stored("r1", "failure")]
     served.job["running_on"] = [{"node": "node-b", "run_id": "r3", "scheduled_at": DUE, "attempt": 2}]
     assert why("backup", *when, "--url", served.url).output.splitlines() == [
-        "backup, due 2026-01-01T02:30:00Z",
+        "backup, due 2026-01-01 02:30 UTC",
         "  ran on node-b",
         "    run r1: failure in 1.5 s",
         "    run r2 (retry 1, on node-c): failure in 1.5 s",
         "    run r3 (retry 2): still running",
-        "    decided 2026-01-01T02:30:01Z",
+        "    decided 2026-01-01 02:30:01 UTC",
     ]
     rows = json.loads(why("backup", *when, "--url", served.url, "--json").output)["decisions"]
     assert [(row["verdict"], row["node"]) for row in rows] == [*[("skip", "node-a")] * follower, ("run", "node-b")]
@@ -772,7 +773,7 @@ def test_an_excluded_time_names_the_calendar_and_the_holiday(served: FakeNode, w
     exclude(served, at)
     result = why("a", *when, "--url", served.url)
     assert (result.exit_code, "\x1b" in result.stdout) == (0, False)
-    assert f"{at} is excluded by the calendar bank: New Year" in result.stdout
+    assert f"{shorten(at)} is excluded by the calendar bank: New Year" in result.stdout
     assert ("will not be due" in result.stdout) == at.startswith("2027")
 
 

@@ -337,7 +337,7 @@ async def test_the_audit_says_where_the_history_of_a_new_job_begins(setup):
     async with running(setup, step("invoice")) as (fleet, node):
         await fleet.wait_until(20)
         said = (await type_in(node, "audit")).text
-        assert re.search(r"\ninvoice: the history begins at 2027-01-15T07:59:\d\dZ: the job is new\n", said)
+        assert re.search(r"\ninvoice: the history begins at 2027-01-15 07:59:\d\d UTC: the job is new\n", said)
 
 
 @virtual

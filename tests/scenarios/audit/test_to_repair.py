@@ -156,7 +156,7 @@ async def test_wrong_arguments_are_reported(monkeypatch):
         for line in "audit", "audit --to-repair":
             code, text = await type_in(node, f"{line} --without sync --without 'syn*'")
             assert (code, text.count("--without"), "no job has the exact name 'syn*'" in text) == (0, 1, True)
-        assert await type_in(node, "audit --to-repair snyc") == (1, "Error: a: no job matches 'snyc'\n")
+        assert await type_in(node, "audit --to-repair snyc") == (1, "Error: no job matches 'snyc'\n")
         assert (await type_in(node, "audit --to-repair --until 1h")).code == 2
 
 

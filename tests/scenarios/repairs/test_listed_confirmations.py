@@ -62,7 +62,7 @@ async def confirm(node, arguments, code=0):
     result = await type_in(node, f"dismiss {arguments}")
     assert result.code == code, result.text
     await anyio.sleep(6)
-    found = re.findall(r"\] (\S+) for \S+T08:(\d\d)", result.text)
+    found = re.findall(r"\] (\S+) for \S+ 08:(\d\d)", result.text)
     return [(name, int(night)) for name, night in found], result.text
 
 

@@ -254,7 +254,7 @@ async def test_the_rerun_of_a_child_is_refused_until_its_ancestor_is_repaired(se
         await fleet.wait_until(20)
         for line in "rerun charge", "rerun mail --dry-run", "rerun charge mail":
             code, text = await type_in(node, line)
-            assert (code, "comes after invoice for 2027-01-15T08:00:00Z, which is not done" in text) == (1, True), text
+            assert (code, "comes after invoice for 2027-01-15 08:00 UTC, which is not done" in text) == (1, True), text
         fleet.failures = ()
         await succeed(node, "run invoice --scheduled-at 2027-01-15T08:00:00Z --wait")
         await succeed(node, "rerun charge --wait")
@@ -279,7 +279,7 @@ async def test_the_plan_leaves_out_what_waits_for_a_paused_job():
         await fleet.wait_until(20)
         await succeed(node, "pause charge")
         text = await succeed(node, "rerun --to-repair --dry-run")
-        assert "left out: mail for 2027-01-15T08:00:00Z (charge is paused)" in text
+        assert "left out: mail for 2027-01-15 08:00 UTC (charge is paused)" in text
         assert await rerun(node, left=2) == [("invoice", 0)]
 
 
@@ -300,8 +300,8 @@ async def test_it_waits_for_a_rerun_below_a_paused_job_that_holds_back_another_r
         await succeed(node, "pause charge")
         fleet.lasts = 20
         text = (await type_in(node, "rerun --to-repair")).text
-        assert "] mail for 2027-01-15T08:00:00Z: success" in text
-        assert "] invoice for 2027-01-15T08:01:00Z: success" in text
+        assert "] mail for 2027-01-15 08:00 UTC: success" in text
+        assert "] invoice for 2027-01-15 08:01 UTC: success" in text
 
 
 @virtual

@@ -114,7 +114,7 @@ async def test_a_rerun_says_when_the_retry_of_a_node_that_needs_no_claim_is_due(
         await replace_leader(site, leader, "kill")
         said = await type_in(other, "rerun charge --yes")
         assert said.code == 1
-        assert "T08:01:00Z" in said.text, said.text
+        assert " 08:01 UTC" in said.text, said.text
         assert "`cronstable run`" in said.text
         assert (await type_in(other, "run charge")).code == 0
         await site.wait_until(100)
@@ -196,7 +196,7 @@ async def test_a_cancel_of_a_retry_that_began_without_the_state_store_is_unconfi
         assert (said.code, "may have a waiting retry" in said.text) == (1, True), said.text
         node.state_down = False
         await anyio.sleep(40)
-        assert "the job is not running" in (await type_in(node, "cancel charge")).text
+        assert "charge is not running" in (await type_in(node, "cancel charge")).text
 
 
 @pytest.mark.parametrize(

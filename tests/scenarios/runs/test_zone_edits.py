@@ -266,7 +266,7 @@ async def test_a_manual_run_for_a_full_time_of_the_new_schedule_gets_a_warning()
         await site.wait_until(10)
         await deploy(site, job("charge", "0 7 * * *"))
         code, text = await type_in(site.nodes[0], "run charge --scheduled-at 2027-01-15T07:00:00Z --wait")
-        assert (code, "warning: 2027-01-15T07:00:00Z was never due" in text) == (0, True), text
+        assert (code, "warning: 2027-01-15 07:00 UTC was never due" in text) == (0, True), text
 
 
 @pytest.mark.parametrize(("zone", "notes"), [(HAWAII, 2), ("Asia/Tokyo", 0)])

@@ -5,6 +5,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from click.testing import CliRunner
 
+from cronstable.cli import terminal
 from cronstable.cron.expression import Schedule
 from cronstable.model.runs import RunKey, Trigger
 from cronstable_builtin.remote import node_options, time_of_day
@@ -30,16 +31,17 @@ def fill(*options, first="00:00", last="05:00"):
 
 
 @pytest.mark.parametrize(
-    ("is_terminal", "time"), [(True, "2027-01-15T03:00:00+01:00"), (False, "2027-01-15T02:00:00Z")]
+    ("is_terminal", "column", "time"),
+    [(True, "2027-01-15 03:00 CET", "2027-01-15 03:00 CET"), (False, "2027-01-15T02:00:00Z", "2027-01-15 02:00 UTC")],
 )
-def test_a_terminal_gets_times_in_the_zone_of_the_job(node, monkeypatch, is_terminal, time):
-    for module in (time_of_day, backfill):
+def test_a_terminal_gets_times_in_the_zone_of_the_job(node, monkeypatch, is_terminal, column, time):
+    for module in (terminal, time_of_day, backfill):
         monkeypatch.setattr(module, "is_terminal", lambda: is_terminal)
     node.entry["timezone"], node.failing = "Europe/Berlin", {2}
     node.add_row(0)
-    assert fill("--dry-run", first="03:00").stdout.startswith(f"{time}  would run")
+    assert fill("--dry-run", first="03:00").stdout.startswith(f"{column}  would run")
     result = fill(first="03:00")
-    assert f"{time}  failure" in result.stdout
+    assert f"{column}  failure" in result.stdout
     assert f"the same command continues at {time}" in result.stderr
     assert f"started a for {time}," in CliRunner().invoke(run_command, ["a", "--scheduled-at", "03:00"]).stdout
 
@@ -140,7 +142,7 @@ def test_times_before_the_history_need_force(node, kept):
     node.state["max_runs_per_job"] = kept
     for hour in (3, 4, 5):
         node.add_row(hour)
-    assert "3 occurrences from 2027-01-15T00:00:00Z to 2027-01-15T02:00:00Z may have" in fill().exception.message
+    assert "3 occurrences from 2027-01-15 00:00 UTC to 2027-01-15 02:00 UTC may have" in fill().exception.message
     assert (fill("--force").return_value, node.starts) == (0, [0, 1, 2])
 
 
@@ -218,12 +220,12 @@ def test_what_it_cannot_do_is_refused_before_any_start(node, state, options, mes
 @pytest.mark.parametrize(
     ("options", "starts", "message"),
     [
-        (["02:00"], [2, 2], "started a for 2027-01-15T02:00:00Z"),
-        (["2027-01-15T03:00:00+01:00"], [2, 2], "started a for 2027-01-15T02:00:00Z"),
-        (["02:30"], [2.5, 2.5], "due before: 2027-01-15T02:00:00Z"),
-        (["11:00"], [], "2027-01-15T11:00:00Z is in the future"),
+        (["02:00"], [2, 2], "started a for 2027-01-15 02:00 UTC"),
+        (["2027-01-15T03:00:00+01:00"], [2, 2], "started a for 2027-01-15 02:00 UTC"),
+        (["02:30"], [2.5, 2.5], "due before: 2027-01-15 02:00 UTC"),
+        (["11:00"], [], "2027-01-15 11:00 UTC is in the future"),
         (["11:00", "--force"], [11, 11], "started"),
-        (["2027-01-15 2:00"], [2, 2], "started a for 2027-01-15T02:00:00Z"),
+        (["2027-01-15 2:00"], [2, 2], "started a for 2027-01-15 02:00 UTC"),
         (["2027-01-15"], [], "is due more than once on 2027-01-15"),
         (["02:00", "-p", "R"], [], "is not NAME=VALUE"),
         (["02:00", "-p", "X=1"], [], "unknown parameter"),

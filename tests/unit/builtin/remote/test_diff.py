@@ -92,8 +92,8 @@ def test_the_renames_are_those_that_the_daemon_will_assume(jobs: Any, old: Any, 
 @pytest.mark.parametrize(
     ("old", "new", "zone", "expected"),
     [
-        ("0 2 * * *", "0 23 * * *", "UTC", "2027-01-15 2 runs instead of 1; deploy it just after 2027-01-15T23:00:00"),
-        ("0 23 * * *", "0 2 * * *", "UTC", "2027-01-15 no run instead of 1; deploy it just after 2027-01-15T23:00:00"),
+        ("0 2 * * *", "0 23 * * *", "UTC", "2027-01-15 2 runs instead of 1; deploy it just after 2027-01-15 23:00 UTC"),
+        ("0 23 * * *", "0 2 * * *", "UTC", "2027-01-15 no run instead of 1; deploy it just after 2027-01-15 23:00 UTC"),
         ("0 2 * * *", "0 3 * * *", "UTC", None),
         ("0 22 * * *", "0 23 * * *", "UTC", None),
         ("0 2 * * *", "0 2,14 * * *", "UTC", None),

@@ -13,7 +13,7 @@ from cronstable_builtin.remote.repair import rerun
 from cronstable_builtin.remote.why import why_command
 
 AT, NOW = "2026-11-30T01:30:00+00:00", "2026-11-30T07:00:00+00:00"
-SHOWN = "2026-11-30T02:30:00+01:00"
+SHOWN = "2026-11-30 02:30 CET"
 RUN = {"outcome": "success", "exit_code": 0, "started_at": AT, "finished_at": AT, "scheduled_at": AT, "duration": 0.005}
 RUN |= {"run_id": "r1", "attempt": 0, "trigger": "schedule", "node": "node-a", "fail_reason": None}
 COUNTS = {"due": 1204, "done": 1204, "left_out": 0, "not_done": 0, "open": 0, "unknown": 0, "from": AT, "to": NOW}
@@ -60,12 +60,12 @@ def make_job(reason, begins=AT):
         ({"open": 1}, 0, 0, "1 still open"),
         ({"not_done": 1, "problems": ["x"]}, 1, 1, "1 not done"),
         ({"problems": ["the state store does not answer"]}, 3, 3, "incomplete: the state store does not answer"),
-        ({"unknown": 9, "jobs": [make_job("trimmed")]}, 3, 0, "a: the history begins at 2026-11-30T"),
+        ({"unknown": 9, "jobs": [make_job("trimmed")]}, 3, 0, "a: the history begins at 2026-11-30 01:30 UTC"),
         ({"unknown": 1, "jobs": [make_job("new-cluster") | {"unknown": 1}]}, 0, 0, "1 unknown"),
         ({"unknown": 1, "jobs": [{"name": "child", "unknown": 1}]}, 3, 0, "1 unknown"),
         ({"jobs": [make_job("restart")]}, 3, 0, "add a `state` section"),
-        ({"jobs": [make_job("new"), make_job("new")]}, 0, 0, "Z: why"),
-        ({"jobs": [make_job("new"), make_job("new", AT.replace(":30:", ":45:"))]}, 0, 0, "Z or later: why"),
+        ({"jobs": [make_job("new"), make_job("new")]}, 0, 0, "UTC: why"),
+        ({"jobs": [make_job("new"), make_job("new", AT.replace(":30:", ":45:"))]}, 0, 0, "UTC or later: why"),
         ({"jobs": [make_job("new")] * 7}, 0, 0, "a, a, a, a, a and 2 more: the history begins"),
     ],
 )
@@ -110,6 +110,7 @@ def test_a_period_is_typed_in_the_zone_of_the_jobs(send, line, query):
 def test_a_terminal_gets_the_zone_in_which_times_are_typed(send, columns, time):
     documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": [RUN]}, "/jobs/a/decisions": {"decisions": []}}
     assert send(runs.runs_command, "a", documents, columns)[1].count(time) == 2
+    time = time if columns else "2026-11-30 01:30 UTC"  # A sentence has the short form in a pipe too.
     assert send(why_command, "a", documents | {"/cluster": {}}, columns)[1].startswith(f"a, due {time}\n")
     documents["/jobs/a/rerun"] = {"occurrences": [{"job": "a", "scheduled_at": AT, "status": "failure"}]}
     assert f"a for {time} (failure)" in send(rerun.rerun_command, "a --dry-run", documents, columns)[1]

@@ -64,7 +64,7 @@ async def test_runs_shows_the_extent_of_a_gap(host, serve, make_job, port):
     host.set(history={"a": (row,)})
     async with serve():
         output = await invoke(runs_command, host, port, "a")
-    assert "60 occurrences from 2027-01-15T07:00:00Z to 2027-01-15T07:59:00Z: no leader could start" in output
+    assert "60 occurrences from 2027-01-15 07:00 UTC to 2027-01-15 07:59 UTC: no leader could start" in output
 
 
 @pytest.mark.parametrize(

@@ -104,10 +104,10 @@ async def test_a_follower_says_what_waits_on_the_leader(serve, invoke):
         f"waiting users in 1 min 30 s node-b {FULL} (for 2 min, missed in 8 min, 1 more waiting)",
     ]
     assert why == [
-        "users, due 2027-01-15T07:59:00Z",
+        "users, due 2027-01-15 07:59 UTC",
         f"held back on node-b: {FULL} (waiting)",
-        "since 2027-01-15T07:59:00Z; missed if it still waits at 2027-01-15T08:09:00Z",
-        f"waiting now: the attempt due 2027-01-15T07:58:00Z: {FULL}",
+        "since 2027-01-15 07:59 UTC; missed if it still waits at 2027-01-15 08:09 UTC",
+        f"waiting now: the attempt due 2027-01-15 07:58 UTC: {FULL}",
     ]
 
 
@@ -178,7 +178,7 @@ async def test_commands_tell_a_skip_from_a_miss_and_explain_it(
         ] == f"{state} 2027-01-15T08:00:00Z {words} ({reason})".split()
         assert (await invoke(why_command, "job", "08:00"))[1:] == [
             f"{state} on node-b: {words} ({reason})",
-            "decided 2027-01-15T08:00:00Z",
+            "decided 2027-01-15 08:00 UTC",
         ]
 
 
