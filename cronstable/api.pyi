@@ -284,4 +284,5 @@ from cronstable.plugin.transfer_limit import TransferLimit as TransferLimit
 from cronstable.plugin.trust import describe_cas as describe_cas
 from cronstable.plugin.trust import export_system_cas as export_system_cas
 from cronstable.plugin.trust import load_system_cas as load_system_cas
+from cronstable.plugin.variables import shorten_group as shorten_group
 from cronstable.plugin.variables import template_variables as template_variables

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import date, datetime
 from enum import Enum
 from typing import Final
 
@@ -12,6 +13,8 @@ from msgspec import Struct
 
 from cronstable.model.account import is_dropped
 from cronstable.model.decision import STUCK, because
+from cronstable.model.error_line import find_error_line
+from cronstable.model.output import split_lines
 from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
 from cronstable.model.repairs import RepairEntry
 from cronstable.model.runs import Outcome, RowKind, RunRecord
@@ -23,12 +26,15 @@ from cronstable.plugin.report_text import (
     find_error,
     find_own_node,
     format_time,
+    name_key_to_change,
 )
 
 CHAT_LENGTH: Final = 1_700
 """Discord takes 2,000 characters, with the subject."""
 MAIL_LENGTH: Final = 30_000
 NAMES_IN_SUBJECT: Final = 3
+LAST_LINES: Final = 10
+_LIST_ALL: Final = "cronstable audit --to-repair"
 INCIDENTAL: Final = re.compile(
     r"\d{4}-\d\d-\d\dT?|\d\d:\d\d:\d\d([.,]\d+)?|[\d.]+ ?m?s\b|\b(0x)?[\da-f][\da-f-]{7,}\b|\[\d+\]", re.ASCII
 )
@@ -36,21 +42,24 @@ INCIDENTAL: Final = re.compile(
 
 
 class _Detail(Struct, frozen=True):
-    """How many ``causes`` a text describes, and how many ``names`` each of its lists has."""
+    """How many ``names`` each list of a text has, and how many ``causes`` it describes.
 
-    causes: int
+    ``has_output``: each cause has its last lines. ``is_brief``: each cause has a single line.
+    """
+
     names: int
+    causes: int = 100
+    has_output: bool = False
+    is_brief: bool = False
 
 
+_WITH_OUTPUT: Final = tuple(_Detail(names, has_output=True) for names in (1000, 100, 10))
 _DETAILS: Final = (
-    _Detail(causes=100, names=1000),
-    _Detail(causes=30, names=100),
-    _Detail(causes=5, names=40),
-    _Detail(causes=3, names=30),
-    _Detail(causes=3, names=10),
-    _Detail(causes=2, names=3),
-    _Detail(causes=1, names=1),
+    *(_Detail(names) for names in (1000, 100, 40, 20, 10, 3)),
+    *(_Detail(names, is_brief=True) for names in (10, 3)),
+    *(_Detail(1, causes, is_brief=True) for causes in (100, 50, 30, *range(20, 0, -1))),
 )
+"""From the longest text to the shortest. Names go first, then the lesser facts, and then whole causes."""
 
 
 class _News(Enum):
@@ -81,6 +90,16 @@ class _Cause(Struct, frozen=True):
     error: str = ""
 
 
+class _Entry(Struct, frozen=True):
+    """The jobs of one cause, with the first job's ``error``. ``dates`` is empty if the group need not name them."""
+
+    cause: _Cause
+    reports: Sequence[Report]
+    error: str = ""
+    has_similar_errors: bool = False
+    dates: str = ""
+
+
 def list_jobs(report: Report) -> list[str]:
     """Return the names of the jobs that a message is about."""
     reports = (report,) if report.group is None else report.group.reports
@@ -107,12 +126,17 @@ def format_group_subject(group: AlertGroup) -> str:
     return cut_middle(f"{subject}: {_name_jobs(group.reports, NAMES_IN_SUBJECT)}", CHAT_LINE_LENGTH)
 
 
-def format_group(group: AlertGroup, url: str | None, length: int) -> str:
-    """Return the most detailed text that has at most ``length`` characters. It names or counts every job."""
-    causes = _merge_causes(group)
+def format_group(group: AlertGroup, url: str | None, length: int, *, with_output: bool = False) -> str:
+    """Return the most detailed text that has at most ``length`` characters. It names or counts every job.
+
+    No error and no command is cut to make it fit, so the shortest text can be longer.
+    """
+    names_dates = _has_several_dates(group.reports)
+    entries = [_make_entry(cause, reports, names_dates=names_dates) for cause, reports in _merge_causes(group).items()]
+    details = (*_WITH_OUTPUT, *_DETAILS) if with_output else _DETAILS
     text = ""
-    for detail in _DETAILS:
-        text = "\n".join([*_list_causes(causes, detail), *_list_advice(group, url, detail), ""])
+    for detail in details:
+        text = "\n".join([*_list_entries(entries, detail), *_list_advice(group, url, detail), ""])
         if len(text) <= length:
             break
     return text
@@ -148,7 +172,7 @@ def identify_error(name: str, error: str) -> str:
     """Return the error of the job ``name`` without the parts that differ between the jobs of one outage."""
     if name in error:  # Most jobs need no pattern of their own, which is slow to compile.
         error = re.sub(rf"(?<!\w){re.escape(name)}(?!\w)", "", error)
-    return _make_line(INCIDENTAL.sub("", error))
+    return " ".join(INCIDENTAL.sub("", error).split())
 
 
 def _classify(report: Report) -> _News:
@@ -178,21 +202,104 @@ def _explain(record: RunRecord) -> str:
     return LOST_NODE_TEXTS.get(reason, reason)
 
 
-def _list_causes(causes: dict[_Cause, list[Report]], detail: _Detail) -> Iterator[str]:
-    if len(causes) == 1 and (recovered := causes.get(_Cause(_News.RECOVERED))):
-        yield _format_recoveries(recovered, detail)
+def _make_entry(cause: _Cause, reports: Sequence[Report], *, names_dates: bool) -> _Entry:
+    if cause.news in (_News.DISMISSED, _News.RECOVERED):
+        return _Entry(cause, reports)
+    errors = [find_error(each.record) for each in reports]
+    dates = _format_dates(reports) if names_dates else ""
+    return _Entry(cause, reports, " ".join(errors[0].split()), has_similar_errors=len(set(errors)) > 1, dates=dates)
+
+
+def _list_dates(report: Report) -> list[date]:
+    """Return the days of the occurrences that an alert is about, in their jobs' zones."""
+    days = []
+    for entry in report.alert.to_repair if report.alert else ():
+        for at in entry.series.first, entry.series.last:
+            days.append(datetime.fromtimestamp(at, entry.job.schedule.zone).date())
+    if not days and (due := report.record.key.nominal_time) is not None:
+        days.append(datetime.fromtimestamp(due, report.job.schedule.zone).date())
+    return days
+
+
+def _has_several_dates(reports: Sequence[Report]) -> bool:
+    """Return True unless all failures were due on one day, and have happened on that day."""
+    days: set[date] = set()
+    for report in reports:
+        if report.event != "onSuccess":
+            days.update(_list_dates(report))
+            days.add(datetime.fromtimestamp(report.record.finished_at, report.job.schedule.zone).date())
+    return len(days) > 1
+
+
+def _format_dates(reports: Sequence[Report]) -> str:
+    days = {day for report in reports for day in _list_dates(report)}
+    if not days:
+        return ""
+    first, last = min(days), max(days)
+    return str(first) if first == last else f"{first} to {last}"
+
+
+def _list_entries(entries: Sequence[_Entry], detail: _Detail) -> Iterator[str]:
+    if len(entries) == 1 and entries[0].cause.news is _News.RECOVERED:
+        yield _format_recoveries(entries[0].reports, detail)
         return
-    entries = list(causes.items())
-    for cause, reports in entries[: detail.causes]:
-        yield f"{cause.news.count(len(reports), 'job')}: {_name_jobs(reports, detail.names)}"
-        facts = _describe_cause(cause, reports, min(detail.names, NAMED_JOBS))
-        yield from (f"  {label}: {text}" for label, text in facts.items() if text)
-    cut: dict[_News, list[Report]] = {}
-    for cause, reports in entries[detail.causes :]:
-        cut.setdefault(cause.news, []).extend(reports)
-    for news, reports in cut.items():
+    shown = entries[: detail.causes]
+    if detail.is_brief:
+        yield from _list_brief_entries(shown, detail)
+    else:
+        for entry in shown:
+            yield from _list_full_entry(entry, detail)
+    for news, cut in _split_by_news(entries[detail.causes :]).items():
+        reports = [report for entry in cut for report in entry.reports]
         note = "" if news is _News.RECOVERED else " (reasons not shown)"
         yield f"{news.count(len(reports), 'other job')}{note}: {_name_jobs(reports, detail.names)}"
+
+
+def _split_by_news(entries: Sequence[_Entry]) -> dict[_News, list[_Entry]]:
+    by_news: dict[_News, list[_Entry]] = {}
+    for entry in entries:
+        by_news.setdefault(entry.cause.news, []).append(entry)
+    return by_news
+
+
+def _list_full_entry(entry: _Entry, detail: _Detail) -> Iterator[str]:
+    yield f"{entry.cause.news.count(len(entry.reports), 'job')}: {_name_jobs(entry.reports, detail.names)}"
+    facts = _describe_entry(entry, min(detail.names, NAMED_JOBS))
+    yield from (f"  {label}: {text}" for label, text in facts.items() if text)
+    if detail.has_output and entry.error:
+        yield from _list_last_lines(entry.reports[0], entry.error)
+
+
+def _list_last_lines(report: Report, error: str) -> Iterator[str]:
+    """Yield the end of the stream that has the error, unless the error is all of it."""
+    stdout, stderr = report.record.stdout, report.record.stderr
+    output = stderr if find_error_line(None, stderr) == find_error(report.record) else stdout
+    lines = split_lines((output or "").strip("\n"))[-LAST_LINES:]
+    if " ".join(strip_controls("\n".join(lines)).split()) == error:
+        return
+    yield f"  last lines of {_name_job(report)}:"
+    for line in lines:
+        yield f"    {cut_middle(strip_controls(line), CHAT_LINE_LENGTH)}".rstrip()
+    yield ""
+
+
+def _list_brief_entries(entries: Sequence[_Entry], detail: _Detail) -> Iterator[str]:
+    for news, alike in _split_by_news(entries).items():
+        count = sum(len(entry.reports) for entry in alike)
+        yield f"{news.count(count, 'job')}:"
+        yield from (_format_brief_entry(entry, detail) for entry in alike)
+
+
+def _format_brief_entry(entry: _Entry, detail: _Detail) -> str:
+    label = _name_jobs(entry.reports, detail.names)
+    if entry.dates:
+        label += f" ({entry.dates})"
+    reason = entry.cause.reason
+    if key := name_key_to_change(entry.reports[0].record):
+        reason += f" (`{key}`)"
+    if entry.error and re.fullmatch(r"exit \d+", reason):
+        reason = ""  # The error says more than the exit code.
+    return "  " + ": ".join(part for part in (label, reason, entry.error) if part)
 
 
 def _format_recoveries(reports: Sequence[Report], detail: _Detail) -> str:
@@ -203,12 +310,17 @@ def _format_recoveries(reports: Sequence[Report], detail: _Detail) -> str:
     return f"Recovered after {failures} in all since {_format_beginning(reports)}: {names}"
 
 
-def _describe_cause(cause: _Cause, reports: Sequence[Report], limit: int) -> dict[str, str]:
+def _describe_entry(entry: _Entry, limit: int) -> dict[str, str]:
     """Return the lines of an entry by their labels. Each names at most ``limit`` jobs."""
+    cause, reports = entry.cause, entry.reports
     facts = {"reason": cause.reason}
     if cause.news in (_News.DISMISSED, _News.RECOVERED):
         return facts
-    facts |= _describe_error(reports)
+    label = f"similar errors, such as that of {_name_job(reports[0])}" if entry.has_similar_errors else "error"
+    facts[label] = entry.error
+    if key := name_key_to_change(reports[0].record):
+        facts["if that is no failure"] = f"set `{key}: false`"
+    facts["scheduled for"] = entry.dates
     if cause.news is _News.CHILD_UNDONE:
         entries = [each for report in reports for each in list_undone_descendants(report)]
         undone = {each.job.name: None for each in entries}
@@ -224,13 +336,6 @@ def _describe_cause(cause: _Cause, reports: Sequence[Report], limit: int) -> dic
     return facts
 
 
-def _describe_error(reports: Sequence[Report]) -> dict[str, str]:
-    """Return the first job's error by its label, which says whether the other errors differ."""
-    errors = [find_error(each.record) for each in reports]
-    label = "error" if len(set(errors)) == 1 else f"similar errors, such as that of {_name_job(reports[0])}"
-    return {label: _make_line(errors[0])}
-
-
 def _list_advice(group: AlertGroup, url: str | None, detail: _Detail) -> Iterator[str]:
     if group.earlier:
         yield f"also still failing: {format_names(group.earlier, min(detail.names, NAMED_JOBS))}"
@@ -238,11 +343,11 @@ def _list_advice(group: AlertGroup, url: str | None, detail: _Detail) -> Iterato
         yield f"details: {url}"
     if group.left_out and group.repair:
         names = format_names(group.left_out, min(detail.names, NAMED_JOBS))
-        yield f"not repaired by the command below: {names}; see `cronstable audit --to-repair`"
+        yield f"not repaired by the command below: {names}; see `{_LIST_ALL}`"
     if group.repair:
         yield f"to repair: {group.repair}"
     elif group.left_out:
-        yield "to list the repairs: cronstable audit --to-repair"
+        yield f"to list the repairs: {_LIST_ALL}"
 
 
 def _format_beginning(reports: Iterable[Report]) -> str:

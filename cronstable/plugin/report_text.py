@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, tzinfo
@@ -151,6 +152,8 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
     if report.event == "onSuccess" and not streams:
         return ""
     lines = [*_list_cause(report, reason), ("error", error)]
+    if key := name_key_to_change(record):
+        lines.append(("if that is no failure", f"set `{key}: false`"))
     if record.skip_reason == UNSTORED:
         lines += [*_list_context(report), ("run", record.key.run_id)]
     else:
@@ -181,6 +184,13 @@ def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
 def find_error(record: RunRecord) -> str:
     """Return the error line of a run that has failed, and an empty string for any other row."""
     return find_error_line(record.stdout, record.stderr) if record.outcome is Outcome.FAILURE else ""
+
+
+def name_key_to_change(record: RunRecord) -> str | None:
+    """Return the key that has made a run fail only because the run wrote output."""
+    # After a timeout, the reason has a detail in parentheses, and another value of the key would not help.
+    found = re.fullmatch(r"failsWhen=(producesStd\w+) and \w+ is not empty", record.fail_reason or "")
+    return None if found is None else f"failsWhen.{found[1]}"
 
 
 def _list_context(report: Report) -> Iterator[_Line]:

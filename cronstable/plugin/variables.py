@@ -265,9 +265,19 @@ def _build_group_variables(report: Report) -> dict[str, Json]:
         return {}
     return {
         "subject": format_group_subject(group),
-        "message": format_group(group, report.url, MAIL_LENGTH),
+        "message": format_group(group, report.url, MAIL_LENGTH, with_output=True),
         "short_message": format_group(group, report.url, CHAT_LENGTH),
     }
+
+
+def shorten_group(message: Message, length: int) -> str | None:
+    """Return a group's ``short_message`` for a service that takes ``length`` characters, or None if it is no group.
+
+    Names are left out first, and then whole causes. One error and the command always stay, even if they do not fit.
+    """
+    if not isinstance(message, Report) or message.group is None:
+        return None
+    return format_group(message.group, message.url, length)
 
 
 def _format_time(at: float | None) -> str | None:

@@ -18,6 +18,8 @@ from cronstable.plugin.report_text import find_own_node
 
 MAX_SELECTION: Final = 900
 """The most characters of job names in a command. A chat may cut a longer message, and a URL holds only so many."""
+SHORT_SELECTION: Final = 400
+"""With so many, the command and an error fit into the 1,000 characters of Teams or Pushover."""
 
 
 def make_group(
@@ -78,16 +80,16 @@ def format_repair(jobs: Sequence[str], *, own: Collection[str], configured: Coll
     """
     selection = jobs
     for allowed in jobs, own:
-        if not _fits(selection):
+        if _measure(selection) > SHORT_SELECTION:
             selection = _find_patterns(jobs, set(configured).difference(allowed))
-    if not jobs or not _fits(selection):
+    if not jobs or _measure(selection) > MAX_SELECTION:
         return ""
     separator = ["--"] if any(each.startswith("-") for each in selection) else []
     return shlex.join(["cronstable", "rerun", "--to-repair", *separator, *selection])
 
 
-def _fits(selection: Sequence[str]) -> bool:
-    return len(shlex.join(selection)) <= MAX_SELECTION
+def _measure(selection: Sequence[str]) -> int:
+    return len(shlex.join(selection))
 
 
 def _find_patterns(jobs: Sequence[str], others: Collection[str]) -> list[str]:

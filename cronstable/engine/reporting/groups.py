@@ -24,10 +24,11 @@ from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.rules.records import decode_run
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json, get_alert_policy
-from cronstable.model.output import choose_output, truncate_output
+from cronstable.model.output import choose_output
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.runs import Outcome
 from cronstable.plugin.contract.notifier import Report
+from cronstable.plugin.report_text import find_error
 from cronstable.system.wakeup import EventWakeup
 
 GATHER_TIME: Final[Seconds] = 2.0
@@ -37,8 +38,7 @@ MAX_SLEEP: Final[Seconds] = 60.0
 SAME_OUTAGE: Final[Seconds] = 3600.0
 """A group's command also repairs the failures that were reported so long before its interval."""
 WHOLE_OUTPUTS: Final = 100
-KEPT_STDERR: Final = 1000
-"""The bytes of output that each further alert of a group keeps. The message shows only the last line."""
+"""So many alerts of a group keep their output. Each further one keeps only its error line."""
 
 
 class _Destination(Struct, frozen=True):
@@ -235,5 +235,5 @@ def _drop_unmasked(report: Report) -> Report:
 
 
 def _keep_error(report: Report) -> Report:
-    stderr, _ = truncate_output(report.record.stderr, KEPT_STDERR)
-    return replace(report, record=replace(report.record, stdout=None, stderr=stderr, raw_output=()))
+    error = find_error(choose_output(report.record, is_masked=True))
+    return replace(report, record=replace(report.record, stdout=None, stderr=error or None, raw_output=()))

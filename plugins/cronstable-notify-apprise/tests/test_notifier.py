@@ -5,13 +5,28 @@ from __future__ import annotations
 import json
 import logging
 import re
+from dataclasses import replace
+from datetime import UTC
 from urllib.parse import parse_qs
 
 import pytest
 import requests
 from cronstable_notify_apprise.settings import parse
 
-from cronstable.api import InvalidSettings, LeaderChange, QuorumLoss
+from cronstable.api import (
+    Alert,
+    AlertGroup,
+    InvalidSettings,
+    Job,
+    JobOptions,
+    LeaderChange,
+    Outcome,
+    QuorumLoss,
+    Report,
+    RunKey,
+    RunRecord,
+    Schedule,
+)
 
 # Apprise imports this module to see whether it exists.
 pytestmark = pytest.mark.filterwarnings("ignore:.imghdr. is deprecated:DeprecationWarning")
@@ -22,6 +37,7 @@ TELEGRAM = "tgram://123456789:sesame/1234"
 TEAMS = "workflows://127.0.0.1/abc/sesame"
 MATTERMOST = "mmost://127.0.0.1/sesame"
 PAGERDUTY = "pagerduty://sesame@sesame"
+PUSHOVER = "pover://user@sesame"
 ZULIP = "zulip://bot@org/" + "a" * 32
 JSON = "json://127.0.0.1/sesame"
 CHATS = [SLACK, DISCORD, TELEGRAM, TEAMS, MATTERMOST, ZULIP]
@@ -85,6 +101,42 @@ def test_a_long_message_loses_its_middle(open_sender, network, url, limit):
     text = read_text(network)
     assert limit / 2 < len(text.encode()) <= limit
     assert text.index("FIRST") < text.index("LAST")
+
+
+def fail(name, error):
+    record = RunRecord(RunKey("id", name, 60), Outcome.FAILURE, 1, 60, 60, 0.0, "exit 1", stderr=error)
+    job = Job(name, "true", Schedule.parse("@daily", job_name=name, zone=UTC), JobOptions())
+    return Report("onFailure", job, record, alert=Alert("failing", 1, 60))
+
+
+def read_shown(network, limit):
+    """Return the body of the only request, as a reader sees it."""
+    (request,) = network.requests
+    is_json = "json" in request.headers["Content-Type"]
+    text = max(list_strings(json.loads(request.body) if is_json else parse_qs(request.body)), key=len)
+    assert len(text.encode()) <= limit
+    return re.sub(r"\\(.)", r"\1", text)
+
+
+@pytest.mark.parametrize(("url", "limit"), [(TEAMS, 1000), (PUSHOVER, 1024), (DISCORD, 2000)])
+def test_a_group_loses_names_but_no_error_and_not_its_command(open_sender, network, url, limit):
+    errors = [f"supplier_{number} has refused the password (é*)" for number in range(5)]
+    reports = tuple(fail(f"sync-customer-{number}", errors[number % 5]) for number in range(200))
+    command = "cronstable rerun --to-repair " + " ".join(f"'sync-{number}-*'" for number in range(15))
+    assert open_sender(url)(replace(reports[0], group=AlertGroup(reports, repair=command))) is None
+    text = read_shown(network, limit)
+    assert [each for each in (*errors, command) if each not in text] == []
+    assert "[...]" not in text
+
+
+def test_a_long_alert_keeps_its_error_and_its_command(open_sender, network):
+    error = "Error: " + "no rows " * 35 + "today"
+    assert (
+        open_sender(TEAMS)(fail("export", f"{error}\n" + "    at main (export.js:1:7) of the job's library\n" * 30))
+        is None
+    )
+    text = read_shown(network, 1000)
+    assert f"error: {error}\nto repair: cronstable rerun export --scheduled-at 1970-01-01T00:01:00" in text
 
 
 def test_the_event_sets_the_severity(open_sender, network):

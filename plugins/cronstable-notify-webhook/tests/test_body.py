@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import html
 import json
+import re
 
 import pytest
 from cronstable_notify_webhook.body import Body, BodyError, find_syntax_error, render_default
@@ -27,8 +28,12 @@ def test_the_default_body_is_valid_json_for_any_output(output: str) -> None:
     text = render_default({"subject": "job failed", "message": output}, as_json=True)
     ((key, escaped),) = json.loads(text).items()
     assert key == "text"
-    assert "<" not in escaped
-    assert html.unescape(escaped).replace("\u200b", "") == f"job failed\n\n{output}".rstrip().replace("\u200b", "")
+    assert not re.search(r"<[!@#]|<[^<>\n]*[:|/]", escaped)
+    shown = html.unescape(escaped).removeprefix("job failed").removeprefix("\n\n")
+    if shown.startswith("```"):
+        _, code, after = shown.split("```")
+        shown = code.removeprefix("\n").removesuffix("\n") + after
+    assert shown.replace("\u200b", "") == output.rstrip().replace("\u200b", "")
 
 
 @pytest.mark.parametrize(
@@ -89,8 +94,12 @@ def test_syntax_errors_are_found_without_rendering() -> None:
     ("output", "text"),
     [
         ("<!channel>", "&lt;!channel&gt;"),
-        ("<https://a.example|b> &lt;", "&lt;https://a.example|b&gt; &amp;lt;"),
-        ("@all, _@bo_", "@\u200ball, _@\u200bbo_"),
+        ("<https://a.example|b> &lt;", "```\n&lt;https://a.example|b&gt; &amp;lt;\n```"),
+        ("@all, _@bo_", "```\n@\u200ball, _@\u200bbo_\n```"),
+        ("to repair: cronstable rerun 'a-*' 'b-*'", "```\nto repair: cronstable rerun 'a-*' 'b-*'\n```"),
+        ("in <module>, a && b > ~/c <!here>", "```\nin <module>, a && b > ~/c &lt;!here&gt;\n```"),
+        ("```\n[x](y)", "```\n`\u200b`\u200b`\n[x](y)\n```"),
+        ("to repair: cronstable rerun a", "to repair: cronstable rerun a"),
         ("'ops@example.org'", "'ops@example.org'"),
     ],
 )
@@ -98,3 +107,10 @@ def test_chat_markup_stays_text_in_the_default_body(output, text):
     variables = {"subject": "s", "message": output}
     assert json.loads(render_default(variables, as_json=True)) == {"text": f"s\n\n{text}"}
     assert render_default(variables, as_json=False) == f"s\n\n{output}"
+
+
+@pytest.mark.parametrize(("subject", "shown"), [("'a_b' failed", "'a_b' failed"), ("'_a_' failed", "`'_a_' failed`")])
+def test_the_subject_and_the_link_stay_outside_the_code_block(subject, shown):
+    variables = {"subject": subject, "message": "error: *\ndetails: https://a.example/\n", "url": "https://a.example/"}
+    text = f"{shown}\n\ndetails: https://a.example/\n```\nerror: *\n```"
+    assert json.loads(render_default(variables, as_json=True)) == {"text": text}

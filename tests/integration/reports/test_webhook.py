@@ -67,7 +67,7 @@ def test_output_does_not_break_the_document(daemon, endpoint, case, name):
         assert '</script>\t"\\' in document["plain"]
     else:
         # The default body is a chat message, which has no control characters.
-        assert document["text"].endswith('stdout:\na"b\\c')
+        assert document["text"].endswith('stdout:\na"b\\c\n```')
 
 
 def test_a_template_with_invalid_json_still_sends_the_alert(daemon, endpoint, case):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Final
@@ -51,6 +52,8 @@ class Notice:
     kind: NotifyType
     incident: str
     purpose: Purpose
+    rewrite: Callable[[int], str | None] | None = None
+    """Returns the text for a smaller number of characters, or None if there is only one text."""
 
 
 def name_incident(message: Message) -> str:

@@ -9,7 +9,17 @@ from typing import Final
 
 from apprise import NotifyType
 
-from cronstable.api import Host, LeaderChange, Message, NotDelivered, Notifier, Report, Seconds, template_variables
+from cronstable.api import (
+    Host,
+    LeaderChange,
+    Message,
+    NotDelivered,
+    Notifier,
+    Report,
+    Seconds,
+    shorten_group,
+    template_variables,
+)
 from cronstable_notify_apprise.incidents import Notice, Purpose, name_incident
 from cronstable_notify_apprise.services import deliver, is_pager, load_services
 from cronstable_notify_apprise.settings import AppriseSettings, split_urls
@@ -93,7 +103,8 @@ def _convert(message: Message) -> Notice:
     is_recovery = kind is NotifyType.SUCCESS and (not isinstance(message, Report) or message.alert is not None)
     purpose = Purpose.RECOVERY if is_recovery else Purpose.REPORT
     text = variables["short_message"]
-    return Notice(str(variables["subject"]), str(text), kind, name_incident(message), purpose)
+    rewrite = partial(shorten_group, message)
+    return Notice(str(variables["subject"]), str(text), kind, name_incident(message), purpose, rewrite)
 
 
 def _classify(message: Message) -> NotifyType:

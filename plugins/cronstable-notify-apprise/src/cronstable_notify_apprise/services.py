@@ -98,7 +98,7 @@ class _Session:
             service.socket_connect_timeout = timeout
 
     def send(self, notice: Notice) -> bool:
-        title, body = compose(self.service, notice.subject, notice.text)
+        title, body = compose(self.service, notice.subject, notice.text, notice.rewrite)
         self.paging.prepare(notice)
         if (is_closed := self.paging.close_by_key(notice, body)) is not None:
             return is_closed

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Final
 
 from apprise import NotifyBase, NotifyFormat
@@ -17,13 +18,19 @@ _ALWAYS_MARKDOWN: Final = frozenset({"Discord", "Fluxer", "Guilded", "Mattermost
 
 _STDERR_HEADING: Final = "\n\nstderr:\n"
 _STDOUT_HEADING: Final = "\n\nstdout:\n"
+_ESSENTIAL_LINE: Final = re.compile(r"^(error|to repair): .*", re.MULTILINE)
 _CONTROL: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 _MENTION: Final = re.compile(r"@(?=\S)|<(?=[!@#]|users/|at\b)", re.IGNORECASE)
 """The start of a mention. Mail addresses count too, because Apprise reads their domain as a mention on Discord."""
 
 
-def compose(service: NotifyBase, subject: str, message: str) -> tuple[str, str]:
-    """Return the title and the body as plain text. A long body loses its middle, because errors come last."""
+def compose(
+    service: NotifyBase, subject: str, message: str, rewrite: Callable[[int], str | None] | None = None
+) -> tuple[str, str]:
+    """Return the title and the body as plain text. A long body loses its middle, because errors come last.
+
+    ``rewrite`` returns a text for a smaller number of characters, or None. That is tried before anything is cut.
+    """
     title = _break_mentions(_CONTROL.sub("", subject))
     text = _CONTROL.sub("", message).strip()
     if not text:
@@ -34,14 +41,25 @@ def compose(service: NotifyBase, subject: str, message: str) -> tuple[str, str]:
     target = service.resolve_format(NotifyFormat.TEXT)
     fenced = target == NotifyFormat.TEXT and str(service.service_name) in _ALWAYS_MARKDOWN
     room = min(service.body_maxlen, _MAX_BYTES) - _measure(title, target) - _TITLE_MARKUP
+
+    def wrap(plain: str) -> str:
+        body = _break_mentions(plain).replace("\n", line_end)
+        return "```\n" + re.sub(r"`(?=`)", "`\u200b", body) + "\n```" if fenced else body
+
+    # Escapes and characters of several bytes make the size unknown in advance.
+    length = min(len(text), room)
+    while rewrite is not None and _measure(wrap(text), target) > room:
+        shorter = rewrite(length)
+        if shorter is None:
+            break
+        text = _CONTROL.sub("", shorter).strip()
+        if len(shorter) > length:  # There is no shorter text.
+            break
+        length = min(len(text), length * 19 // 20)
     keep = min(len(text), max(room, 0))
-    while True:
-        body = _break_mentions(_shorten(text, keep)).replace("\n", line_end)
-        if fenced:
-            body = "```\n" + re.sub(r"`(?=`)", "`\u200b", body) + "\n```"
-        if keep == 0 or _measure(body, target) <= room:
-            return title, body
+    while keep > 0 and _measure(wrap(_shorten(text, keep)), target) > room:
         keep = keep * 9 // 10
+    return title, wrap(_shorten(text, keep))
 
 
 def _break_mentions(text: str) -> str:
@@ -54,10 +72,17 @@ def _shorten(text: str, keep: int) -> str:
     if keep >= len(text):
         return text
     rest, heading, stdout = text.partition(_STDOUT_HEADING)
+    head = min(keep, max(keep // 3, _find_end_of_essentials(text)))
     if _STDERR_HEADING not in rest or not heading:
-        return _cut_middle(text, keep, keep // 3)
-    share = min(len(stdout), max(keep // 3, keep - len(rest)))
-    return _cut_middle(rest, keep - share, keep // 3) + heading + _cut_middle(stdout, share, 0)
+        return _cut_middle(text, keep, head)
+    share = min(len(stdout), max((keep - head) // 2, keep - len(rest)))
+    return _cut_middle(rest, keep - share, head) + heading + _cut_middle(stdout, share, 0)
+
+
+def _find_end_of_essentials(text: str) -> int:
+    """Return the length of the start of a report that has its error and its repair."""
+    facts, _, _ = text.partition("\n\n")
+    return max((line.end() for line in _ESSENTIAL_LINE.finditer(facts)), default=0)
 
 
 def _cut_middle(text: str, keep: int, head: int) -> str:

@@ -14,6 +14,12 @@ from jinja2.sandbox import ImmutableSandboxedEnvironment
 from cronstable.api import Json
 
 _MAX_ERROR_LENGTH: Final = 200
+_MARKDOWN: Final = re.compile(r"[*_~`\\$|]|\][(:\[]|:[a-z+][\w+-]*:|^ {0,3}([#=+-]|\d+[.)] )|^( {4}|\t)", re.MULTILINE)
+"""Emphasis, code, escapes, formulas, tables, links, emoji, and the starts of headings, lists and indented code."""
+_INNER_UNDERSCORE: Final = re.compile(r"(?<=[A-Za-z0-9])_(?=[A-Za-z0-9])")
+"""An underscore inside a word, which Markdown leaves alone."""
+_SLACK_MARKUP: Final = re.compile(r"<(?![\w .,'\[\]-]*>)[^<>\n]*>?|&(?=#?\w+;)")
+"""An entity, or anything in angle brackets but plain words, such as ``<module>``."""
 
 
 class BodyError(Exception):
@@ -73,17 +79,50 @@ def find_variables(text: str) -> set[str]:
 def render_default(variables: Mapping[str, Json], *, as_json: bool) -> str:
     """Return the body to send when there is no template or the template fails."""
     message = variables.get("short_message", variables["message"])
-    text = f"{variables['subject']}\n\n{message}".rstrip()
-    return json.dumps({"text": _escape_chat(text)}) if as_json else text
+    if not as_json:
+        return f"{variables['subject']}\n\n{message}".rstrip()
+    subject = _format_subject(str(variables["subject"]))
+    body = _format_message(str(message).rstrip(), variables.get("url"))
+    return json.dumps({"text": _break_mentions(f"{subject}\n\n{body}".rstrip())})
 
 
-def _escape_chat(text: str) -> str:
-    """Keep job output from mentioning people or forging links in a chat.
+def _format_subject(subject: str) -> str:
+    if _MARKDOWN.search(_INNER_UNDERSCORE.sub("", subject)) is None:
+        return html.escape(subject, quote=False)
+    code = _escape_code(subject).replace("`", "'")
+    return f"`{code}`"
 
-    Slack reads ``<...>`` as markup. Mattermost and Discord also react to a bare ``@name``, unless a zero-width space
-    follows the ``@``. Mail addresses stay unchanged.
+
+def _format_message(message: str, url: Json) -> str:
+    """Return the message as a code block if a chat's Markdown would change it, so that its commands can be pasted."""
+    if _MARKDOWN.search(message) is None:
+        return html.escape(message, quote=False)
+    # A link in a code block cannot be clicked.
+    link = f"details: {url}"
+    lines = message.split("\n")
+    before = ""
+    if url and link in lines:
+        lines.remove(link)
+        before = html.escape(link, quote=False) + "\n"
+    code = _escape_code("\n".join(lines))
+    return f"{before}```\n{code}\n```"
+
+
+def _escape_code(text: str) -> str:
+    """Keep text from ending its code block, and from being markup in Slack.
+
+    Only what Slack would read is escaped, because Mattermost shows the escapes in a code block.
     """
-    return re.sub(r"(?<![A-Za-z0-9])@(?=\w)|@(?=(?:everyone|here)\b)", "@\u200b", html.escape(text, quote=False))
+    text = _SLACK_MARKUP.sub(lambda match: html.escape(match[0], quote=False), text)
+    return re.sub(r"`(?=`)", "`\u200b", text)
+
+
+def _break_mentions(text: str) -> str:
+    """Keep job output from mentioning people. Mail addresses stay unchanged.
+
+    Mattermost and Discord react to a bare ``@name``, unless a zero-width space follows the ``@``.
+    """
+    return re.sub(r"(?<![A-Za-z0-9])@(?=\w)|@(?=(?:everyone|here)\b)", "@\u200b", text)
 
 
 def _build_environment(*, as_json: bool) -> ImmutableSandboxedEnvironment:

@@ -8,7 +8,7 @@ from importlib.resources import files
 
 import pytest
 
-from cronstable.api import Alert, NotifierBackend, Outcome, Report, RunKey, RunRecord, template_variables
+from cronstable.api import Alert, NotifierBackend, Outcome, Report, RunKey, RunRecord, shorten_group, template_variables
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.engine.reporting.group_contents import format_repair, make_group
 from cronstable.engine.reporting.group_window import takes_groups
@@ -54,9 +54,13 @@ def fail(name, error="down", **fields):
     return Report("onFailure", make_job(name), replace(record, **fields), alert=Alert("failing", 1, DUE))
 
 
-def read(reports):
+def join(reports):
     names = {each.job.name for each in reports}
-    return template_variables(make_group(reports, (), own=names, configured=names))
+    return make_group(reports, (), own=names, configured=names)
+
+
+def read(reports):
+    return template_variables(join(reports))
 
 
 @pytest.mark.parametrize(("jobs", "errors"), [(30, 1), (30, 30), (1000, 7), (1000, 1000)])
@@ -68,7 +72,7 @@ def test_a_group_fits_a_chat_and_counts_what_it_cuts(jobs, errors):
     assert len(variables["subject"] + text) < 1950
     assert sum(map(int, re.findall(r"^(\d+) (?:other )?jobs? ha", text, re.MULTILINE))) == jobs + 1
     assert ("not shown" in text) == (errors > 1)
-    assert text.startswith("1 job has failed: upload\n")
+    assert re.match(r"\d+ jobs? ha\w+ failed:\s+upload\b", text)
     assert re.match("to repair: cronstable rerun --to-repair upload '?sync-customer-", text.splitlines()[-1])
 
 
@@ -85,6 +89,45 @@ def test_similar_errors_share_an_entry_that_shows_one_as_an_example(first, secon
     lines = read([fail("x", first), fail("y", second)])["short_message"].splitlines()
     merged, apart = [f"  similar errors, such as that of x: {first}"], [f"  error: {first}", f"  error: {second}"]
     assert [line for line in lines if "error" in line] == (merged if is_merged else apart)
+
+
+def crash(number):
+    return (
+        f"Error: supplier {number} has refused the password of the account\n    at main (a.js:1:7)\n\nNode.js v20.1.0\n"
+    )
+
+
+@pytest.mark.parametrize(("length", "errors"), [(1700, 10), (1000, 10), (600, 5), (100, 1)])
+def test_names_are_cut_before_errors_and_the_command_stays(length, errors):
+    reports = [fail(f"sync-{index:02}", crash(index % 10)) for index in range(100)]
+    text = shorten_group(join(reports), length)
+    assert len(text) <= max(length, 300)
+    assert len(re.findall(r"Error: supplier \d has refused the password of the account\n", text)) == errors
+    assert text.endswith("to repair: cronstable rerun --to-repair 'sync-*'\n")
+
+
+def test_a_mail_has_the_last_lines_of_each_distinct_error():
+    on_stdout = fail("c", "Warning: old\n", stdout="step 1\nERROR: no rows\n")
+    variables = read([fail("a", crash(1)), fail("b", crash(1)), on_stdout, fail("d", "down\n")])
+    assert re.findall(r"last lines of (.*):\n    (.*)", variables["message"]) == [
+        ("a", crash(1).splitlines()[0]),
+        ("c", "step 1"),
+    ]
+    assert "last lines" not in variables["short_message"]
+
+
+def test_a_group_names_the_days_only_if_there_are_several():
+    older = fail("a", "late", key=RunKey("id", "a", DUE - 2 * 86_400))
+    assert re.findall("scheduled for: (.*)", read([older, fail("b")])["message"]) == ["2027-01-13", "2027-01-15"]
+    assert "scheduled for" not in read([fail("a"), fail("b")])["message"]
+
+
+@pytest.mark.parametrize(("detail", "is_named"), [("", True), (" (executionTimeout of 1 s expired)", False)])
+def test_a_failure_for_output_alone_names_the_key(detail, is_named):
+    reports = [fail(name, fail_reason=f"failsWhen=producesStderr and stderr is not empty{detail}") for name in "ab"]
+    advice = "if that is no failure: set `failsWhen.producesStderr: false`\n"
+    for variables in template_variables(reports[0]), read(reports):
+        assert (advice in variables["short_message"]) == is_named
 
 
 def test_the_dashboard_ignores_the_same_parts_of_an_error():
