@@ -14,6 +14,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.dismissing import Dismissing
 from cronstable_builtin.audit.drop_reporter import DropReporter
 from cronstable_builtin.audit.histories import ClusterHistories
+from cronstable_builtin.audit.move_watch import MoveWatch
 from cronstable_builtin.audit.open_alerts import AlertSharer
 from cronstable_builtin.audit.own_history import LongRowReader, OwnHistory
 from cronstable_builtin.audit.pause_watch import PauseWatch
@@ -60,6 +61,13 @@ class AuditFeature:
         )
         view.replica.observers += [self._pause_watch, self.undone_list, self._stored_order, self.rollbacks]
         self._versions.watch(self.undone_list.load, self._undone_watch.load)
+        self._move_watch = MoveWatch(
+            loaded=core.loaded_config,
+            versions=self._versions,
+            histories=self.cluster_histories,
+            clock=core.clock,
+            log=core.log,
+        )
         self._drop_reporter = DropReporter(
             gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
         )
@@ -178,12 +186,13 @@ class AuditFeature:
     def list_phases(self) -> Phases:
         return Phases(
             service_loops=[self._undone_watch.run],
-            on_load=[self.undone_list.load, self._undone_watch.load],
+            on_load=[self.undone_list.load, self._undone_watch.load, self._move_watch.load],
             scheduling_loops=[
                 self._undone_watch.plan,
                 self._pause_watch.run,
                 self._roster.run,
                 self._unrecorded_watch.run,
+                self._move_watch.run,
             ],
         )
 

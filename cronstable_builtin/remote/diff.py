@@ -7,7 +7,6 @@ import os
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -17,8 +16,7 @@ from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.engine.scope import is_every_node
-from cronstable.engine.state.rules.versions import WORK_KEYS, list_counted
-from cronstable.model.decoding import decode_as
+from cronstable.engine.state.rules.versions import WORK_KEYS
 from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import Job, Json
@@ -27,17 +25,17 @@ from cronstable.model.printable import format_count
 from cronstable_builtin.answers.audit import AuditJson
 from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
-from cronstable_builtin.remote.diff_moves import explain_move, explain_new_date
+from cronstable_builtin.remote.diff_moves import MAX_NAMES_ASKED, DiffWarning, list_moves
 from cronstable_builtin.remote.diff_renames import (
     Successors,
     find_successors,
     is_file_key,
-    read_old_schedule,
     to_mapping,
 )
+from cronstable_builtin.remote.history.audit import list_node_options
+from cronstable_builtin.remote.history.audit_text import Reach, format_command
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, node_options
-from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.web.limits.job_limit import JobLimit
 
 if TYPE_CHECKING:
@@ -49,8 +47,6 @@ DIFFERENT: Final = 3
 """The exit code for a difference."""
 MAX_DATES_SHOWN: Final = 10
 AUDITED_SECONDS: Final = 7 * DAY
-MAX_NAMES_ASKED: Final = 20
-"""With more edited jobs, the audit of all is fetched, because a request has little room for names."""
 _DUE_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "after", "onNodes", "clusterPolicy", "enabled"})
 
 
@@ -102,7 +98,8 @@ class Difference(Struct, frozen=True):
 @click.argument("path", metavar="CONFIG")
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
+@click.pass_context
+def diff_command(context: click.Context, path: str, node: NodeClient, as_json: bool) -> int:
     """Show how the jobs of a running node would change if it loaded CONFIG.
 
     + marks an added job, - a removed job and ~ a changed job. > marks a job that counts as renamed, and so keeps
@@ -112,9 +109,9 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     env_file; it needs no secrets. A calendar is shown with the dates that it gains and loses.
 
     A warning names each pending retry that the edit would end, each history that it would hide, the work that it would
-    leave not done, and each new job that lacks the alerts of the others. It also names the date to which a moved
-    schedule gives two runs or none, if the job has `onMissed: run-all`, and each job whose next run gets another date
-    from a new time zone. In a cluster, it names each @reboot job that would run again.
+    leave not done, and each new job that lacks the alerts of the others. It also names the day, week or month to
+    which a moved schedule gives two runs or none, with the command that settles it, and each job whose next run gets
+    another date from a new time zone. In a cluster, it names each @reboot job that would run again.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
@@ -139,16 +136,25 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     losses = [*_list_losses(difference, entries), *_list_renamed_waits(difference.successors.renamed, entries)]
     losses += _list_repeated(at_boot, difference.successors.renamed, entries)
     losses += _list_left_behind(node, difference)
-    losses += _list_moves(node, running, config, difference)
     losses += _list_unreported(difference.added, config.jobs)
+    new_names = {name: name for name in _list_moved(difference)} | difference.successors.renamed
+    warnings = [*map(DiffWarning, losses), *list_moves(node, running, config, new_names)]
     if as_json:
         ids = {"running": running.get("job_set_id"), "configured": configured}
-        show_json({**ids, **_to_json(difference, locator), **({"warnings": [*losses]} if losses else {})})
+        texts: list[Json] = [_format_warning(each, Reach({}, {})) for each in warnings]
+        show_json({**ids, **_to_json(difference, locator), **({"warnings": texts} if texts else {})})
     else:
         _show(difference, locator)
-        for text in losses:
-            click.echo(f"cronstable: warning: {sanitize(text)}", err=True)
+        reach = list_node_options(context.params, node)
+        for warning in warnings:
+            click.echo(f"cronstable: warning: {sanitize(_format_warning(warning, reach))}", err=True)
     return DIFFERENT if difference else 0
+
+
+def _format_warning(warning: DiffWarning, reach: Reach) -> str:
+    if warning.command is None:
+        return warning.text
+    return f"{warning.text}: {format_command(warning.command, None, reach).lstrip()}"
 
 
 def _compare_own(running: DefinitionsJson, config: Config, patterns: tuple[str, ...], token: str | None) -> Difference:
@@ -227,27 +233,6 @@ def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]
         work = format_count(counts[name], "occurrence")
         remedy = f"repair or dismiss that first; see `cronstable audit {shlex.quote(name)} {period}`"
         yield f"{name}: the edit leaves {work} behind as not done; {remedy}"
-
-
-def _list_moves(node: NodeClient, running: DefinitionsJson, config: Config, difference: Difference) -> Iterator[str]:
-    """Yield a warning for each new date of a next run, and for each needed occurrence that is added or dropped."""
-    jobs = {job.name: job for job in config.jobs}
-    counted = set(list_counted(jobs, config.rules))
-    read_now = cache(partial(read_node_time, node))
-    new_names = {name: name for name in _list_moved(difference)} | difference.successors.renamed
-    for row in to_rows(running.get("jobs")):
-        keys = to_mapping(row.get("keys"))
-        name = new_names.get(str(row.get("name")), "")
-        if name not in jobs or keys.get("enabled") is False:
-            continue
-        used = decode_as(list[str], keys.get("except")) or ()
-        old = read_old_schedule(row).with_calendars([each for each in config.calendars if each.name in used])
-        job = jobs[name]
-        now = int(read_now())
-        if name in counted and (text := explain_move(old, job.schedule, now)):
-            yield f"{name}: {text}"
-        if job.options.enabled and (text := explain_new_date(old, job.schedule, now)):
-            yield f"{name}: {text}"
 
 
 def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:

@@ -113,21 +113,21 @@ async def test_the_repair_of_one_machine_can_be_pasted_on_another(asked, pasted)
 @pytest.mark.parametrize(
     ("edit", "warned"),
     [
-        ({"schedule": "0 9 * * *"}, [("invoice", "2 runs")]),
-        ({"schedule": "0 9 * * *", "name": "bills"}, [("bills", "2 runs")]),
-        ({"timezone": "America/New_York"}, [("invoice", "2 runs")]),
+        ({"schedule": "0 9 * * *"}, ["invoice"]),
+        ({"schedule": "0 9 * * *", "name": "bills"}, ["bills"]),
+        ({"timezone": "America/New_York"}, ["invoice"]),
         ({"schedule": "0 7 * * *"}, []),
-        ({"schedule": "0 9 * * *", "onMissed": "skip"}, []),
+        ({"schedule": "0 9 * * *", "onMissed": "skip"}, ["invoice"]),
         ({"schedule": "0 9 * * *", "enabled": False}, []),
     ],
 )
 @virtual
-async def test_diff_warns_of_a_second_run_of_a_job_that_needs_each_occurrence(tmp_path, edit, warned):
+async def test_diff_warns_of_a_second_run(tmp_path, edit, warned):
     async with running("alone", step("invoice")) as (fleet, node):
         await fleet.wait_until(20)
         (tmp_path / "new.yaml").write_text(json.dumps({"jobs": [step("invoice", workingDirectory="/") | edit]}))
         code, said = await type_in(node, f"diff {tmp_path}/new.yaml")
-        assert (code, re.findall(r"warning: (\w+): .* gives 2027-01-15 (.*) instead", said)) == (3, warned)
+        assert (code, re.findall(r"warning: (\w+): .* runs a second time on 2027-01-15", said)) == (3, warned)
         answer = json.loads((await type_in(node, f"diff {tmp_path}/new.yaml --json")).text)
         assert answer.get("renamed") == ({"invoice": "bills"} if "name" in edit else None)
 

@@ -239,7 +239,7 @@ async def test_a_date_does_not_select_the_next_night_after_a_zone_that_keeps_the
         site.failing.add("charge")
         node = await site.start()
         await site.wait_until(86_400 + 10)
-        assert "does not help" in (await type_in(node, f"diff {tmp_path}/new.yaml")).text
+        assert "deploy just after" not in (await type_in(node, f"diff {tmp_path}/new.yaml")).text
         await deploy(site, moved)
         await anyio.sleep(3700)
         assert "the last scheduled date is 2027-01-16" in site.messages[-1].alert.to_repair[0].text

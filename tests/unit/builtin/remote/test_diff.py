@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import os
-from datetime import UTC, date, datetime
+from datetime import date
 from pathlib import Path
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import pytest
 import yaml
 
-from cronstable.api import Exclusion, NamedCalendar, Schedule, define_calendars
+from cronstable.api import Exclusion, NamedCalendar, define_calendars
 from cronstable.config import load
 from cronstable.engine.state.rules.versions import apply_edit, describe_jobs
 from cronstable.model.definition import definitions, seal, sealing_key
@@ -19,7 +18,6 @@ from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
 from cronstable.plugin.manager import load_plugins
 from cronstable_builtin.remote.diff import CalendarChange, Difference, _list_unreported, compare
-from cronstable_builtin.remote.diff_moves import explain_move
 from cronstable_builtin.remote.source_locations import KeyLocator
 
 BASE: dict[str, Any] = {"name": "a", "command": "true", "schedule": "0 3 * * *"}
@@ -87,29 +85,6 @@ def test_the_renames_are_those_that_the_daemon_will_assume(jobs: Any, old: Any, 
     sealed, masked = (compare(running(sides[0], token), sides[1], "new", token).successors for token in ("t", None))
     assert sealed.renamed == {each.former_name: each.job for each in versions if each.former_name} == renamed
     assert ({name for name, _ in masked.renamed.items() ^ renamed.items()}, sealed.doubtful) == ({*masked.doubtful}, [])
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "zone", "expected"),
-    [
-        ("0 2 * * *", "0 23 * * *", "UTC", "2027-01-15 2 runs instead of 1; deploy it just after 2027-01-15 23:00 UTC"),
-        ("0 23 * * *", "0 2 * * *", "UTC", "2027-01-15 no run instead of 1; deploy it just after 2027-01-15 23:00 UTC"),
-        ("0 2 * * *", "0 3 * * *", "UTC", None),
-        ("0 22 * * *", "0 23 * * *", "UTC", None),
-        ("0 2 * * *", "0 2,14 * * *", "UTC", None),
-        ("0 2 * * *", "@manual", "UTC", None),
-        ("0 14 * * *", "0 14 * * *", "Asia/Tokyo", "2027-01-15 no run"),
-        ("0 23 * * *", "0 23 * * *", "Pacific/Auckland", "2027-01-15 no run"),
-        ("0 2 * * *", "0 2 * * *", "Pacific/Auckland", None),
-        ("0 * * * *", "30 * * * *", "UTC", "2027-01-15 25 runs instead of 24"),
-        ("0 2 * * 1", "0 2 * * 6", "UTC", "the week from 2027-01-11 2 runs"),
-        ("0 2 28 * *", "0 2 1 * *", "UTC", "the month 2027-01 no run"),
-    ],
-)
-def test_a_move_on_a_friday_at_ten_past_noon(old: str, new: str, zone: str, expected: str | None) -> None:
-    schedules = (Schedule.parse(line, job_name="a", zone=ZoneInfo(each)) for line, each in ((old, "UTC"), (new, zone)))
-    said = explain_move(*schedules, int(datetime(2027, 1, 15, 12, 10, tzinfo=UTC).timestamp()))
-    assert said is None if expected is None else f"gives {expected}" in said
 
 
 def test_equal_jobs_are_no_difference(jobs: Any) -> None:

@@ -1,0 +1,111 @@
+"""Logs a warning when an edit gives a job a second run on a day, or none. ``cronstable diff`` has the same rule."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from typing import Final
+
+from attrs import define
+
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.state.job_versions import JobVersions
+from cronstable.model.account import JobHistory
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.fingerprint import identify_schedule
+from cronstable.model.job import Job
+from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, sort_checked
+from cronstable.plugin.contract.cluster_runs import Histories
+from cronstable.system.wakeup import EventWakeup
+
+RETRY_DELAY: Final[Seconds] = 5.0
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class MoveWatch:
+    """Compares each job with its former version after a load, so that a restart counts like a reload.
+
+    In a shared store, a node that gets an edit after the leader has stored it stays silent.
+    """
+
+    _loaded: LoadedConfig
+    _versions: JobVersions
+    _histories: Histories
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._loaded_at: EpochSeconds | None = None  # of the oldest load that has not been checked
+        self._checked: dict[str, int] = {}  # by job: a hash of its schedule at the last check
+        self._woken = EventWakeup()
+
+    def load(self) -> None:
+        """Have the loaded jobs checked."""
+        if self._loaded_at is None:
+            self._loaded_at = int(self._clock.now().wall)
+        self._woken.set()
+
+    async def run(self) -> None:
+        """Check each load, until cancelled."""
+        while True:
+            await self._woken.wait()
+            await self._versions.wait_current()
+            if not self._versions.is_read:
+                await self._clock.sleep(RETRY_DELAY)
+                continue
+            self._woken.clear()
+            moved = self._take_moved()
+            for job in sort_checked(moved.values(), self._loaded.config.rules):
+                try:
+                    await self._check(job, moved)
+                except Exception:  # noqa: BLE001 - a warning must not stop the daemon
+                    self._log.exception("job %s: checking its new schedule failed", job.name)
+
+    def _take_moved(self) -> dict[str, Job]:
+        """Return the jobs whose schedule or name has changed with the loads since the last call."""
+        loaded_at = self._loaded_at or 0
+        self._loaded_at = None
+        index = self._versions.index
+        checked_before = self._checked
+        self._checked = {}
+        moved = {}
+        for name, job in self._loaded.jobs.items():
+            if not (former := index.list_former(name)):
+                continue
+            schedule = identify_schedule(job)
+            # A follower's edit looks new at each load, until the leader has stored it.
+            self._checked[name] = hash(schedule)
+            if checked_before.get(name) == self._checked[name]:
+                continue
+            last = former[-1]
+            # A version ends in the second before its successor is loaded.
+            has_just_ended = last.until == index.get_start(name) and (last.until or 0) >= loaded_at - 1
+            has_other_times = last.schedule != schedule or (last.former_name and job.schedule.is_hashed)
+            if has_just_ended and has_other_times and not last.is_disabled:
+                moved[name] = job
+        return moved
+
+    async def _check(self, job: Job, moved: Collection[str]) -> None:
+        now = int(self._clock.now().wall)
+        histories = await self._histories.read([job.name], now - PAST_SECONDS)
+        own = next((each for each in histories if each.node in (None, self._loaded.node)), None)
+        if own is None or own.former is None:
+            return
+        edited_at = min(now, int(own.former.in_force_until) + 1)
+        move = Move(job, own.former.job.schedule, edited_at, own.needs_each, known_after=edited_at)
+        judged = own.judge_each(now - PAST_SECONDS, edited_at, MAX_PAST)
+        found = [PastOccurrence(each.first, each.standing, each.cause, each.may_have_run) for each in judged]
+        move = move.with_past(found, known_after=_find_lost_until(own))
+        if (period := move.find_uneven()) is None:
+            return
+        moved_parents = [name for name in self._loaded.config.rules.list_parents(job.name) if name in moved]
+        remedy = move.find_remedy(period, moved_parents)
+        advice = f"to {remedy.purpose}: {remedy.command}" if remedy else "settle that by hand"
+        self._log.warning("job %s: with its new schedule, it %s; %s", job.name, period.effect, advice)
+
+
+def _find_lost_until(history: JobHistory) -> EpochSeconds:
+    """Return the start of a daemon without a state store, or 0. Its earlier runs are not known."""
+    if history.origin != "restart":
+        return 0
+    return int(min(history.get_version(0).due_after, history.due_after))

@@ -1,0 +1,80 @@
+"""`diff` and the daemon warn of the second run or the lost run of a moved schedule, and their commands settle it."""
+
+import json
+import re
+
+import pytest
+
+from tests.daemons import DUE, virtual
+from tests.scenarios.audit.cluster import deploy, job, running
+from tests.terminal import type_in
+
+
+def make_chain(minute, **keys):
+    return [job("export", f"{minute} 8 * * *", **keys), job("upload", after=["export"], command="upload")]
+
+
+def list_commands(lines):
+    """Return the command at the end of each warning, without repeats."""
+    found = (re.search(r"(?:second time|no run) .*: cronstable (.*)", line) for line in lines)
+    return [*dict.fromkeys(each[1] for each in found if each)]
+
+
+async def move(fleet, node, jobs, how, caplog, tmp_path):
+    """Deploy the jobs. Return the node to ask, and the commands on which `diff` and the log agree."""
+    (tmp_path / "new.yaml").write_text(json.dumps({"jobs": jobs}))
+    said = await type_in(node, f"diff {tmp_path}/new.yaml")
+    assert said.code in (0, 3), said.text
+    announced = list_commands(said.text.splitlines())
+    caplog.clear()
+    node = await deploy(fleet, jobs, how)
+    assert list_commands(each.getMessage() for each in caplog.records if each.levelname == "WARNING") == announced
+    return node, announced
+
+
+@pytest.mark.parametrize(("old", "new", "verb"), [(0, 3, "pause"), (3, 0, "run")])
+@pytest.mark.parametrize(
+    ("setup", "how"),
+    [("alone", "restart"), ("alone without a store", "reload"), ("shared store", "restart"), ("peers", "reload")],
+)
+@virtual
+async def test_the_command_of_the_warning_gives_the_day_one_run(setup, how, old, new, verb, caplog, tmp_path):
+    async with running(setup, *make_chain(old)) as (fleet, node):
+        await fleet.wait_until(20)
+        node, commands = await move(fleet, node, make_chain(new), how, caplog, tmp_path)
+        assert [each.split()[:2] for each in commands] == [[verb, "export"], [verb, "upload"]]
+        for command in commands:
+            said = await type_in(node, command)
+            assert said.code == 0, said.text
+        await fleet.wait_until(300)
+        assert [(each.job, each.at) for each in fleet.starts] == [("export", DUE), ("upload", DUE)]
+        assert json.loads((await type_in(node, "audit --json")).text)["not_done"] == 0
+
+
+@virtual
+async def test_an_edit_that_keeps_one_run_is_silent(caplog, tmp_path):
+    async with running("alone", *make_chain(0)) as (fleet, node):
+        await fleet.wait_until(20)
+        added = job("added", "0 7 * * *", command="new")
+        for jobs, how, warnings in [
+            (make_chain(9), "reload", 2),
+            (make_chain(9), "restart", 0),
+            ([*make_chain(0), added], "reload", 0),  # The move is undone.
+            ([*make_chain(0), {**added, "schedule": "0 9 * * *"}], "reload", 0),  # The new job has not run today.
+        ]:
+            node, commands = await move(fleet, node, jobs, how, caplog, tmp_path)
+            assert len(commands) == warnings, jobs
+
+
+@virtual
+async def test_a_rename_that_moves_the_time_of_h_is_a_move(caplog, tmp_path):
+    keys = {"onMissed": "run-all", "onPaused": "repair", "workingDirectory": "/"}
+    before, after = (job(name, "H(0-9) 8 * * *", **keys) for name in ("digest", "totals"))  # 08:00 and 08:02
+    async with running("alone", before) as (fleet, node):
+        await fleet.wait_until(20)
+        node, (pause,) = await move(fleet, node, [after], "restart", caplog, tmp_path)
+        (dismiss,) = re.findall(r"`cronstable (dismiss .*)`", caplog.text)
+        await type_in(node, pause)
+        await fleet.wait_until(200)
+        assert [(await type_in(node, each)).code for each in (dismiss, "audit")] == [0, 0]
+        assert len(fleet.starts) == 1
