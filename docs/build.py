@@ -253,7 +253,7 @@ def _describe_command(name: str, command: click.Command) -> Iterator[str]:
     context = click.Context(command)
     yield f"### {name}"
     yield f"`{' '.join([name, *command.collect_usage_pieces(context)])}`"
-    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+    for paragraph in inspect.cleandoc(command.help or "").replace("\f\n", "").split("\n\n"):
         # Click does not wrap a paragraph that begins with a backspace.
         is_verbatim = paragraph.startswith("\b\n")
         yield f"```text{paragraph[1:]}\n```" if is_verbatim else _escape(paragraph)

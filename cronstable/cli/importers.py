@@ -7,6 +7,7 @@ import os
 import click
 
 from cronstable.cli.crontab_import.command import crontab_command
+from cronstable.cli.help_text import put_examples_first
 from cronstable.plugin.descriptors import IMPORT_PREFIX
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.manager import load_factory, load_plugins
@@ -29,9 +30,9 @@ class _ImporterGroup(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name == "crontab":
-            return crontab_command
+            return put_examples_first(crontab_command)
         try:
-            return _load(IMPORT_PREFIX + cmd_name)
+            return put_examples_first(_load(IMPORT_PREFIX + cmd_name))
         except click.ClickException:
             if ctx.resilient_parsing:  # shell completion
                 return None
@@ -54,4 +55,9 @@ def _load(name: str) -> click.Command:
 
 @click.group("import", cls=_ImporterGroup)
 def import_command() -> None:
-    """Convert the configuration of another scheduler."""
+    """Convert the configuration of another scheduler.
+
+    \b
+    cronstable import crontab --all > jobs.yaml
+    cronstable import crontab --system /etc/cron.d/shop > shop.yaml
+    """

@@ -160,6 +160,10 @@ def _is_free(port: int) -> bool:
 def init_command(directory: str) -> int:
     """Write a commented starter configuration into DIRECTORY. Never overwrites anything.
 
+    \b
+    cronstable init ~/jobs
+    cronstable init /etc/cronstable.d
+
     The daemon then keeps its history and its logs in DIRECTORY, and serves the dashboard on 127.0.0.1. Starting and
     pausing jobs needs the token in DIRECTORY, which only you can read. In /etc/cronstable.d, the file uses the
     directories of the systemd service and a Unix socket instead.

@@ -21,6 +21,14 @@ LEVELS: Final = ("debug", "info", "warning", "error", "critical")
 _SWITCH: Final = dict.fromkeys(("1", "true", "yes", "on"), True) | dict.fromkeys(("", "0", "false", "no", "off"), False)
 _SHARED_OPTIONS: Final = ("-c", "--config", "--url", "--socket", "--token-file", "--json")
 """The options of subcommands that may also come before the subcommand's name."""
+_DESCRIPTION: Final = """\
+A cron daemon whose replicas agree on who runs each occurrence.
+
+examples:
+  cronstable init ~/jobs
+  cronstable --validate-config -c ~/jobs
+  cronstable -c ~/jobs
+  cronstable status -c ~/jobs"""
 
 
 class _Parser(argparse.ArgumentParser):
@@ -58,7 +66,9 @@ def _format_commands() -> str:
 def _build_parser() -> _Parser:
     parser = _Parser(
         prog="cronstable",
-        description="A cron daemon whose replicas agree on who runs each occurrence.",
+        description=_DESCRIPTION,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        usage="cronstable [OPTIONS] | cronstable COMMAND [ARGUMENTS]",
         allow_abbrev=False,
     )
     parser.add_argument("-c", "--config", metavar="PATH", help=f"file or directory (default: {DEFAULT_CONFIG})")

@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 import click
 from msgspec import Struct
 
+from cronstable.cli.job_names import suggest_job
 from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.schedule_tools import (
     Fire,
@@ -87,6 +88,10 @@ def next_command(
 ) -> None:
     """List the next times that an expression or a job is due.
 
+    \b
+    cronstable next '30 2 * * *' --tz Europe/Berlin
+    cronstable next nightly-backup -c cronstable.yaml
+
     An argument that is not a schedule is a job name. The job is looked up in the configuration given with -c.
 
     Exit code: 0 even if there are no occurrences, 1 if an argument is invalid, 2 for wrong usage.
@@ -143,7 +148,8 @@ def preview_from_config(
     refuse_gaps(path, list_time_gaps(config, [name]))
     job = next((job for job in config.jobs if job.name == name), None)
     if job is None:
-        raise click.ClickException(f"{path} has no job {name!r}, and as an expression: {parse_error}")
+        hint = suggest_job(name, (job.name for job in config.jobs)) or f", and as an expression: {parse_error}"
+        raise click.ClickException(f"{path} has no job {name!r}{hint}")
     title = f"{name}: {job.schedule.text}: {describe_job_schedule(config, job)}"
     preview = _preview_schedule(context, job.schedule, title, query)
     waits = "".join(f", then waits for {words}" for words in describe_waits(config.rules.scopes.get(name, ())))

@@ -25,6 +25,10 @@ _VALIDATORS = {CHECK_CONFIG: "config validator", CHECK_JOBS: "job validator"}
 def plugins_command(as_json: bool) -> None:
     """List the installed plugins. Their factories are imported too. The exit code is 0 even if a plugin is broken.
 
+    \b
+    cronstable plugins
+    cronstable plugins --json
+
     CRONSTABLE_DISABLED_PLUGINS disables plugins (names separated by commas). CRONSTABLE_TRACE_PLUGINS=1 shows on stderr
     how each plugin was loaded.
     """

@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo
 import click
 from msgspec import Struct
 
+from cronstable.cli.job_names import suggest_job
 from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.cron.calendar import DayMatch
@@ -152,7 +153,8 @@ def _find_job(path: str, name: str) -> tuple[Schedule, str, Sequence[RuleScope]]
     refuse_gaps(path, list_time_gaps(config, [name]))
     job = next((job for job in config.jobs if job.name == name), None)
     if job is None:
-        raise click.ClickException(f"{path} has no job {name!r} (hint: to explain an expression, leave out -c)")
+        hint = suggest_job(name, (job.name for job in config.jobs)) or " (hint: to explain an expression, leave out -c)"
+        raise click.ClickException(f"{path} has no job {name!r}{hint}")
     return job.schedule, describe_job_schedule(config, job), config.rules.scopes.get(name, ())
 
 

@@ -17,6 +17,9 @@ from cronstable.config.typed_variables import allow_variables
 def schema_command(indent: int) -> int:
     """Print the JSON Schema of the configuration, as composed from the plugins that are installed here.
 
+    \b
+    cronstable schema > cronstable.schema.json
+
     Point your editor's YAML support at it to have keys completed and checked.
     """
     schema = allow_variables(compose_schema(load_plugins_and_warn(warn)))

@@ -13,6 +13,7 @@ from typing import Final
 
 import click
 
+from cronstable.cli.help_text import put_examples_first
 from cronstable.cli.registry import list_commands
 
 INTERRUPTED: Final = 130
@@ -66,6 +67,7 @@ def _run(command: object, name: str, arguments: Sequence[str]) -> int:
     if not _forwards_options(command):
         # Subcommands inherit this. A command that has its own -h keeps it.
         command.context_settings = {"help_option_names": ["--help", "-h"], **command.context_settings}
+    command = put_examples_first(command)
     try:
         result = command.main(list(arguments), prog_name=f"cronstable {name}", standalone_mode=False)
     except click.exceptions.Exit as stop:

@@ -108,6 +108,7 @@ def diff_command(context: click.Context, path: str, node: NodeClient, as_json: b
     Otherwise the output counts the jobs that could not be fully compared. So it does if CONFIG lacks variables or an
     env_file; it needs no secrets. A calendar is shown with the dates that it gains and loses.
 
+    \f
     A warning names each pending retry that the edit would end, each history that it would hide, the work that it would
     leave not done, and each new job that lacks the alerts of the others. It also names the day, week or month to
     which a moved schedule gives two runs or none, with the command that settles it, and each job whose next run gets

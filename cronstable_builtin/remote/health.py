@@ -31,6 +31,10 @@ _CAUSES: Final = ("backend", "peer-untrusted", "peer-unreachable", "node-unreach
 def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as_json: bool) -> None:
     """Exit with 0 if the node is ready to run jobs, and with 1 if not. Followers are ready too. Needs no token.
 
+    \b
+    cronstable health --url http://127.0.0.1:8080
+    cronstable health --strict --wait 60
+
     A ready node may still lack a store, a trusted peer, a leader or a reader of its output. That is a warning, and with
     --strict a failure.
     """

@@ -45,6 +45,7 @@ from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunJson
 from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
+from cronstable_builtin.remote.error_hints import warn_of_typos
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
@@ -89,6 +90,8 @@ def list_command(
 
     Exit code: 0 on success, 1 if the request fails, 2 for wrong usage.
     """
+    if len(patterns) > 1:
+        warn_of_typos(node, patterns)
     entries = _fetch_jobs(node, ran_on, Selection(patterns, tags))
     if as_json:
         show_json(entries)
@@ -151,6 +154,8 @@ def status_command(
 
     Exit code: 0 even if jobs fail or are blocked, 1 if the request fails, 2 for wrong usage, 130 after Ctrl-C.
     """
+    if len(patterns) > 1:
+        warn_of_typos(node, patterns)
     selection = Selection(patterns, tags)
     if watch and not as_json and is_terminal():
         _watch(context, node, ran_on, selection, interval)

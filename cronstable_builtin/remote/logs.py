@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from cronstable.cli.registry import FAILED
 from cronstable.cli.terminal import format_table_time, format_time, is_terminal, parse_time, sanitize_output
 from cronstable.model.clock import Seconds
+from cronstable.model.state_words import name_json_row
 from cronstable_builtin.answers.events import LogStartJson
-from cronstable_builtin.answers.job_state import name_outcome
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.logs import LineTextJson, LogPageJson
 from cronstable_builtin.answers.runs import ActiveRunJson, RunRowJson
@@ -60,6 +60,12 @@ _EXCLUSIVE: Final = (
     ("--tail", "--from-line"),
     ("--limit", "--follow"),
 )
+
+
+class _SearchFailed(click.ClickException):
+    """Any error of ``--grep``. As with grep, its exit code differs from that of a search without a match."""
+
+    exit_code = TROUBLE
 
 
 class _JobRemoved(Exception):
@@ -280,6 +286,7 @@ def logs_command(**arguments: Any) -> None:
     stderr goes to stderr, unless you give -o FILE or -o -. With -f, the command reconnects if needed and continues
     with later runs until Ctrl-C. Times are in the job's time zone on a terminal, and otherwise in UTC.
 
+    \f
     --grep prints each match with its run, the run's start and the line's number, newest run first.
 
     \b
@@ -306,8 +313,7 @@ def logs_command(**arguments: Any) -> None:
     except click.ClickException as error:
         if options.grep is None:
             raise
-        error.show()
-        raise click.exceptions.Exit(TROUBLE) from None
+        raise _SearchFailed(error.message) from None
 
 
 def _search(options: _LogOptions, text: str, zone: tzinfo | None) -> int:
@@ -398,7 +404,7 @@ def _format_heading(
     if handle is not None:
         text += f" as {handle}"
     if index is not None:
-        text += f", started {format_time(history[index].get('started_at'), zone)}: {name_outcome(history[index])}"
+        text += f", started {format_time(history[index].get('started_at'), zone)}: {name_json_row(history[index])}"
     if has_newer_rows and history[0].get("skip_reason"):
         text += f"; the job was skipped later, at {format_time(history[0].get('finished_at'), zone)}"
     return text

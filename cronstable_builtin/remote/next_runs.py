@@ -28,6 +28,7 @@ from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.cron.expression import ClockMark
 from cronstable_builtin.answers.schedules import OccurrenceJson, PreviewJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_object
+from cronstable_builtin.remote.error_hints import fetch_suggestion
 from cronstable_builtin.remote.node_options import EPILOG, JOB, URL_VARIABLE, build_query, select_node
 
 PAGE_SIZE: Final = 1000
@@ -95,7 +96,8 @@ def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, pars
         except ErrorResponse as refused:
             if refused.status != HTTPStatus.NOT_FOUND:
                 raise
-            raise NodeError(f"{node.label} has no job {name!r}, and as an expression: {parse_error}") from None
+            hint = fetch_suggestion(node, [name]) or f", and as an expression: {parse_error}"
+            raise NodeError(f"there is no job {name!r}{hint}") from None
 
     after = None
     rows: list[OccurrenceJson] = []

@@ -26,6 +26,7 @@ from cronstable_builtin.remote.client import (
     create_socket_client,
     read_token,
 )
+from cronstable_builtin.remote.error_hints import add_hints
 
 URL_VARIABLE: Final = "CRONSTABLE_URL"
 TOKEN_VARIABLE: Final = "CRONSTABLE_TOKEN"
@@ -57,13 +58,24 @@ def node_options(command: _Command) -> _Command:
     @functools.wraps(command)
     def with_node(*args: Any, **options: Any) -> object:
         named = {name: options.pop(name) for name in ("url", "socket", "config")}
-        return command(*args, node=select_node(**named, token_file=options.pop("token_file")), **options)
+        node = select_node(**named, token_file=options.pop("token_file"))
+        with add_hints(node, _list_typed_jobs(click.get_current_context())):
+            return command(*args, node=node, **options)
 
     wrapped: Any = with_node
     for option in reversed(_OPTIONS):
         wrapped = option(wrapped)
     decorated: _Command = wrapped
     return decorated
+
+
+def _list_typed_jobs(context: click.Context) -> list[str]:
+    """Return the names and patterns of jobs on the command line."""
+    typed: list[str] = []
+    for parameter in context.command.params:
+        if parameter.type is JOB and (value := context.params.get(str(parameter.name))):
+            typed += [value] if isinstance(value, str) else value
+    return typed
 
 
 def reason_option(command: _Command) -> _Command:

@@ -69,6 +69,7 @@ def run_command(
     gets a warning. A start into a full pool is refused. If the job has a pending retry, the run takes its place. To
     repair a failed occurrence together with its children, use `cronstable rerun`.
 
+    \f
     T is a time such as 2026-11-30T02:30, or 02:30 for today. Without an offset it is in the job's time zone. The job
     gets it in CRONSTABLE_SCHEDULED_AT. A future T is refused, and so is one whose run was interrupted. If T has or
     may have succeeded, or the job was not due then, a terminal asks first, and a script gets a warning.

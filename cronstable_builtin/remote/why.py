@@ -40,6 +40,11 @@ from cronstable_builtin.remote.why_text import explain_no_match, format_answer, 
 def why_command(context: click.Context, job: str, when: str | None, node: NodeClient, as_json: bool) -> None:
     """Explain why JOB ran at T, was skipped or missed, or is waiting.
 
+    \b
+    cronstable why nightly-backup
+    cronstable why nightly-backup 02:30
+    cronstable why nightly-backup 2026-11-30 --json
+
     T is a scheduled time, such as 2026-11-30T02:30:00Z, 02:30 for today in the job's time zone, or a whole day such as
     2026-11-30. It defaults to the latest one. If JOB was not due at T, the output explains its schedule. If a calendar
     excludes T, it names the calendar and the entry, also for a T in the future.

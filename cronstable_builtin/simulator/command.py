@@ -71,6 +71,9 @@ def simulate_command(
 ) -> int:
     """Run the jobs of a configuration on simulated nodes and check the invariants.
 
+    \b
+    cronstable simulate -c cronstable.yaml --nodes 3 --hours 24
+
     The simulation uses the daemon's real state machines with simulated nodes, store, network and time. It starts no
     jobs and writes only the log.
 

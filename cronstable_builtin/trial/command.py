@@ -84,9 +84,11 @@ def try_command(
     """Run one attempt of JOB now, as a daemon would, and print its output and its result. It needs no daemon.
 
     The work is real, and can overlap a run of the cluster. Nothing is recorded, reported or retried, and no parent or
-    child is started. A terminal asks first. Ctrl-C ends the run, also on another machine.
+    child is started. A terminal asks first. Ctrl-C ends the run, also on another machine. The job gets a
+    service's environment and not yours, and -e adds a variable.
 
-    The job gets a service's environment and not yours: PATH, LANG, HOME, USER, LOGNAME, SHELL and the umask 022. Your
+    \f
+    That environment has PATH, LANG, HOME, USER, LOGNAME, SHELL and the umask 022. Your
     TZ and the switches for crontabs are kept. -e adds a variable, also for ${VAR} in the configuration and for
     SSH_AUTH_SOCK. A remote run gets only the variables that its job sets. A warning names a program that your PATH
     finds elsewhere. In a container, the daemon has the image's PATH, so add -e PATH.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import math
 import os
 import re
@@ -14,6 +13,7 @@ from typing import Final
 import click
 from msgspec.structs import replace
 
+from cronstable.cli.job_names import suggest_job
 from cronstable.cli.loading import warn
 from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_valid
 from cronstable.config import Config, format_findings, load
@@ -68,9 +68,7 @@ def load_job(
     gaps += (gap for gap in own_gaps if _is_needed(gap, jobs))
     refuse_gaps(path, (_explain_variable(gap, withheld) for gap in gaps))
     if name not in jobs:
-        near = difflib.get_close_matches(name, jobs, n=1)
-        hint = f"; did you mean {near[0]!r}?" if near else ""
-        raise click.ClickException(f"{path} has no job {name!r}{hint}")
+        raise click.ClickException(f"{path} has no job {name!r}{suggest_job(name, jobs)}")
     if advisories := _select_advisories(result.findings, config, jobs[name]):
         click.echo(format_findings(advisories, "text"), err=True)
     if config.cluster is not None and any(gap.path == ("cluster", "nodeName") for gap in config.gaps):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import json
 import logging
 import os
@@ -18,6 +17,7 @@ from msgspec import to_builtins
 from cronstable.cli.alert_test.destinations import Destination, SampleBuilder, list_destinations
 from cronstable.cli.alert_test.idle_host import IdleHost
 from cronstable.cli.alert_test.sending import send_sample
+from cronstable.cli.job_names import suggest_job
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.config.model import Config
@@ -36,6 +36,11 @@ def alert_test_command(
     names: Sequence[str], path: str, reporters: Sequence[str], dry_run: bool, yes: bool, as_json: bool
 ) -> int:
     """Send a sample through each reporter of a configuration, and print the answers. It needs no daemon.
+
+    \b
+    cronstable test-alert -c /etc/cronstable.d
+    cronstable test-alert nightly-backup --reporter mail
+    cronstable test-alert --dry-run
 
     Each destination gets one sample, however many jobs share it. With JOB, only the reporters of those jobs are tested.
     The sample is about the job or node cronstable-test-alert. It can page people. A recovery then closes its incident.
@@ -73,9 +78,7 @@ def _select_jobs(config: Config, names: Sequence[str]) -> Sequence[Job]:
     jobs = {job.name: job for job in config.jobs}
     for name in names:
         if name not in jobs:
-            near = difflib.get_close_matches(name, jobs, n=1)
-            hint = f"; did you mean {near[0]!r}?" if near else ""
-            raise click.ClickException(f"there is no job {name!r}{hint}")
+            raise click.ClickException(f"there is no job {name!r}{suggest_job(name, jobs)}")
     return [jobs[name] for name in dict.fromkeys(names)] or config.jobs
 
 

@@ -62,6 +62,10 @@ class _Reporter(Struct):
 def crontab_command(context: click.Context, file: BinaryIO | None, is_all: bool, user: str | None, system: bool) -> int:
     """Print the jobs of the crontab FILE, or of the whole machine, as YAML. Use - for standard input.
 
+    \b
+    cronstable import crontab --all > jobs.yaml
+    cronstable import crontab --system /etc/cron.d/shop > shop.yaml
+
     Each job keeps its user, its directory, its variables and its mail. Nothing is changed. With --all, the output ends
     with the commands that take the jobs out of cron, and those that put them back.
 

@@ -47,6 +47,10 @@ _json = click.option("--json", "as_json", is_flag=True, help="Print one JSON obj
 def state_command(context: click.Context, config: str, as_json: bool) -> None:
     """Inspect, check, clean up, back up, restore or migrate a state store.
 
+    \b
+    cronstable state info -c /etc/cronstable.d
+    cronstable state backup state.jsonl
+
     These commands access the store directly and need no daemon. Daemons may keep running. A backup or migration then
     contains the writes that were acknowledged when each item was read. Leases are not copied, so stop the daemons
     before you switch them to a migrated store.
@@ -62,7 +66,11 @@ def state_command(context: click.Context, config: str, as_json: bool) -> None:
 @_config
 @_json
 def info_command(config: str, as_json: bool) -> None:
-    """Show the store's backend, location, scope and contents."""
+    """Show the store's backend, location, scope and contents.
+
+    \b
+    cronstable state info -c /etc/cronstable.d
+    """
 
     async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
         streams, documents = await store.streams(), await store.documents()
@@ -85,6 +93,10 @@ def info_command(config: str, as_json: bool) -> None:
 @click.option("--repair", is_flag=True, help="Repair or quarantine damaged data. Nothing is deleted.")
 def check_command(config: str, as_json: bool, repair: bool) -> None:
     """Check the store for damage. The exit code is 1 if damage remains.
+
+    \b
+    cronstable state check -c /etc/cronstable.d
+    cronstable state check --repair
 
     This finds torn records, unsupported versions, foreign, half-written or unreadable files, and decreased fences.
     """
@@ -116,6 +128,9 @@ def check_command(config: str, as_json: bool, repair: bool) -> None:
 @_json
 def gc_command(config: str, dry_run: bool, as_json: bool) -> None:
     """Delete the records of removed jobs and former nodes.
+
+    \b
+    cronstable state gc --dry-run
 
     A job counts as removed when no node has had it for gcGraceSeconds. A node's records are deleted when other nodes
     have run that long without it. Daemons also do this once a day.
@@ -162,6 +177,9 @@ def gc_command(config: str, dry_run: bool, as_json: bool) -> None:
 def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
     """Back up the store to FILE as JSON Lines, and verify the backup.
 
+    \b
+    cronstable state backup state.jsonl -c /etc/cronstable.d
+
     Run the command again to resume an interrupted backup from FILE.partial. The file contains job output, so protect it
     like the jobs' logs.
     """
@@ -198,6 +216,9 @@ def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
 @_json
 def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
     """Restore the backup FILE into an empty store, and verify it.
+
+    \b
+    cronstable state restore state.jsonl -c /etc/cronstable.d
 
     Run the command again to resume an interrupted restore. With --force, streams and documents that differ are
     replaced. Those that are not in FILE are kept. A warning names the jobs that `onMissed` may repeat.
@@ -241,6 +262,9 @@ async def _warn_of_repeats(path: str, items: Sequence[Item]) -> None:
 @_json
 def migrate_command(config: str, target: str, as_json: bool) -> None:
     """Copy the store to another of any backend, and verify the copy.
+
+    \b
+    cronstable state migrate -c old.yaml --to new.yaml
 
     The source keeps its data.
 

@@ -11,6 +11,7 @@ from cronstable.cli.terminal import WARNING, Cell, format_table_time, sanitize, 
 from cronstable.model.printable import format_names
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.error_hints import warn_of_typos
 from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options, tag_option
@@ -63,6 +64,8 @@ def actions_command(
         show_table(_HEADINGS, [*map(_format_action, actions)], stack=("REASON", "RESULT", "NODE"), optional=("REASON",))
     else:
         click.echo("no actions")
+        if patterns:
+            warn_of_typos(node, patterns)
     if document.get("truncated") and not as_json:
         click.echo("cronstable: there are older actions; -n shows more", err=True)
     for problem in document.get("problems") or ():

@@ -13,6 +13,7 @@ from cronstable.cli.terminal import show_json
 from cronstable.plugin.report_text import CHAT_LINES
 from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, JobBeginningJson, ToRepairJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_object, to_rows
+from cronstable_builtin.remote.error_hints import fetch_suggestion
 from cronstable_builtin.remote.history.audit_text import (
     COUNTS,
     RARE_COUNTS,
@@ -73,6 +74,7 @@ def audit_command(
     cronstable audit --since 7d
     cronstable audit 'billing-*' --from 2026-11-01 --to 2026-11-30 --json
 
+    \f
     Without --until, the older occurrences of jobs with `onMissed: run-all` count too.
 
     --to-repair lists each occurrence of such a job that is not done, and each other job that has not recovered. --since
@@ -107,7 +109,7 @@ def audit_command(
         lines = _add_summary(lines, account) if caller else lines
     if not all(isinstance(count, int) for count in counts):
         raise NodeError(f"{node.label} has sent no account: is this the API of a cronstable 2?")
-    _warn_of_unmatched(account, without)
+    _warn_of_unmatched(node, account, without)
     code = _choose_exit_code(account, allow_short_history=allow_short_history)
     if digest:
         if code != OK:
@@ -128,12 +130,11 @@ def _add_summary(lines: Iterable[str], account: AuditJson) -> Iterator[str]:
         yield from format_summary(account)
 
 
-def _warn_of_unmatched(account: AuditJson | ToRepairJson, without: Sequence[str]) -> None:
+def _warn_of_unmatched(node: NodeClient, account: AuditJson | ToRepairJson, without: Sequence[str]) -> None:
     for name in account.get("unmatched") or ():
         if name in without:
-            click.echo(
-                f"cronstable: --without leaves nothing out, because no job has the exact name {name!r}", err=True
-            )
+            cause = f"no job has the exact name {name!r}{fetch_suggestion(node, [name])}"
+            click.echo(f"cronstable: --without leaves nothing out, because {cause}", err=True)
 
 
 def _choose_exit_code(account: AuditJson | ToRepairJson, *, allow_short_history: bool) -> int:

@@ -100,6 +100,7 @@ def backfill_command(
     T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone. The
     range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
 
+    \f
     The audit says which times were due, and which are done. Without --force, a time is left out if it was dismissed,
     may have succeeded, or has a parent that has not succeeded. So is a time before a child joined the chain. No run
     starts on a drained node.

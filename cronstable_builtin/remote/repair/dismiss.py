@@ -65,11 +65,14 @@ def dismiss_command(
 ) -> int:
     """Give up occurrences of JOB that are not done, so that they are no longer to repair.
 
-    The history records who did so and why. Children that were skipped for these occurrences are given up too. Nothing
-    is started, and only --force of another command can still start them. A terminal lists them and asks first.
+    With --succeeded, an occurrence counts as ok instead, and its children start. Use it after you have checked an
+    interrupted run, or have finished a failed one by hand. A terminal lists the occurrences and asks first.
 
-    With --succeeded, one occurrence counts as done instead, and its children start. Use it after you have checked an
-    interrupted run, or have finished a failed one by hand.
+    T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone.
+
+    \f
+    The history records who has dismissed the occurrences, and why. Children that they block are dismissed too. Nothing
+    is started, and only --force of another command can still start them.
 
     --succeeded also takes several jobs, patterns, --tag and a range, as after a restore. It then confirms only
     what may have run, oldest first and parents first. It leaves out known failures, and starts no child that may have
@@ -77,8 +80,6 @@ def dismiss_command(
 
     Without a time, it closes the job's failure and gives no occurrence up, as after a manual run that has failed.
     That also releases a job that onlyIfLastSucceeded holds.
-
-    T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone.
 
     \b
     cronstable dismiss invoice --scheduled-at 2026-11-27 --reason "billed by hand"

@@ -77,6 +77,7 @@ def rerun_command(
     pending retry, that retry starts now. Otherwise the command is refused while one of them is in progress. A
     descendant that was dismissed or has succeeded is not rerun. A terminal lists the occurrences and asks first.
 
+    \f
     JOB is a name, or a pattern with * and ?. With a pattern or several jobs, the command leaves out each that has or
     may have succeeded, was skipped on purpose or would be refused. --force takes only a single name.
 

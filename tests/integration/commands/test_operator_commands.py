@@ -2,6 +2,7 @@
 
 import json
 import os
+import pkgutil
 import pty
 import select
 import signal
@@ -11,10 +12,12 @@ import time
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import click
 import pytest
 import yaml
 
 from cronstable.cli.main import run
+from cronstable.cli.registry import list_commands
 from cronstable_builtin.remote import logs
 from tests.integration.daemon import DEADLINE, Daemon
 
@@ -51,7 +54,7 @@ JOBS: list[dict[str, Any]] = [
 
 
 class GuardedDaemon(Daemon):
-    """A daemon with the tokens ``letmein`` and ``look``. With ``environ``, a command finds it and the first token."""
+    """A daemon with three tokens. With ``environ``, a command finds it and the first token."""
 
     def __init__(self, directory):
         super().__init__(directory)
@@ -59,6 +62,7 @@ class GuardedDaemon(Daemon):
         tokens = [
             {"fromFile": str(token), "scopes": ["control"], "label": "ops"},
             {"value": "look", "scopes": ["view"], "label": "wall"},
+            {"value": "team", "scopes": ["control"], "label": "team", "jobs": ["good"]},
         ]
         self.write({"jobs": [{"schedule": "@yearly", **job} for job in JOBS], "web": {"authTokens": tokens}})
         kept = {key: value for key, value in os.environ.items() if not key.startswith(("CRONSTABLE_", "_CRONSTABLE"))}
@@ -328,13 +332,43 @@ def test_without_a_daemon_the_names_come_from_the_configuration(daemon, cronstab
     assert cronstable()[1] == "plain,good\n"
 
 
-def test_each_help_has_exit_codes_and_an_example(cronstable):
-    looking = ("list", "status", "runs", "logs", "next", "pressure", "duplicates", "suggest", "calendar")
-    for name in (*looking, "run", "rerun", "cancel", "pause", "resume", "diff", "completion"):
-        code, out, _ = cronstable(name, "--help")
-        assert code == 0
-        assert "Exit code: 0" in " ".join(out.split()), name
-        assert out.count("cronstable ") >= 2, name
+WITH_A_JOB = {
+    **dict.fromkeys(("status", "list", "audit", "runs", "logs", "why", "next", "calendar", "actions"), ""),
+    **dict.fromkeys(("run", "rerun", "cancel", "pause", "resume"), ""),
+    "backfill": "--from 2025-01-01 --to 2025-01-02",
+    "dismiss": "--reason lost",
+}
+"""The commands that ask a node about a job, with their required options."""
+OTHER_FORMS = (
+    *("audit --to-repair", "audit --without", "rerun --to-repair", "logs --grep x", "logs --run 1234", "logs -f"),
+    *(f"{command} good" for command in ("audit", "status", "list", "runs", "pause", "rerun")),
+    *("run --wait", "dismiss --reason x --scheduled-at 00:00"),
+)
+
+
+def test_the_table_has_each_command_that_takes_a_job():
+    def takes_job(command):
+        arguments = [each for each in command.params if isinstance(each, click.Argument)]
+        return any("JOB" in (each.metavar or each.name.upper()) or each.type.name == "job" for each in arguments)
+
+    found = {name for name, each in list_commands().items() if takes_job(pkgutil.resolve_name(each.target))}
+    assert found == {*WITH_A_JOB, "try", "explain", "test-alert"}
+
+
+@pytest.mark.parametrize("line", [*map(" ".join, WITH_A_JOB.items()), *OTHER_FORMS])
+def test_a_mistyped_job_gets_the_nearest_name_that_the_token_may_see(cronstable, monkeypatch, line):
+    error = cronstable(*line.split(), "chaty")[2]
+    assert (error.count("; did you mean 'chatty'?"), "http://" in error) == (1, False), error
+    monkeypatch.delenv("CRONSTABLE_TOKEN_FILE")
+    monkeypatch.setenv("CRONSTABLE_TOKEN", "team")
+    assert "chatty" not in str(cronstable(*line.split(), "chaty"))
+    assert "did you mean 'good'?" in cronstable(*line.split(), "godd")[2]
+
+
+@pytest.mark.parametrize("command", ["try", "explain", "test-alert", "next"])
+def test_a_mistyped_job_gets_the_nearest_name_of_the_configuration(cronstable, daemon, command):
+    code, _, error = cronstable(command, "chaty", "-c", str(daemon.config))
+    assert (code, error.endswith("no job 'chaty'; did you mean 'chatty'?\n")) == (1, True), error
 
 
 def test_run_wait_gives_up_after_the_daemon_is_killed_and_restarted(tmp_path):

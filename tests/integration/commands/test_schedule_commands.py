@@ -77,7 +77,9 @@ def test_next_does_not_contact_a_node_for_an_expression(run_cli):
 def test_next_explains_why_it_lists_no_times(config, run_cli, monkeypatch):
     code, out, err = run_cli("next", "61 * * * *")
     assert (code, out) == (1, "")
-    assert "has no job '61 * * * *', and as an expression: schedule '61 * * * *': minute: '61' is outside 0-59" in err
+    assert (
+        "there is no job '61 * * * *', and as an expression: schedule '61 * * * *': minute: '61' is outside 0-59" in err
+    )
     assert run_cli("next", "noon", "-c", str(config), "--socket", f"{config.parent}/web.sock")[0] == 2
     code, _, err = run_cli("next", "noon", "--url", "http://127.0.0.1:9")
     assert (code, "cannot be reached" in err) == (1, True)

@@ -206,7 +206,7 @@ def test_the_heading_says_that_the_run_is_older_than_a_skip(scripted: ScriptedNo
     scripted.streams = [event("run", run_id="r1") + event("line", "r1:kept-1", line="done", at=AT) + event("end")]
     result = run_logs(scripted, "--times")
     assert re.fullmatch(
-        r"cronstable: run r1, started .+ UTC: success; the job was skipped later, at .+ UTC\n", result.stderr
+        r"cronstable: run r1, started .+ UTC: ok; the job was skipped later, at .+ UTC\n", result.stderr
     )
     assert result.stdout == "done\n"
 

@@ -90,6 +90,10 @@ def once_command(
 ) -> int:
     """Run COMMAND on only one of the servers that make this call for the same scheduled time.
 
+    \b
+    cronstable once invoices --schedule '30 2 * * *' -- /usr/local/bin/send-invoices
+    cronstable once invoices --list
+
     The winner exits as COMMAND does. The others print nothing and exit with 0. If nothing can run, the exit code is 75
     for a store that cannot be used, 78 for a wrong configuration or time or for the retry of a failed time, and 2 for
     wrong usage.

@@ -35,6 +35,9 @@ _HEAD: Final = (
 def import_beat(module: str) -> int:
     """Print the beat schedule of MODULE as YAML.
 
+    \b
+    cronstable import celery-beat shop > jobs.yaml
+
     MODULE is a Celery app, as for `celery -A`, or a settings module. It is imported, so its code runs, and so do its
     handlers of `beat_init`. Entries that cannot be converted are reported on standard error and make the exit code 1.
     """

@@ -27,6 +27,9 @@ _HEAD: Final = """\
 def cronjob_command(file: BinaryIO) -> int:
     """Print the CronJobs in FILE as jobs. Use - for the output of `kubectl get cronjob -o yaml`.
 
+    \b
+    cronstable import cronjob cronjobs.yaml > jobs.yaml
+
     Differences in behaviour are listed on standard error. A CronJob that is left out makes the exit code 1.
     """
     source = getattr(file, "name", "<stdin>")
