@@ -24,6 +24,7 @@ from cronstable_builtin.remote.overlap import can_ask, start_with_consent
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
 from cronstable_builtin.remote.polling import poll
 from cronstable_builtin.remote.repair.rerun_plans import format_batch, post_batch
+from cronstable_builtin.remote.rerun_offer import offer_rerun
 from cronstable_builtin.remote.run_time import choose_run_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 from cronstable_builtin.remote.waiting import format_result
@@ -66,8 +67,10 @@ def run_command(
     """Start JOB now on the given node, even if that node is not the leader.
 
     The job's concurrencyPolicy applies on that node. If another node runs the job, a terminal asks first, and a script
-    gets a warning. A start into a full pool is refused. If the job has a pending retry, the run takes its place. To
-    repair a failed occurrence together with its children, use `cronstable rerun`.
+    gets a warning. A start into a full pool is refused. If the job has a pending retry, the run takes its place.
+
+    A new run does not repair a failed occurrence, or start its children. So a terminal offers `cronstable rerun`
+    instead, and a script gets a warning.
 
     \f
     T is a time such as 2026-11-30T02:30, or 02:30 for today. Without an offset it is in the job's time zone. The job
@@ -93,8 +96,11 @@ def run_command(
     # Without the scope `view`, only the node can check the parameters.
     entry = seen or cast("JobJson", {"params": [{"name": name} for name in (*params, *sources)]})
     params = read_params(node, entry, params, sources)
-    if ask and moment is None and not params:
-        _offer_repair(entry)
+    is_plain_start = moment is None and not params
+    if ask and is_plain_start:
+        rerun_code = offer_rerun(node, job, entry, wait=wait, as_json=as_json)
+        if rerun_code is not None:
+            return rerun_code
     body: dict[str, Json] = {}
     if params:
         check_params(node, entry, params)
@@ -168,15 +174,6 @@ def _follow_run(node: NodeClient, job: str, run_id: str | None, started: str, *,
     run = _wait_for_run(node, job, run_id)
     _print_result(run, as_json, f"{job}: {format_result(run)}")
     return OK if run.get("outcome") == "success" else FAILED
-
-
-def _offer_repair(entry: JobJson) -> None:
-    """Ask before a run without a time if the job has undone work, which that run does not repair."""
-    series = to_rows(to_object(entry.get("undone")).get("series"))
-    if repairs := to_rows([each.get("repair") for each in series]):
-        click.echo(f"The job has work that is not done. To repair it: {sanitize(repairs[0].get('command'))}", err=True)
-        if not click.confirm("Start a new run instead?", err=True):
-            raise click.ClickException("not started")
 
 
 def _wait_for_run(node: NodeClient, job: str, run_id: str) -> RunRowJson:

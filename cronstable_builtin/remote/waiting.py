@@ -9,6 +9,7 @@ from cronstable.cli.terminal import format_duration, format_span, format_time, i
 from cronstable.model.decision import because
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
+from cronstable.model.state_words import name_json_row
 from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
 from cronstable_builtin.answers.runs import ActiveRunJson, RunJson, RunRowJson
 from cronstable_builtin.answers.summary import PoolUseJson
@@ -55,13 +56,14 @@ def explain_end(run: AnyRun) -> str:
 
 
 def format_result(run: RunRowJson | ActiveRunJson) -> str:
-    """Return a run's outcome, followed by its duration and the cause of its failure if it has them."""
+    """Return a run's state, followed by its duration and the cause of its failure if it has them."""
     outcome, reason = run.get("outcome"), run.get("fail_reason")
-    text = str(outcome)
+    state = name_json_row(run)
+    text = state
     if duration := format_duration(run.get("duration")):
         text += f" in {duration}"
-    if reason and reason != outcome:
-        text += f": {explain_failure(str(reason))}"
+    if reason and reason not in (outcome, state):
+        text += ": " + explain_failure(str(reason)).removeprefix(f"{state}: ")
     return text
 
 

@@ -251,7 +251,7 @@ def test_a_follower_takes_starts_into_a_pool_reruns_and_cancellations(backend, h
     # A run on one follower fills the pool for the other, and for the schedule.
     send(one, "run", "hog", "-p", "UNTIL=first")
     assert "pool db is full: hog" in send(two, "run", "other", code=1)
-    assert "other: success" in send(two, "run", "other", "--force", "--wait")
+    assert "other: ok" in send(two, "run", "other", "--force", "--wait")
     wait_until(lambda: "pool db is full" in send(leader, "status", "orders"), 60, "the wait")
 
     assert f"1 waiting attempt on {leader.name}" in send(two, "cancel", "orders")

@@ -102,7 +102,7 @@ def shell(docker, tmp_path):
 def test_the_two_pages_work_one_after_the_other(docker, shell, tmp_path):
     guide = read_blocks("docs/install/one-machine.md")
     shell.run(*guide["Build"], *guide["Configure"], *guide["Run"])
-    assert "success" in shell.run("docker exec cronstable cronstable run hello --wait")
+    assert "hello: ok" in shell.run("docker exec cronstable cronstable run hello --wait")
 
     page = (REPO / "docs/jobs/docker.md").read_text()
     (tmp_path / "shop/cronstable.d").mkdir(parents=True)

@@ -40,7 +40,9 @@ from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 
 
-class _Options(Struct, frozen=True):
+class RerunOptions(Struct, frozen=True):
+    """The options of the command."""
+
     moment: TimeArgument | None
     ran_on: str | None
     to_repair: bool
@@ -97,7 +99,7 @@ def rerun_command(
     if one of the repeated jobs has still not succeeded, unless a parent's success rules it out. With --to-repair, it
     is 1 if anything is still to repair at the end, and 3 if the list is empty but incomplete.
     """
-    options = _Options(None if when is None else parse_moment(when), ran_on, **flags)
+    options = RerunOptions(None if when is None else parse_moment(when), ran_on, **flags)
     selection = Selection(jobs, tags)
     if options.to_repair:
         if options.force or when is not None or ran_on is not None:
@@ -106,13 +108,14 @@ def rerun_command(
     if not (jobs or tags):
         raise click.UsageError("name a JOB, or give --to-repair or --tag")
     if len(jobs) == 1 and not tags and not is_pattern(node, jobs[0]):
-        return _rerun_one(node, jobs[0], options)
+        return rerun_one(node, jobs[0], options)
     if options.force:
         raise click.UsageError("--force can do work twice, so it takes the name of a single job")
     return _rerun_several(node, selection, options)
 
 
-def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
+def rerun_one(node: NodeClient, job: str, options: RerunOptions) -> int:
+    """Rerun one occurrence of a job with its descendants, and return the exit code."""
     path = build_job_path(job, "/rerun")
     body: dict[str, Json] = {"force": options.force}
     needs_zone = options.moment is not None or is_terminal()
@@ -140,7 +143,7 @@ def _rerun_one(node: NodeClient, job: str, options: _Options) -> int:
     return _show_ends(ended, [ended], zone, options)
 
 
-def _rerun_several(node: NodeClient, selection: Selection, options: _Options) -> int:
+def _rerun_several(node: NodeClient, selection: Selection, options: RerunOptions) -> int:
     jobs = select_jobs(node.get_rows(JobJson, "/jobs"), selection, has_time=options.moment is not None)
     zones = {choose_shown_zone(entry) for entry in jobs.values()}
     zone = zones.pop() if len(zones) == 1 else UTC
@@ -179,14 +182,14 @@ def _format_batch(answer: RerunBatchJson, jobs: Mapping[str, JobJson], heading: 
     return "\n".join(lines)
 
 
-def _show_plan(document: Answer, text: str, options: _Options) -> None:
+def _show_plan(document: Answer, text: str, options: RerunOptions) -> None:
     if options.as_json and options.dry_run:
         show_json(document)
     else:
         click.echo(text, err=not options.dry_run)
 
 
-def _confirm(plans: Sequence[RerunsJson], options: _Options) -> bool:
+def _confirm(plans: Sequence[RerunsJson], options: RerunOptions) -> bool:
     """Return False for a dry run. Raise ``ClickException`` if the user declines."""
     _warn(plans)
     if not (options.dry_run or click.confirm("Rerun?", err=True)):
@@ -199,7 +202,7 @@ def _warn(plans: Sequence[RerunsJson]) -> None:
         click.echo(f"cronstable: warning: {warning}", err=True)
 
 
-def _show_start(document: Answer, plans: Sequence[RerunsJson], text: str, options: _Options) -> None:
+def _show_start(document: Answer, plans: Sequence[RerunsJson], text: str, options: RerunOptions) -> None:
     if not options.as_json:
         click.echo(text, err=options.wait)
     elif not (options.wait and plans):
@@ -208,7 +211,7 @@ def _show_start(document: Answer, plans: Sequence[RerunsJson], text: str, option
         _warn(plans)
 
 
-def _show_ends(document: object, plans: Sequence[RerunEnds], zone: tzinfo | None, options: _Options) -> int:
+def _show_ends(document: object, plans: Sequence[RerunEnds], zone: tzinfo | None, options: RerunOptions) -> int:
     if options.as_json:
         show_json(document)
     else:

@@ -200,6 +200,7 @@ def _name(found: WorkFacts) -> str:
 
 def explain_no_repair(entry: RepairEntry) -> str:
     """Return the warning for a manual run without a time, while the job has an entry to repair."""
-    subject = f"{format_scheduled_at(entry.series.first)} is not done ({entry.text})"
-    advice = "; see `cronstable audit --to-repair`" if entry.repair.note else f", but `{entry.repair.command}` does"
-    return f"{subject}, and a run without a time does not repair it{advice}"
+    subject = f"this run does not repair {format_scheduled_at(entry.series.first)} ({entry.text})"
+    if entry.repair.note:
+        return f"{subject}; see `cronstable audit --to-repair`"
+    return f"{subject}; to repair it: `{entry.repair.command}`"

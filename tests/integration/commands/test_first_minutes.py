@@ -47,7 +47,7 @@ def test_the_starter_has_status_history_and_a_dashboard_and_keeps_control_to_its
         try:
             output(f"cronstable health --wait 1m {option}")
             assert "hello" in output(status)
-            assert "hello: success" in output(f"cronstable run hello --wait {option}")
+            assert "hello: ok" in output(f"cronstable run hello --wait {option}")
             runs = json.loads(output(f"cronstable runs hello --json {option}"))["runs"]
             assert [run["started_by"] for run in runs if run["trigger"] == "manual"] == ["admin"] * (1 + earlier)
             assert "the token in old was refused" in output(f"cronstable run hello --token-file old {option}", 1)

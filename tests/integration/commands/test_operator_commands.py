@@ -107,7 +107,7 @@ def test_the_jobs_are_listed_and_picked_by_pattern(cronstable):
 def test_run_wait_exits_with_the_outcome_of_the_run(cronstable):
     code, out, err = cronstable("run", "good", "--wait")
     assert code == 0
-    assert out.startswith("good: success in ")
+    assert out.startswith("good: ok in ")
     assert err.startswith("started good, run ")
     code, out, _ = cronstable("run", "bad job/1", "--wait", "--json")
     assert (code, json.loads(out)["exit_code"]) == (1, 3)

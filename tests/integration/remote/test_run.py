@@ -86,7 +86,7 @@ def make_node(entry, *, ends_at=1000, failure=None, failing=()):
 )
 def test_wait_finds_the_result(balancer, nodes):
     result = balancer.run(nodes, "--wait")
-    assert (result.exit_code, result.stdout) == (0, "a: success in 2.0 s\n")
+    assert (result.exit_code, result.stdout) == (0, "a: ok in 2.0 s\n")
 
 
 @pytest.mark.parametrize(

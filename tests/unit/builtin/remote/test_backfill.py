@@ -41,7 +41,7 @@ def test_a_terminal_gets_times_in_the_zone_of_the_job(node, monkeypatch, is_term
     node.add_row(0)
     assert fill("--dry-run", first="03:00").stdout.startswith(f"{column}  would run")
     result = fill(first="03:00")
-    assert f"{column}  failure" in result.stdout
+    assert f"{column}  failed" in result.stdout
     assert f"the same command continues at {time}" in result.stderr
     assert f"started a for {time}," in CliRunner().invoke(run_command, ["a", "--scheduled-at", "03:00"]).stdout
 
