@@ -21,6 +21,7 @@ from cronstable.model.job import Job
 from cronstable.model.log_fields import about_result
 from cronstable.model.rows import make_gap_row, make_skipped_row
 from cronstable.model.runs import RunKey, RunRecord
+from cronstable.plugin.contract.commands import Pause
 
 DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN, Reason.STOPPING}
 """The skips whose row keeps the ``detail`` of their evidence."""
@@ -40,6 +41,7 @@ class RunRecorder:
 
     def __attrs_post_init__(self) -> None:
         self.decisions = DecisionRing()
+        self._logged_pauses: dict[str, Pause] = {}  # the pause that the log has last named, by job
 
     def record(
         self,
@@ -76,8 +78,18 @@ class RunRecorder:
         row = make_skipped_row(key, at=now, reason=skip.reason.value)
         explanation = detail or _format_evidence(skip)
         suffix = f": {explanation}" if explanation else ""
-        self._log.info("job %s: skipped (%s)%s", key.job, skip.reason, suffix, extra=about_result(row))
+        level = logging.INFO
+        if skip.reason is Reason.PAUSED and (pause := self._pauses.active.get(key.job)) is not None:
+            self._log_pause_once(pause, row)
+            level = logging.DEBUG
+        self._log.log(level, "job %s: skipped (%s)%s", key.job, skip.reason, suffix, extra=about_result(row))
         self.add_row(replace(row, skip_detail=detail) if detail else row)
+
+    def _log_pause_once(self, pause: Pause, row: RunRecord) -> None:
+        """Name a pause at the first time that it skips. The log of a frequent job would otherwise have little else."""
+        if self._logged_pauses.get(pause.job) != pause:
+            self._logged_pauses[pause.job] = pause
+            self._log.info("job %s is paused %s", pause.job, pause.describe(), extra=about_result(row))
 
     def _name_pause(self, job: Job, at: EpochSeconds, skip: Decision) -> Decision:
         """Add an ancestor's pause to the words of an admission rule, which knows only that a parent was skipped."""

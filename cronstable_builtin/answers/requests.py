@@ -81,6 +81,7 @@ class ResumeJobsJson(ReasonJson, total=False):
     all: bool
     tags: Annotated[list[str], Meta(description="Only the jobs that now have one of these tags. It may stand alone.")]
     dryRun: bool
+    keepLonger: Annotated[bool, Meta(description="With `all`: keep the longer pauses of other callers.")]
 
 
 class PauseJobsJson(ResumeJobsJson, PauseJson):

@@ -7,13 +7,14 @@ from typing import Final
 
 import anyio
 from attrs import define
+from msgspec import structs
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.pauses import POLL_INTERVAL, PauseTracker
 from cronstable.engine.gate.rules.pause_set import CHANGE_BYTES, is_overtaken, measure
-from cronstable.engine.gate.rules.pauses import PROTECTED_MARK, PauseChange, PauseInterval
+from cronstable.engine.gate.rules.pauses import PROTECTED_MARK, KeepRule, PauseChange, PauseInterval
 from cronstable.engine.gate.rules.protection import is_forbidden
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
@@ -39,6 +40,8 @@ RESTORE_TIMEOUT: Final[Seconds] = 3.0
 MAX_JOBS_NAMED: Final = 5
 CHECK_INTERVAL: Final[Seconds] = 0.02
 MAX_PATTERNS: Final = 32
+LATE_RESUME: Final[Seconds] = 86_400.0
+"""How long after the planned end of a pause for all jobs a resume still belongs to it. Maintenance can overrun."""
 NOT_CONNECTED: Final = "not confirmed: this holds on this node only, because nothing connects the nodes"
 THROUGH_STORE: Final = f"the other nodes follow through the state store within {POLL_INTERVAL:g} s while it works"
 
@@ -63,6 +66,8 @@ class PauseCommands:
             return Refused("only a caller with access to all jobs can protect a pause")
         await self._learn_of_pauses()
         change = _make_change(command, self._clock.now().wall, by)
+        if isinstance(command, PauseJobs | ResumeJobs) and command.keep_longer:
+            change = structs.replace(change, keep=self._make_keep_rule(change, by))
         is_group = isinstance(command, PauseJobs | ResumeJobs)
         if (refusal := self._check_selection(change, is_group=is_group)) is not None:
             return refusal
@@ -85,6 +90,20 @@ class PauseCommands:
             with anyio.move_on_after(RESTORE_TIMEOUT):
                 await self._pauses.wait_restored()
         await self._status_exchange.refresh()
+
+    def _make_keep_rule(self, change: PauseChange, by: Actor) -> KeepRule | None:
+        """Return which pauses a change for all jobs keeps. A resume without a pause for all jobs keeps none."""
+        if change.pause is not None:
+            return KeepRule(change.pause.by, change.pause.until)
+        # A pause that was resumed counts too, so that a script can repeat its resume.
+        for earlier in reversed(self._pauses.list_shared()):
+            if (pause := earlier.pause) is None or pause.until < change.at - LATE_RESUME:
+                continue
+            # For a limited caller, "all" has become its own names and patterns.
+            is_own_for_all = earlier.keep is not None and pause.by == by.label
+            if "*" in earlier.patterns or is_own_for_all:
+                return KeepRule(by.label, pause.until)
+        return None
 
     def _check_selection(self, change: PauseChange, *, is_group: bool) -> NoSuchJob | Refused | None:
         for name in change.names:
@@ -114,8 +133,11 @@ class PauseCommands:
 
     def _predict(self, change: PauseChange, *, is_group: bool) -> Done:
         """Return the outcome of a change that is not yet applied."""
-        jobs = self._pauses.select(change)
         paused = self._pauses.in_force
+        jobs = self._pauses.select(change)
+        if change.keep is not None:
+            kept = {job for job, pause in paused.items() if change.keep.selects(pause.by, pause.until)}
+            jobs = [job for job in jobs if job not in kept]
         replaced = tuple(paused[job] for job in jobs if job in paused)
         is_resume = change.pause is None
         descendants = () if is_resume else self._loaded.config.rules.list_blocked(*jobs)

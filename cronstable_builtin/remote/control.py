@@ -12,16 +12,16 @@ import click
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import read_clock, read_iso
-from cronstable.cli.terminal import format_time, sanitize, show_json
+from cronstable.cli.terminal import convert_times, format_time, sanitize, show_json
 from cronstable.cron.lengths import parse_length
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import DrainedJson, PausedJson
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
 from cronstable_builtin.remote.overlap import can_ask
-from cronstable_builtin.remote.pause_effects import list_effects, name_blocked
+from cronstable_builtin.remote.pause_effects import list_effects, name_blocked, name_kept
 from cronstable_builtin.remote.polling import poll
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
@@ -46,7 +46,7 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print the r
 @click.option("--until", metavar="T", help="The end of the pause: a time of day, or a date and time.")
 @click.option("--note", "--reason", "note", metavar="TEXT", help="A reason to show with the pause.")
 @click.option("--protect", is_flag=True, help="Let only a token without `jobs` shorten or resume this pause.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask before shortening a pause.")
+@click.option("-y", "--yes", is_flag=True, help="Shorten other pauses without a question, also with --all.")
 @_strict_option
 @_json_option
 def pause_command(
@@ -69,6 +69,7 @@ def pause_command(
     names those of a job with `onMissed: run-all`.
 
     A pause takes the place of a job's earlier one. If that would last longer, a warning names it, and a terminal asks.
+    --all keeps the longer pauses of other callers.
 
     A pause lasts one hour by default and at most 30 days. T is in the job's time zone, and 23:00 means the next 23:00.
     For several jobs, give T an offset, as in 23:00Z.
@@ -95,18 +96,14 @@ def pause_command(
         body["until"] = moment.astimezone(UTC).isoformat()
         if is_local:
             zone = moment.tzinfo
-    confirmed = None
-    if not yes and can_ask():
-        confirmed = _confirm_shortening(node, (selection or {"jobs": [*jobs]}) | body)
-    response = _post(node, "/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
+    response, accepted = _send(node, "pause", jobs, selection, body, yes=yes)
     paused = to_object(response.get("paused"))
     end = format_time(paused.get("until"), zone) if paused else ""
     text = f"paused {_name_jobs(jobs, response)}"
     if end:
         text += f" until {end}"
     _print(response, as_json, text)
-    if response.get("warning") != confirmed:
-        _warn(response)
+    _show_other_pauses(response, "pause", accepted)
     if not as_json:
         _show_effects(node, Selection(jobs, tags), response)
     return _choose_exit_code(response, strict=strict)
@@ -131,12 +128,22 @@ def _choose_exit_code(response: PausedJson, *, strict: bool) -> int:
 @reason_option
 @_all_option
 @tag_option
+@click.option("-y", "--yes", is_flag=True, help="With --all: end the pauses of other callers too, without a question.")
 @_strict_option
 @_json_option
 def resume_command(
-    jobs: tuple[str, ...], tags: tuple[str, ...], node: NodeClient, is_all: bool, strict: bool, as_json: bool
+    jobs: tuple[str, ...],
+    tags: tuple[str, ...],
+    node: NodeClient,
+    is_all: bool,
+    strict: bool,
+    as_json: bool,
+    yes: bool = False,
 ) -> int:
     """Resume each JOB, in the whole cluster. JOB is a name, or a pattern with * and ?.
+
+    After `pause --all`, --all keeps the longer pauses of other callers. Before it ends any other pause of theirs, a
+    terminal asks. A script gets a warning.
 
     \b
     cronstable resume sync --url http://node-a:8080
@@ -145,24 +152,54 @@ def resume_command(
     Exit code: 0 even if a job was not paused, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
     selection = _select(node, jobs, tags, is_all)
-    response = _post(node, "/resume" if selection else build_job_path(jobs[0], "/resume"), selection or None)
+    response, accepted = _send(node, "resume", jobs, selection, {}, yes=yes or not is_all)
     _print(response, as_json, f"resumed {_name_jobs(jobs, response)}")
-    _warn(response)
+    _show_other_pauses(response, "resume", accepted)
     return _choose_exit_code(response, strict=strict)
 
 
-def _confirm_shortening(node: NodeClient, body: dict[str, Json]) -> str | None:
-    """Ask if the pause would shorten another. Return the warning that the user has accepted."""
+def _send(
+    node: NodeClient, verb: str, jobs: Sequence[str], selection: dict[str, Json], body: dict[str, Json], *, yes: bool
+) -> tuple[PausedJson, str | None]:
+    """Send a pause or a resume. Return the answer, and the warning that the user has accepted before, if any."""
+    path = f"/{verb}" if selection else build_job_path(jobs[0], f"/{verb}")
+
+    def send(options: dict[str, Json]) -> tuple[PausedJson, str | None]:
+        accepted = None
+        if not yes and can_ask():
+            accepted = _confirm_shortening(node, verb, (selection or {"jobs": [*jobs]}) | options)
+        return _post(node, path, selection | options or None), accepted
+
+    if selection.get("all") and not yes:
+        try:
+            return send(body | {"keepLonger": True})
+        except ErrorResponse as error:
+            if "unknown key 'keepLonger'" not in error.message:
+                raise
+            # A node before 2.9 cannot keep a pause. It has changed nothing yet.
+    return send(body)
+
+
+def _confirm_shortening(node: NodeClient, verb: str, body: dict[str, Json]) -> str | None:
+    """Ask if the command would shorten or end another pause. Return the warning that the user has accepted."""
     try:
-        plan = node.post(PausedJson, "/pause", body | {"dryRun": True})
+        plan = node.post(PausedJson, f"/{verb}", body | {"dryRun": True})
     except ErrorResponse:
         return None  # The node is older than 2.8, or the real request gets the same refusal.
     if not plan.get("shortens"):
         return None
     _warn(plan)
-    if not click.confirm("Shorten it?", err=True):
+    if not click.confirm("Shorten it?" if verb == "pause" else "Resume anyway?", err=True):
         raise click.ClickException("nothing was changed")
     return plan.get("warning")
+
+
+def _show_other_pauses(response: PausedJson, verb: str, accepted: str | None) -> None:
+    """Name the pauses that the command has ended or kept. The user has already seen the warning ``accepted``."""
+    if response.get("warning") != accepted:
+        _warn(response)
+    if kept := name_kept(response, with_remedy=verb == "resume"):
+        click.echo(f"cronstable: {convert_times(sanitize(kept), UTC)}", err=True)
 
 
 def _post(node: NodeClient, path: str, body: dict[str, Json] | None) -> PausedJson:
@@ -177,7 +214,7 @@ def _post(node: NodeClient, path: str, body: dict[str, Json] | None) -> PausedJs
 
 def _warn(response: PausedJson) -> None:
     if warning := response.get("warning"):
-        click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
+        click.echo(f"cronstable: warning: {convert_times(sanitize(warning), UTC)}", err=True)
 
 
 def _select(node: NodeClient, jobs: Sequence[str], tags: Sequence[str], is_all: bool) -> dict[str, Json]:
@@ -200,7 +237,11 @@ def _select(node: NodeClient, jobs: Sequence[str], tags: Sequence[str], is_all: 
 
 def _name_jobs(jobs: Sequence[str], response: PausedJson) -> str:
     count = response.get("count")
-    return jobs[0] if count is None else format_count(count, "job")
+    if count is None:
+        return jobs[0]
+    kept = sum(len(each.get("jobs", ())) for each in to_rows(response.get("keeps")))
+    total = format_count(count + kept, "job")
+    return f"{count} of {total}" if kept else total
 
 
 @click.command("drain", epilog=EPILOG)
@@ -269,7 +310,7 @@ def _print(response: PausedJson | DrainedJson, as_json: bool, text: str) -> None
     if as_json:
         show_json(response)
     else:
-        click.echo(f"{text}; {sanitize(message)}" if (message := response.get("message")) else text)
+        click.echo(f"{text}; {convert_times(sanitize(message), UTC)}" if (message := response.get("message")) else text)
 
 
 def _parse_for(text: str) -> float:

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from cronstable.cli.terminal import format_iso_time, format_time
 from cronstable.model.policies import OnMissed
 from cronstable.model.printable import format_count, format_names
 from cronstable_builtin.answers.actions import PausedJson
@@ -15,9 +16,25 @@ from cronstable_builtin.remote.client import NodeClient, build_job_path, to_obje
 from cronstable_builtin.remote.node_options import build_query
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
+from cronstable_builtin.remote.time_of_day import choose_shown_zone
 
 MAX_JOBS_NAMED: Final = 20
+MAX_JOBS_ASKED: Final = 3
+"""The most jobs that get a request of their own."""
+MAX_PAUSES_NAMED: Final = 5
 MAX_TIMES_NAMED: Final = 10
+
+
+def name_kept(answer: PausedJson, *, with_remedy: bool) -> str | None:
+    """Return the note on the longer pauses that a command for all jobs has kept, if there are any."""
+    if not (pauses := to_rows(answer.get("keeps"))):
+        return None
+    text = "kept " + format_names([str(each.get("text")) for each in pauses], MAX_PAUSES_NAMED)
+    if not with_remedy:
+        return text
+    jobs = [job for each in pauses for job in each.get("jobs", ())]
+    arguments = jobs if len(jobs) <= MAX_PAUSES_NAMED else ["--all", "--yes"]
+    return f"{text}; to end that too: `{shlex.join(['cronstable', 'resume', *arguments])}`"
 
 
 def name_blocked(answer: PausedJson) -> str | None:
@@ -46,14 +63,16 @@ def list_effects(node: NodeClient, selection: Selection, pause: PauseStateJson) 
     needing_each = set(_follow((name for name in keys if keys[name].get("onMissed") == OnMissed.RUN_ALL), children))
     due = {name: None for name in soon if name in needing_each}
     firsts = [name for name in due if due.keys().isdisjoint(parents.get(name, ()))]
-    for name in firsts[:MAX_JOBS_NAMED]:
-        if keys.get(name, {}).get("onPaused") == "repair":
-            yield f"the skipped times of {name} are to repair after the pause; then use `cronstable rerun --to-repair`"
-        else:
-            yield from _warn_of_skips(node, name, pause, is_paused=name in paused, has_children=name in children)
-    if len(firsts) > MAX_JOBS_NAMED:
-        more = format_count(len(firsts) - MAX_JOBS_NAMED, "more job")
-        yield f"warning: the same goes for up to {more}; `cronstable audit` will list their times as left out"
+    repaired = [name for name in firsts if keys.get(name, {}).get("onPaused") == "repair"]
+    if repaired:
+        names = format_names(repaired, MAX_JOBS_NAMED)
+        yield f"the skipped times of {names} are to repair after the pause; then use `cronstable rerun --to-repair`"
+    skipped = sorted(set(firsts).difference(repaired))
+    for name in skipped[:MAX_JOBS_ASKED]:
+        yield from _warn_of_skips(node, entries[name], pause, is_paused=name in paused, has_children=name in children)
+    if rest := skipped[MAX_JOBS_ASKED:]:
+        names = format_names(rest, MAX_JOBS_NAMED)
+        yield f"warning: the pause can also skip needed times of {names}; `cronstable audit` lists them afterwards"
 
 
 def _link_jobs(entries: Mapping[str, JobJson]) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
@@ -79,7 +98,7 @@ def _follow(names: Iterable[str], links: Mapping[str, Sequence[str]]) -> list[st
 
 
 def _fetch_keys(node: NodeClient, names: Sequence[str]) -> Iterator[tuple[str, Mapping[str, object]]]:
-    is_few = len(names) <= MAX_JOBS_NAMED
+    is_few = len(names) <= MAX_JOBS_ASKED
     paths = [build_job_path(name, "/definition") for name in names] if is_few else ["/definitions"]
     for path in paths:
         for row in to_rows(node.get(DefinitionsJson, path).get("jobs")):
@@ -92,9 +111,10 @@ def _may_be_due(entry: JobJson, within: float) -> bool:
 
 
 def _warn_of_skips(
-    node: NodeClient, job: str, pause: PauseStateJson, *, is_paused: bool, has_children: bool
+    node: NodeClient, entry: JobJson, pause: PauseStateJson, *, is_paused: bool, has_children: bool
 ) -> Iterator[str]:
     """Yield a warning if the job is due during the pause. Unless it ``is_paused``, its rules decide whether it runs."""
+    job, zone = str(entry.get("name")), choose_shown_zone(entry)
     query = build_query(job=job, after=str(pause.get("since")), count=str(MAX_TIMES_NAMED + 1))
     end = read_time(pause.get("until")) or 0
     times = []
@@ -104,10 +124,10 @@ def _warn_of_skips(
     if not times:
         return
     if len(times) > MAX_TIMES_NAMED:
-        named = f"all from {times[0]} until it ends"
-        last = str(pause.get("until"))
+        named = f"all from {format_time(times[0], zone)} until it ends"
+        last = format_iso_time(pause.get("until"))
     else:
-        named = ", ".join(times)
+        named = ", ".join(format_time(each, zone) for each in times)
         last = times[-1]
     command = shlex.join(["cronstable", "backfill", job, "--from", times[0], "--to", last])
     if has_children:

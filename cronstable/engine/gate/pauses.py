@@ -143,6 +143,10 @@ class PauseTracker:
         """Return the job's protected pause. It may have expired, or a longer pause may have taken its place."""
         return self._protected.get(job)
 
+    def list_shared(self) -> list[PauseChange]:
+        """Return the changes that the cluster exchanges, and those for several jobs, in their order."""
+        return sort_changes(self._shared.values())
+
     def covers(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if a current or past pause covers the time ``at``."""
         pause = self.active.get(job.name)

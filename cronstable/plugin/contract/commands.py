@@ -178,6 +178,7 @@ class PauseJobs:
     """Like ``Pause``, for the named ``jobs`` and all that match a shell pattern, even those added later.
 
     ``dry_run`` changes nothing, and returns the same outcome without a confirmation.
+    With ``keep_longer``, a job keeps a longer pause of another sender.
     """
 
     jobs: tuple[str, ...]
@@ -189,15 +190,20 @@ class PauseJobs:
     channel: str = ""
     protect: bool = field(default=False, repr=False)
     dry_run: bool = field(default=False, repr=False)
+    keep_longer: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class ResumeJobs:
-    """Like ``Resume``, for the named ``jobs`` and all that match a shell pattern."""
+    """Like ``Resume``, for the named ``jobs`` and all that match a shell pattern.
+
+    With ``keep_longer``, a job keeps another sender's pause if that is longer than the latest pause for all jobs.
+    """
 
     jobs: tuple[str, ...]
     patterns: tuple[str, ...]
     dry_run: bool = field(default=False, repr=False)
+    keep_longer: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,6 +39,13 @@ def describe_effects(snapshot: HostSnapshot, done: Done, until: float | None, by
     return effects
 
 
+def list_kept(snapshot: HostSnapshot, done: Done, until: float | None) -> list[JobsPauseJson]:
+    """Return the pauses that a command for all jobs has not replaced. ``until`` is None for a resume."""
+    replaced = {each.job for each in done.replaced}
+    others = (each for job, each in snapshot.paused.items() if job in snapshot.jobs and job not in replaced)
+    return _describe_groups(each for each in others if until is None or each.until > until)
+
+
 def list_paused_ancestors(snapshot: HostSnapshot, job: str) -> list[JobsPauseJson]:
     """Return the pauses of the ancestors that must succeed for the job to run."""
     reached = [job]

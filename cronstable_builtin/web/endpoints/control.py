@@ -24,7 +24,7 @@ from cronstable_builtin.answers.requests import (
     ResumeJobsJson,
 )
 from cronstable_builtin.web.documents.jobs import describe_pause, join_names
-from cronstable_builtin.web.documents.pauses import describe_effects
+from cronstable_builtin.web.documents.pauses import describe_effects, list_kept
 from cronstable_builtin.web.endpoints.job_tags import find_tagged
 from cronstable_builtin.web.endpoints.pause_parts import run_in_parts
 from cronstable_builtin.web.server.context import ApiContext, get_count
@@ -33,7 +33,7 @@ from cronstable_builtin.web.server.routes import get, post
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
 _PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by", "protect")
-_SELECTION_KEYS: Final = ("jobs", "patterns", "all", "tags", "dryRun")
+_SELECTION_KEYS: Final = ("jobs", "patterns", "all", "tags", "dryRun", "keepLonger")
 
 
 class ControlEndpoints:
@@ -61,19 +61,21 @@ class ControlEndpoints:
         pause, alias = self._parse_pause(request, job="", body=body)
         command = PauseJobs(jobs, patterns, pause.until, pause.note, pause.since, pause.by, pause.channel)
         done = await self._run_for_jobs(request, body, replace(command, protect=pause.protect), alias)
-        return self._respond_paused(request, done, pause, is_group=True)
+        return self._respond_paused(request, done, pause, selection=body)
 
     @post("/resume", "Resume several jobs, or all", PausedJson, 400, 404, 409, body=ResumeJobsJson)
     async def _resume_jobs(self, request: web.Request) -> web.Response:
         body = await _read_body(request, _SELECTION_KEYS)
         done = await self._run_for_jobs(request, body, ResumeJobs(*_parse_selection(body)), alias="")
-        return self._respond_paused(request, done, pause=None, is_group=True)
+        return self._respond_paused(request, done, pause=None, selection=body)
 
     async def _run_for_jobs(
         self, request: web.Request, body: Mapping[str, Json], command: PauseJobs | ResumeJobs, alias: str
     ) -> Done:
-        """Run the command with the ``dryRun`` and the ``tags`` of the body."""
-        command = replace(command, dry_run=_parse_flag(body, "dryRun"))
+        """Run the command with the ``dryRun``, the ``keepLonger`` and the ``tags`` of the body."""
+        command = replace(command, dry_run=_parse_flag(body, "dryRun"), keep_longer=_parse_flag(body, "keepLonger"))
+        if command.keep_longer and not body.get("all"):
+            fail(400, 'keepLonger needs "all": true')
         run = partial(self._context.run_command, request, alias=alias)
         if not (tags := _parse_names(body, "tags")):
             return await run(command)
@@ -81,9 +83,9 @@ class ControlEndpoints:
         return await run_in_parts(replace(command, jobs=tuple(names), patterns=()), run)
 
     def _respond_paused(
-        self, request: web.Request, done: Done, pause: Pause | None, *, is_group: bool = False
+        self, request: web.Request, done: Done, pause: Pause | None, *, selection: Mapping[str, Json] | None = None
     ) -> web.Response:
-        """Answer a pause, or a resume if ``pause`` is None."""
+        """Answer a pause, or a resume if ``pause`` is None. ``selection`` is the body of a request for several jobs."""
         snapshot = self._context.host.snapshot()
         if pause is None:
             by = join_names(self._context.identify_caller(request).name, alias="")
@@ -91,8 +93,11 @@ class ControlEndpoints:
         else:
             state = describe_pause(replace(pause, protected_until=pause.until) if pause.protect else pause)
             answer = PausedJson(paused=state, **describe_effects(snapshot, done, pause.until, pause.by))
-        if is_group:
+        if selection is not None:
             answer["count"] = get_count(done)
+            until = None if pause is None else pause.until
+            if selection.get("keepLonger") and (kept := list_kept(snapshot, done, until)):
+                answer["keeps"] = kept
         if done.confirmed is not None:
             answer["confirmed"] = done.confirmed
         if done.message is not None:

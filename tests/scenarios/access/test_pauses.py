@@ -97,6 +97,74 @@ async def test_only_a_terminal_asks_and_only_before_it_shortens():
             assert (code == 0, node.snapshot().paused["web-sync"].until != until) == (is_changed, is_changed)
 
 
+@pytest.mark.rotate("setup")
+@pytest.mark.parametrize("setup", IN_CI)
+@virtual
+async def test_maintenance_of_all_jobs_keeps_the_longer_pause_of_a_team(setup):
+    async with setup(*JOBS, job("own", "0 8 * * *")).running() as site:
+        await site.start_all()
+        node = await site.wait_for_leader()
+        await node.host.do(Pause("web-sync", DUE + 9000, "bank", by="web"), TEAM)
+        await type_in(node, "pause own --for 1d")
+        code, text = await type_in(node, "pause --all --protect --for 1h")
+        assert (code, "paused 2 of 3 jobs" in text, "kept the pause of web-sync by web" in text) == (0, True, True)
+        assert isinstance(await node.host.do(Resume("web-sync"), TEAM), Refused)
+        for _ in range(2):  # A script may repeat a resume that was not confirmed.
+            code, text = await type_in(node, "resume --all")
+            assert (code, "`cronstable resume web-sync`" in text) == (0, True), text
+        await site.restart(node)
+        await site.wait_until(40)
+        for each in site.running_nodes:
+            assert {name: pause.until for name, pause in each.snapshot().paused.items()} == {"web-sync": DUE + 9000}
+        assert not isinstance(await site.nodes[-1].host.do(Resume("web-sync"), TEAM), Refused)
+
+
+@virtual
+async def test_only_a_yes_lets_a_command_for_all_jobs_end_a_longer_pause_but_a_lone_resume_ends_all():
+    async with OneMachine(*JOBS).running() as site:
+        node = await site.start()
+        for line, is_terminal, reply, is_kept in [
+            ("resume --all", False, None, False),
+            ("resume --all", True, False, True),
+            ("resume --all", True, True, False),
+            ("pause --all", True, None, True),
+            ("resume --all", True, None, True),
+            ("resume --all --yes", True, None, False),
+            ("pause --all --yes", False, None, False),
+        ]:
+            await node.do(Pause("web-sync", DUE + 9000, by="web"))
+            with patch.object(control, "can_ask", return_value=is_terminal), patch("click.confirm") as confirm:
+                confirm.return_value = reply
+                text = (await type_in(node, line)).text
+            assert (confirm.called, text.count("the pause of web-sync")) == (reply is not None, 1), line
+            pause = node.snapshot().paused.get("web-sync")
+            assert (pause is not None and pause.by == "web") == is_kept, line
+
+
+@virtual
+async def test_a_team_that_pauses_all_its_jobs_keeps_a_longer_pause_and_hears_only_of_its_own_jobs():
+    async with StoreSite(*JOBS, tokens=TOKENS, election=None, state=None).running() as site:
+        node = await site.start()
+        await site.ask(node, "ops", "/pause", FREEZE)
+        for path in ("/pause", "/resume"):
+            answer = await site.ask(node, "web", path, {"all": True, "keepLonger": True})
+            assert [each["jobs"] for each in answer.json["keeps"]] == [["web-sync"]]
+        assert {each.by for each in node.snapshot().paused.values()} == {"ops"}
+        assert (await site.ask(node, "ops", "/resume", {"jobs": ["zebra"], "keepLonger": True})).status == 400
+
+
+@virtual
+async def test_the_log_names_a_pause_once():
+    async with OneMachine(job("often", "*/5 * * * * * *")).running() as site:
+        node = await site.start()
+        await node.do(Pause("often", DUE + 600, "disk swap"))
+        await site.wait_until(0)
+        lines = [each.getMessage() for each in node.log_records if each.levelname == "INFO"]
+        assert [each for each in lines if "paused" in each] == [
+            "job often is paused until 2027-01-15T08:10:00Z (disk swap)"
+        ]
+
+
 @virtual
 async def test_a_pause_names_the_children_that_stop_and_their_why_names_the_pause():
     children = [

@@ -135,10 +135,10 @@ async def test_diff_warns_of_a_second_run(tmp_path, edit, warned):
 @pytest.mark.parametrize(
     ("arguments", "warned"),
     [
-        ("invoice --for 25h", [("invoice", f"{NIGHT}, 2027-01-16T08:00:00+00:00")]),
-        ("invoice --for 20d", [("invoice", f"all from {NIGHT} until it ends")]),
-        ("--all", [("invoice", NIGHT)]),
-        ("'ch*' sync", [("charge", NIGHT)]),
+        ("invoice --for 25h", [("invoice", "2027-01-15 08:00 UTC, 2027-01-16 08:00 UTC")]),
+        ("invoice --for 20d", [("invoice", "all from 2027-01-15 08:00 UTC until it ends")]),
+        ("--all", [("invoice", "2027-01-15 08:00 UTC")]),
+        ("'ch*' sync", [("charge", "2027-01-15 08:00 UTC")]),
         ("invoice --for 10s", []),
         ("sync", []),
     ],

@@ -31,7 +31,18 @@ class PauseInterval(Struct, frozen=True):
         return self.since <= at < self.until
 
 
-_SHORT_KEYS: Final = {"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l", "former": "f"}
+class KeepRule(Struct, frozen=True, array_like=True):
+    """Selects the pauses that last beyond the wall time ``until``, and that ``caller`` has not given."""
+
+    caller: str
+    until: float
+
+    def selects(self, by: str, until: float) -> bool:
+        """Return True for a pause with this caller and this end."""
+        return by != self.caller and until > self.until
+
+
+_SHORT_KEYS: Final = {"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l", "former": "f", "keep": "k"}
 
 
 class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
@@ -41,6 +52,7 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
     ``lines`` is empty, or has the line key of each name. That is an empty text unless the job is in a crontab.
     ``limited``: the caller reaches only some jobs.
     ``former``: those of the ``names`` that are only there for the nodes that still lack a rename.
+    ``keep``: the earlier pauses that stay as they are. A node of release 2.8 ignores it.
     """
 
     id: str
@@ -52,6 +64,7 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
     lines: tuple[str, ...] = ()
     limited: bool = False
     former: tuple[str, ...] = ()
+    keep: KeepRule | None = None
 
     @property
     def is_protected(self) -> bool:
@@ -62,6 +75,12 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
         """Return True if this change lets a job run before the end of its ``earlier`` pause."""
         end = self.at if self.pause is None else self.pause.until
         return earlier is not None and end < earlier.until
+
+    def keeps(self, earlier: PauseInterval | None) -> bool:
+        """Return True if this change leaves a job's ``earlier`` pause as it is."""
+        if self.keep is None or earlier is None:
+            return False
+        return self.keep.selects(earlier.by, earlier.until)
 
     def is_in_force(self, at: float) -> bool:
         """Return True for a pause that has not expired by the wall time ``at``."""
@@ -106,6 +125,8 @@ def encode_change(change: PauseChange) -> dict[str, Json]:
         record["lineKey"] = change.lines[0]
     if change.limited:
         record["limited"] = True
+    if change.keep is not None:
+        record["keep"] = [change.keep.caller, change.keep.until]
     return record
 
 
@@ -123,7 +144,9 @@ def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[PauseChange, 
             line_key = decode_as(str, data.get("lineKey"))
             lines = (line_key,) if line_key else ()
             limited = data.get("limited") is True
-            changes.append(PauseChange(key, order if key else highest, at, pause, lines=lines, limited=limited))
+            keep = decode_as(KeepRule, data.get("keep"))
+            order = order if key else highest
+            changes.append(PauseChange(key, order, at, pause, lines=lines, limited=limited, keep=keep))
     return tuple(changes)
 
 

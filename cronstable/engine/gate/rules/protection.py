@@ -1,7 +1,10 @@
-"""A protected pause holds against the changes of callers that are limited to some jobs.
+"""The two cases in which a later change does not win.
 
-Each node applies this rule to a job's changes. So it also holds if the node that took a change had not heard of the
-protected pause.
+A protected pause holds against the changes of callers that are limited to some jobs. And a change for all jobs may ask
+to keep the longer pauses of other callers.
+
+Each node applies these rules to a job's changes. So they also hold if the node that took a change had not heard of the
+earlier pause.
 """
 
 from __future__ import annotations
@@ -27,13 +30,18 @@ def is_forbidden(change: PauseChange, protected: PauseInterval | None) -> bool:
 
 
 def apply_protection(changes: Iterable[PauseChange]) -> ValidChanges:
-    """Leave the forbidden ones out of a job's sorted changes. A longer pause does not end the protection."""
+    """Return those of a job's sorted changes that take effect. A longer pause does not end the protection."""
     valid: list[PauseChange] = []
     protected = None
     for change in changes:
         if is_forbidden(change, protected):
             continue
-        valid.append(change)
+        present = valid[-1].pause if valid else None
+        if not change.keeps(present):
+            valid.append(change)
+        elif change.keeps(protected):
+            continue
+        # A protected pause for all jobs also protects a longer pause that it keeps, until its own end.
         if change.is_protected or change.pause is None:
             protected = change.pause
         elif protected is not None:
