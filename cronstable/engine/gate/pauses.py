@@ -15,8 +15,8 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.gate.pause_owners import PauseOwners
 from cronstable.engine.gate.rules import pause_set as pause_rules
-from cronstable.engine.gate.rules.pause_owners import PauseOwners
 from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.gate.rules.pauses import (
     PauseChange,
