@@ -13,7 +13,7 @@ import click
 from msgspec import Struct
 
 from cronstable.model.job import Json
-from cronstable.model.printable import ESCAPE, is_printable, strip_controls
+from cronstable.model.printable import ESCAPE, format_moment, is_printable, strip_controls
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -152,14 +152,7 @@ def format_time(time: Moment, zone: tzinfo | None = UTC) -> str:
     The ``zone`` None stands for local time. A missing or invalid time gives "".
     """
     moment = _to_datetime(time, zone)
-    if moment is None:
-        return ""
-    wall = moment.replace(tzinfo=None).isoformat(" ", "seconds").removesuffix(":00")
-    name = moment.tzname() or ""
-    # Many zones have no abbreviation, and UTC may be named "Etc/UTC".
-    if not (name.isalpha() and name.isupper()):
-        name = f"{moment:%z}" if moment.utcoffset() else "UTC"
-    return f"{wall} {name}"
+    return "" if moment is None else format_moment(moment)
 
 
 def format_iso_time(time: Moment, zone: tzinfo | None = UTC) -> str:

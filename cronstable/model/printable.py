@@ -1,9 +1,10 @@
-"""Finds and removes text that would disturb a log line or a terminal, and formats counts and lists."""
+"""Finds and removes text that would disturb a log line or a terminal, and formats times, counts and lists."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Final
 
 _UNPRINTABLE: Final = "[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufeff\ufffe\uffff]"
@@ -53,6 +54,16 @@ def strip_controls(text: str, *, keep_colours: bool = False) -> str:
 def cut_middle(line: str, length: int) -> str:
     """Return about ``length`` characters from both ends of a line."""
     return line if len(line) <= length else f"{line[: length // 2]} [...] {line[-length // 2 :]}"
+
+
+def format_moment(moment: datetime) -> str:
+    """Return a time in its short form, such as 2026-11-30 19:50 UTC. Seconds show only if they are not 0."""
+    wall = moment.replace(tzinfo=None).isoformat(" ", "seconds").removesuffix(":00")
+    name = moment.tzname() or ""
+    # Many zones have no abbreviation, and UTC may be named "Etc/UTC".
+    if not (name.isalpha() and name.isupper()):
+        name = f"{moment:%z}" if moment.utcoffset() else "UTC"
+    return f"{wall} {name}"
 
 
 def format_count(count: object, noun: str) -> str:

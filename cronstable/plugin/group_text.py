@@ -14,18 +14,18 @@ from msgspec import Struct
 from cronstable.model.account import is_dropped
 from cronstable.model.decision import STUCK, because
 from cronstable.model.error_line import find_error_line
-from cronstable.model.output import split_lines
+from cronstable.model.output import explain_missing_output, split_lines
 from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
 from cronstable.model.repairs import RepairEntry
 from cronstable.model.runs import Outcome, RowKind, RunRecord
-from cronstable.plugin.contract.notifier import AlertGroup, Report
+from cronstable.plugin.contract.notifier import SAMPLE_NAME, AlertGroup, Report
 from cronstable.plugin.report_text import (
     CHAT_LINE_LENGTH,
     LOST_NODE_TEXTS,
     NAMED_JOBS,
     find_error,
     find_own_node,
-    format_time,
+    format_short_time,
     name_key_to_change,
 )
 
@@ -318,6 +318,8 @@ def _describe_entry(entry: _Entry, limit: int) -> dict[str, str]:
         return facts
     label = f"similar errors, such as that of {_name_job(reports[0])}" if entry.has_similar_errors else "error"
     facts[label] = entry.error
+    if cause.news is _News.FAILED and not entry.error and reports[0].job.name != SAMPLE_NAME:
+        facts["output"] = explain_missing_output(reports[0].job.options, is_empty=True) or ""
     if key := name_key_to_change(reports[0].record):
         facts["if that is no failure"] = f"set `{key}: false`"
     facts["scheduled for"] = entry.dates
@@ -329,7 +331,7 @@ def _describe_entry(entry: _Entry, limit: int) -> dict[str, str]:
     facts["since"] = _format_beginning(reports)
     if cause.news is _News.OPEN:
         latest = max(reports, key=lambda report: report.record.finished_at)
-        facts["last failure"] = format_time(latest.record.finished_at, latest.job.schedule.zone)
+        facts["last failure"] = format_short_time(latest.record.finished_at, latest.job.schedule.zone)
     if cause.news is not _News.PASSED:
         blocked = {name: None for report in reports for name in report.blocked}
         facts["blocks"] = format_names([*blocked], limit)
@@ -353,7 +355,7 @@ def _list_advice(group: AlertGroup, url: str | None, detail: _Detail) -> Iterato
 def _format_beginning(reports: Iterable[Report]) -> str:
     zones = {each.alert.since: each.job.schedule.zone for each in reports if each.alert is not None}
     first = min(zones)
-    return format_time(first, zones[first])
+    return format_short_time(first, zones[first])
 
 
 def _name_jobs(reports: Iterable[Report], limit: int) -> str:

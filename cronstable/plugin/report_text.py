@@ -16,7 +16,7 @@ from cronstable.model.hooks import Alert
 from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
 from cronstable.model.policies import ClusterPolicy
-from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
+from cronstable.model.printable import cut_middle, format_count, format_moment, format_names, strip_controls
 from cronstable.model.repairs import Repair, RepairEntry, advise_alone
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
@@ -294,13 +294,13 @@ def _format_end(report: Report, alert: Alert) -> str:
     zone = report.job.schedule.zone
     if record.kind is RowKind.DISMISSAL:
         ends = dict.fromkeys([record.key.scheduled_at, record.skipped_until])
-        times = " to ".join(format_time(at, zone) for at in ends if at)
-        what = f"given up {record.key.job} for {times}" if times else f"dismissed the failure of {name}"
+        times = " to ".join(format_short_time(at, zone) for at in ends if at)
+        what = f"dismissed {record.key.job} for {times}" if times else f"dismissed the failure of {name}"
         return f"{record.key.started_by} has {what}: {record.skip_detail}"
     failures = format_count(alert.streak - alert.retries, "failure")
-    text = f"{name} has recovered after {failures} since {format_time(alert.since, zone)}."
+    text = f"{name} has recovered after {failures} since {format_short_time(alert.since, zone)}."
     if record.confirmed and (at := record.key.nominal_time) is not None:
-        text += f" {record.key.started_by} has confirmed the run of {format_time(at, zone)}: {record.skip_detail}"
+        text += f" {record.key.started_by} has confirmed the run of {format_short_time(at, zone)}: {record.skip_detail}"
     return text
 
 
@@ -325,7 +325,8 @@ def _list_undone(report: Report, listed: Sequence[RepairEntry], error: str) -> I
 
 def _list_entry(report: Report, entry: RepairEntry, error: str, *, is_single: bool) -> Iterator[_Line]:
     series, repair = entry.series, entry.repair
-    first, last = (format_time(at, entry.job.schedule.zone) for at in (series.first, series.last))
+    zone = entry.job.schedule.zone
+    first, last = (format_short_time(at, zone) for at in (series.first, series.last))
     times = first if series.count == 1 else f"{format_count(series.count, 'occurrence')} from {first} to {last}"
     yield "not done", f"{series.job}, {times}: {entry.text}"
     if series.row is not None and series.row.key.run_id == report.record.key.run_id:
@@ -334,11 +335,16 @@ def _list_entry(report: Report, entry: RepairEntry, error: str, *, is_single: bo
         yield from _list_repair(series.job, repair, is_single=is_single)
     if is_single:
         target = _format_target(series.job, entry.node)
-        yield "to give up", f"cronstable dismiss {target} --scheduled-at {first} --reason WHY"
+        yield "to give up", f"cronstable dismiss {target} --scheduled-at {format_time(series.first, zone)} --reason WHY"
 
 
 def _join_lines(lines: Iterable[_Line]) -> str:
     return "\n".join(f"{name}: {text}" for name, text in lines if text)
+
+
+def format_short_time(at: float, zone: tzinfo | None) -> str:
+    """Return a time for a sentence. The fields of a single run's report keep ``format_time``, as scripts read them."""
+    return format_moment(datetime.fromtimestamp(at, UTC).astimezone(zone))
 
 
 def format_time(at: float | None, zone: tzinfo | None) -> str:

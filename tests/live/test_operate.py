@@ -126,7 +126,7 @@ class Operator:
         since = format_now()[:19]
         wait_until(list_failures, 30, "a failure")
         at = list_failures()[0]
-        assert ": success" in self.send(node, "rerun", "bill", "--scheduled-at", at, "--wait")
+        assert ": ok" in self.send(node, "rerun", "bill", "--scheduled-at", at, "--wait")
         assert "has succeeded" in self.send(other, "rerun", "bill", "--scheduled-at", at, code=1)
         assert self.fleet.stamps.with_suffix(".bill").read_text().split().count(at) == 2
 
@@ -258,7 +258,7 @@ def test_a_follower_takes_starts_into_a_pool_reruns_and_cancellations(backend, h
     fleet.stamps.with_suffix(".first").touch()
     assert "orders was skipped" in send(leader, "runs", "report")
     assert "would rerun 2 occurrences" in send(two, "rerun", "orders", "--dry-run")
-    assert ": failure\nreport" in send(two, "rerun", "orders", "--wait", code=1)
+    assert ": failed\nreport" in send(two, "rerun", "orders", "--wait", code=1)
 
     # The next leader continues a rerun that waits for the pool.
     fleet.stamps.with_suffix(".mended").touch()

@@ -181,7 +181,7 @@ def test_the_audit_reports_a_failed_night_until_it_is_repaired(open_recipe, shel
     recipe.expect_messages("'export' has failed")
     shell.run("cronstable run morning-audit --wait")
     wait_until(lambda: chat.subjects[1:] == ["1 to repair"], 60, "the list")
-    assert chat.texts[1].endswith("\n    cronstable rerun --to-repair")
+    assert chat.texts[1].endswith("\n    cronstable rerun --to-repair\n```")
     assert f"cronstable rerun export --scheduled-at {recipe.night_before[:-1]}+00:00\n" in chat.texts[1]
 
     (tmp_path / "broken-export").unlink()

@@ -7,7 +7,7 @@ from datetime import tzinfo
 from typing import Final, TypeVar
 
 from cronstable.cli.registry import FAILED, OK
-from cronstable.cli.terminal import format_time, sanitize
+from cronstable.cli.terminal import convert_times, format_time, sanitize
 from cronstable_builtin.answers.audit import ConfirmPlanJson, PlanJson, RepairPlanJson, SpanJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError
 from cronstable_builtin.remote.history.audit import INCOMPLETE
@@ -48,7 +48,10 @@ def name_span(span: SpanJson, zone: tzinfo | None) -> str:
 
 def format_plan(plan: PlanJson, steps: Sequence[str], zone: tzinfo | None, *, is_whole: bool) -> Iterator[str]:
     """Yield the lines of the ``steps``, what the plan leaves out, and what the node could not read."""
-    left_out = [sanitize(f"left out: {name_span(each, zone)} ({each['reason']})") for each in plan["left_out"]]
+    left_out = []
+    for each in plan["left_out"]:
+        reason = convert_times(each["reason"], zone)
+        left_out.append(sanitize(f"not in the plan: {name_span(each, zone)} ({reason})"))
     for lines in steps, left_out:
         shown = lines if is_whole else lines[:MAX_LINES]
         yield from shown

@@ -15,7 +15,7 @@ from cronstable.model.printable import format_count
 from cronstable_builtin.answers.actions import RerunRowJson
 from cronstable_builtin.answers.audit import PlannedRepairJson, RepairPlanJson, RerunKeyJson
 from cronstable_builtin.answers.requests import RerunOccurrenceJson, RerunStepJson
-from cronstable_builtin.remote.client import NodeClient
+from cronstable_builtin.remote.client import NodeClient, NodeError
 from cronstable_builtin.remote.history.period import find_common_zone
 from cronstable_builtin.remote.polling import MIN_POLL, sleep
 from cronstable_builtin.remote.repair.listed_plans import choose_exit_code, fetch_plan, format_plan, name_span
@@ -54,14 +54,27 @@ def rerun_listed(node: NodeClient, selection: Selection, *, dry_run: bool, asks:
     if as_json:
         show_json(plan if dry_run else {**plan, "occurrences": [*sender.ended.values()]})
     else:
-        hint = ", see `cronstable audit --to-repair`" if plan["to_repair"] and not dry_run else ""
         scope = f" in {selected}" if selected else ""
-        click.echo(f"{plan['to_repair']:,} to repair{scope}{hint}")
+        verdict = f"{plan['to_repair']:,} to repair{scope}"
+        if selected and not dry_run and (others := _count_others(node, plan)):
+            verdict += f"; {others:,} more to repair in other jobs, see `cronstable audit --to-repair`"
+        elif plan["to_repair"] and not dry_run:
+            verdict += ", see `cronstable audit --to-repair`"
+        click.echo(verdict)
     return OK if dry_run else choose_exit_code(plan)
 
 
 def _fetch_plan(node: NodeClient, selection: Selection) -> RepairPlanJson:
     return fetch_plan(node, RepairPlanJson, PATH, selection.to_query(), too_old="older than 2.7")
+
+
+def _count_others(node: NodeClient, selected: RepairPlanJson) -> int:
+    """Return how much is to repair outside a selection. The command of a group covers only one outage."""
+    try:
+        everything = _fetch_plan(node, Selection((), ()))
+    except NodeError:  # The reruns have ended, so this must not change the exit code.
+        return 0
+    return max(0, everything["to_repair"] - selected["to_repair"])
 
 
 def _list_planned(plan: RepairPlanJson) -> list[PlannedRepairJson]:

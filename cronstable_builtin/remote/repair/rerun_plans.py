@@ -8,10 +8,11 @@ from typing import Final, Literal
 
 import click
 
-from cronstable.cli.terminal import convert_times, format_time, sanitize
+from cronstable.cli.terminal import format_time, sanitize
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
+from cronstable.model.state_words import State
 from cronstable_builtin.answers.actions import (
     RefusedRerunJson,
     RerunBatchJson,
@@ -25,10 +26,18 @@ from cronstable_builtin.answers.requests import RerunStepJson
 from cronstable_builtin.answers.rerun_steps import follow
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.polling import poll
+from cronstable_builtin.remote.refusals import reword
 from cronstable_builtin.remote.repair.step_client import StepClient
 
 MAX_POLL: Final[Seconds] = 5.0
 """The longest pause between two dry runs, which cost the leader more than other polls."""
+_STATES: Final = {
+    "success": State.OK,
+    "failure": State.FAILED,
+    "pending": State.WAITING,
+    "unknown": State.MAY_HAVE_RUN,
+}
+"""The values of an occurrence's ``status`` that are not shown as they are."""
 
 
 class RerunEnds(RerunTargetJson):
@@ -105,9 +114,12 @@ def name_row(row: RerunRowJson | RerunItemJson, zone: tzinfo | None = UTC) -> st
 
 
 def describe_status(row: RerunRowJson) -> str:
-    if row.get("text") and row.get("status") != "success":
+    """Return the state of an occurrence, with its cause if the node has sent one."""
+    status, detail = str(row.get("status")), row.get("detail")
+    if row.get("text") and status != "success":
         return sanitize(row["text"])
-    return sanitize(f"{row.get('status')}: {row['detail']}" if row.get("detail") else row.get("status"))
+    word = _STATES.get(status, status)
+    return sanitize(f"{word}: {detail}" if detail else word)
 
 
 def list_distinct(
@@ -132,7 +144,7 @@ def format_batch(answer: RerunBatchJson, heading: str, zone: tzinfo | None) -> s
 
 def _format_refusal(row: RefusedRerunJson, zone: tzinfo | None) -> str:
     place = f" on {row['node']}" if row.get("node") else ""
-    return convert_times(sanitize(f"left out: {row.get('job')}{place} ({row.get('reason')})"), zone)
+    return sanitize(f"not rerun: {row.get('job')}{place} ({reword(str(row.get('reason')), zone=zone)})")
 
 
 def format_plans(plans: Sequence[RerunsJson], heading: str, zone: tzinfo | None) -> str:

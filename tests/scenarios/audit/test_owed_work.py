@@ -14,7 +14,7 @@ from cronstable.api import Pause, StartRun, template_variables
 from cronstable_builtin.audit.own_history import LongRowReader
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.audit.cluster import deploy, running
-from tests.terminal import type_in
+from tests.terminal import shorten, type_in
 
 NIGHT = "2027-01-15T08:00:00+00:00"
 ALERT = {"onMissed": True, **REPORT}
@@ -392,7 +392,7 @@ async def test_a_confirmed_run_is_done_and_its_children_start_once(setup):
         assert list_subjects(fleet)[-1] == "'invoice' has recovered"
         recovery, _, detail = template_variables(fleet.messages[-1])["message"].partition(". ")
         assert recovery.startswith("invoice has recovered after 1 failure since ")
-        assert detail == f"anonymous has confirmed the run of {NIGHT}: seen at the bank\n"
+        assert detail == f"anonymous has confirmed the run of {shorten(NIGHT)}: seen at the bank\n"
         assert "has already succeeded" in (await node.do(StartRun("invoice", "key", DUE, once=True))).reason
 
 

@@ -74,7 +74,7 @@ async def test_a_failure_stays_an_incident_after_later_successes(setup, remedy):
         assert list_alerts(fleet) == [FAILING, RUNS_AGAIN]
         variables = template_variables(fleet.messages[-1])
         assert [variables[key] for key in ("alert", "success", "undone")] == ["recovered", False, 2]
-        assert "not done: invoice, 2027-01-15T08:01:00+00:00: failed: exit 3\nto repair: cronst" in get_text(fleet)
+        assert "not done: invoice, 2027-01-15 08:01 UTC: failed: exit 3\nto repair: cronst" in get_text(fleet)
 
         command = dismiss() if remedy == "dismiss" else RerunOccurrence("invoice", FRIDAY)
         assert isinstance(await (node if remedy == "dismiss" else fleet.nodes[0]).do(command), Done)
@@ -307,7 +307,7 @@ async def test_dismissing_the_newest_failure_ends_the_incident_of_any_job(setup,
         await fleet.wait_until(90)
         assert await judge(fleet, "invoice", "charge", "mail") == [("ok", 0)] * 3
         assert list_alerts(fleet) == [FAILING, "needs no repair any more"]
-        assert get_text(fleet) == "operator has given up invoice for 2027-01-15T08:01:00+00:00: billed by hand\n"
+        assert get_text(fleet) == "operator has dismissed invoice for 2027-01-15 08:01 UTC: billed by hand\n"
 
 
 @virtual

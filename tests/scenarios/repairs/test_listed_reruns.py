@@ -47,7 +47,7 @@ async def test_it_goes_oldest_first_and_parents_first_through_several_plans(setu
     jobs = job("mail", after="charge"), job("charge", THRICE, **EACH), job("held", THRICE, onlyIfLastSucceeded=True)
     async with running(setup, *jobs, failures={("held", 0), *(("charge", n) for n in range(3))}) as (fleet, node):
         await fleet.wait_until(135)
-        assert "left out" not in await succeed(node, "rerun --to-repair --dry-run")
+        assert "not in the plan" not in await succeed(node, "rerun --to-repair --dry-run")
         text = await succeed(node, "rerun '*' --dry-run")
         assert "--to-repair --dry-run`: mail, charge, held" in text
         await expect(node, 7)
@@ -279,7 +279,7 @@ async def test_the_plan_leaves_out_what_waits_for_a_paused_job():
         await fleet.wait_until(20)
         await succeed(node, "pause charge")
         text = await succeed(node, "rerun --to-repair --dry-run")
-        assert "left out: mail for 2027-01-15 08:00 UTC (charge is paused)" in text
+        assert "not in the plan: mail for 2027-01-15 08:00 UTC (charge is paused)" in text
         assert await rerun(node, left=2) == [("invoice", 0)]
 
 
@@ -300,8 +300,8 @@ async def test_it_waits_for_a_rerun_below_a_paused_job_that_holds_back_another_r
         await succeed(node, "pause charge")
         fleet.lasts = 20
         text = (await type_in(node, "rerun --to-repair")).text
-        assert "] mail for 2027-01-15 08:00 UTC: success" in text
-        assert "] invoice for 2027-01-15 08:01 UTC: success" in text
+        assert "] mail for 2027-01-15 08:00 UTC: ok" in text
+        assert "] invoice for 2027-01-15 08:01 UTC: ok" in text
 
 
 @virtual
@@ -314,13 +314,16 @@ async def test_it_does_not_wait_for_a_child_whose_other_parent_is_paused():
 
 
 @virtual
-async def test_the_plan_for_one_job_says_that_its_children_run_too():
-    async with running("alone", *make_chain(), failures={("invoice", 0)}) as (fleet, node):
+async def test_the_plan_for_one_job_says_that_its_children_run_too_and_counts_the_rest():
+    jobs = *make_chain(), job("rates", ONCE, **EACH)
+    async with running("alone", *jobs, failures={("invoice", 0), ("rates", 0)}) as (fleet, node):
         await fleet.wait_until(20)
         text = await succeed(node, "rerun --to-repair invoice")
         assert "the jobs that these reruns unblock run too" in text
         assert "[1/3] invoice" in text
-        assert text.endswith("0 to repair in invoice\n")
+        assert text.endswith(
+            "0 to repair in invoice; 1 more to repair in other jobs, see `cronstable audit --to-repair`\n"
+        )
 
 
 @pytest.mark.parametrize("away", [2, 25])

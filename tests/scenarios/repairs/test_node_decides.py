@@ -43,7 +43,7 @@ async def test_a_chain_is_shown_and_repaired_in_order():
         fleet.lasts = 10
         assert (await type_in(node, "rerun charge --scheduled-at 2027-01-15T08:00:00Z")).code == 0
         code, text = await type_in(node, "rerun --to-repair")
-        assert (code, "left out" in text) == (0, False), text
+        assert (code, "not rerun" in text, "not in the plan" in text) == (0, False, False), text
         reruns = [(each.job, each.at - DUE) for each in fleet.starts if each.attempt]
         assert reruns == [("charge", 0), ("mail", 0), ("charge", 60), ("mail", 60)]
 

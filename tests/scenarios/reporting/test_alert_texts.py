@@ -11,7 +11,7 @@ from cronstable.engine.recorder import RunRecorder
 from cronstable.model.decision import ROLLED_BACK
 from tests.daemons import REPORT, virtual
 from tests.scenarios.audit.cluster import job, running
-from tests.terminal import type_in
+from tests.terminal import shorten, type_in
 
 FIRST, SECOND = "2027-01-15T08:00:00+00:00", "2027-01-15T08:01:00+00:00"
 EACH = {"onMissed": "run-all", "alert": {"repeatAfter": 100, **REPORT}}
@@ -59,7 +59,7 @@ async def test_a_reminder_follows_the_list_and_the_end_names_what_was_given_up()
         await fleet.wait_until(190)
         assert read(fleet.messages[-1]) == [
             "Cron job 'pay' still needs a repair: 4 occurrences are not done",
-            f"not done: pay, 2 occurrences from {FIRST} to {SECOND}: failed: exit 3",
+            f"not done: pay, 2 occurrences from {shorten(FIRST)} to {shorten(SECOND)}: failed: exit 3",
             "error: no access with hunter2-secret",
             "to repair: cronstable rerun --to-repair pay",
             "blocks: mail",
@@ -72,7 +72,7 @@ async def test_a_reminder_follows_the_list_and_the_end_names_what_was_given_up()
         await anyio.sleep(70)
         subject, text = read(fleet.messages[-1])
         assert subject == "Cron job 'pay' needs no repair any more"
-        assert text.endswith(f" has given up pay for {SECOND}: waived")
+        assert text.endswith(f" has dismissed pay for {shorten(SECOND)}: waived")
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ async def test_each_alert_of_a_chain_has_only_its_own_nights():
         await fleet.wait_until(135)
         assert read_last("bill")[0].endswith(" 3 occurrences are not done")
         assert "blocks: mail" in read_last("pay")
-        assert f"not done: pay, {SECOND}: blocked: bill failed" in read_last("pay")
+        assert f"not done: pay, {shorten(SECOND)}: blocked: bill failed" in read_last("pay")
         assert "to repair: cronstable rerun --to-repair pay bill" in read_last("pay")
         await type_in(node, "rerun --to-repair bill")
         await anyio.sleep(10)
@@ -149,9 +149,9 @@ async def test_a_reminder_that_an_interruption_causes_keeps_the_older_error():
         await fleet.wait_until(125)
         await fleet.start("a", wait=30)
         assert read(fleet.messages[1])[1:4] == [
-            f"not done: pay, {FIRST}: failed: exit 3",
+            f"not done: pay, {shorten(FIRST)}: failed: exit 3",
             "error: no access with hunter2-secret",
-            f"not done: pay, {SECOND}: interrupted: its result is unknown",
+            f"not done: pay, {shorten(SECOND)}: interrupted: its result is unknown",
         ]
 
 

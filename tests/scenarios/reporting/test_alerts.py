@@ -90,7 +90,7 @@ async def test_an_hour_of_failures_through_three_takeovers_sends_one_alert_and_o
     assert world.alerts == [("failing", 1), ("recovered", 60)]
     recovery = world.variables[1]
     assert (recovery["subject"], recovery["success"]) == ("Cron job 'sync' has recovered", True)
-    assert recovery["message"] == "sync has recovered after 60 failures since 2027-01-15T08:02:01+00:00.\n"
+    assert recovery["message"] == "sync has recovered after 60 failures since 2027-01-15 08:02:01 UTC.\n"
     assert recovery["last_success_at"].startswith("2027-01-15T08:01:01")
     assert [name for name in world.get_contents().documents if name.startswith("alerts/")] == []
 

@@ -136,7 +136,7 @@ async def test_a_group_has_causes_first_and_its_command_repairs_only_its_team():
             "2 jobs have failed: z, y",
             "  reason: exit 1",
             f"  error: {ERROR}",
-            "  since: 2027-01-15T08:00:01+00:00",
+            "  since: 2027-01-15 08:00:01 UTC",
             "  blocks: send",
             "also still failing: x",
             "to repair: cronstable rerun --to-repair x z y",
@@ -224,9 +224,7 @@ async def test_the_recoveries_go_out_when_the_last_job_of_the_destination_is_rep
             await type_in(node, f"rerun {name}")
             await anyio.sleep(5)
         assert site.read[-1]["subject"] == "3 cron jobs have recovered: x, y, z"
-        assert (
-            site.read[-1]["message"] == "Recovered after 3 failures in all since 2027-01-15T08:00:00+00:00: x, y, z\n"
-        )
+        assert site.read[-1]["message"] == "Recovered after 3 failures in all since 2027-01-15 08:00 UTC: x, y, z\n"
 
 
 @pytest.mark.rotate("setup")

@@ -113,7 +113,7 @@ def test_a_terminal_gets_the_zone_in_which_times_are_typed(send, columns, time):
     time = time if columns else "2026-11-30 01:30 UTC"  # A sentence has the short form in a pipe too.
     assert send(why_command, "a", documents | {"/cluster": {}}, columns)[1].startswith(f"a, due {time}\n")
     documents["/jobs/a/rerun"] = {"occurrences": [{"job": "a", "scheduled_at": AT, "status": "failure"}]}
-    assert f"a for {time} (failure)" in send(rerun.rerun_command, "a --dry-run", documents, columns)[1]
+    assert f"a for {time} (failed)" in send(rerun.rerun_command, "a --dry-run", documents, columns)[1]
 
 
 @pytest.mark.parametrize("line", ["a", f"a {AT}"])

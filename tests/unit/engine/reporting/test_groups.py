@@ -116,6 +116,11 @@ def test_a_mail_has_the_last_lines_of_each_distinct_error():
     assert "last lines" not in variables["short_message"]
 
 
+def test_an_entry_without_an_error_says_which_output_is_not_kept():
+    text = read([fail("a", None), fail("b")])["short_message"]
+    assert re.findall("output: (.*)", text) == ["stdout is not kept; set `captureStdout: true`"]
+
+
 def test_a_group_names_the_days_only_if_there_are_several():
     older = fail("a", "late", key=RunKey("id", "a", DUE - 2 * 86_400))
     assert re.findall("scheduled for: (.*)", read([older, fail("b")])["message"]) == ["2027-01-13", "2027-01-15"]
