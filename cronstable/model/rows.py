@@ -5,8 +5,13 @@ In each function, ``at`` is the wall time of the row, its ``finished_at``. The s
 
 from __future__ import annotations
 
+from typing import Final
+
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import Reason
 from cronstable.model.runs import Outcome, RunKey, RunRecord
+
+BY_EDIT: Final = "an edit of the configuration"
 
 
 def make_skipped_row(
@@ -33,6 +38,21 @@ def make_skipped_row(
         skip_detail=detail,
         node=node,
     )
+
+
+def make_edit_row(job: str, *, at: float, is_removed: bool) -> RunRecord:
+    """Return the row of the last message about a job that was removed or disabled. It goes into no history.
+
+    It is a dismissal, so that receivers which know the end of an alert without a success need no new case.
+    """
+    key = RunKey("", job, None, started_by=BY_EDIT)
+    detail = "removed" if is_removed else "disabled"
+    return make_skipped_row(key, at=at, reason=Reason.DISMISSED.value, detail=detail)
+
+
+def is_edit_row(row: RunRecord) -> bool:
+    """Return True for a row of ``make_edit_row``."""
+    return row.skip_reason == Reason.DISMISSED and row.key.started_by == BY_EDIT
 
 
 def make_gap_row(

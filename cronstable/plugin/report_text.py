@@ -18,6 +18,7 @@ from cronstable.model.output import DISCARDED, explain_missing_output, is_shorte
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.printable import cut_middle, format_count, format_moment, format_names, strip_controls
 from cronstable.model.repairs import Repair, RepairEntry, advise_alone
+from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 
@@ -67,6 +68,8 @@ def format_subject(report: Report) -> str:
 
 def _name_alert(record: RunRecord, alert: Alert) -> str:
     """Return the words that follow the job's name in the subject of an alert."""
+    if is_edit_row(record):
+        return f"was {record.skip_detail}, so its alert ends"
     listed = alert.undone or [each.series for each in _select_listed(record, alert)]
     if listed:
         left = _count_undone(listed)
@@ -292,6 +295,9 @@ def _format_end(report: Report, alert: Alert) -> str:
     name = report.job.name
     record = report.record
     zone = report.job.schedule.zone
+    if is_edit_row(record):
+        since = format_time(alert.since, zone)
+        return f"{name} was {record.skip_detail} with an alert open since {since}. No further message follows."
     if record.kind is RowKind.DISMISSAL:
         ends = dict.fromkeys([record.key.scheduled_at, record.skipped_until])
         times = " to ".join(format_short_time(at, zone) for at in ends if at)

@@ -16,9 +16,11 @@ from cronstable_builtin.monitors.different_jobs import DifferentJobs
 from cronstable_builtin.monitors.failing_reloads import FailingReloads
 from cronstable_builtin.monitors.lateness import LatenessWatch
 from cronstable_builtin.monitors.node_count import NodeCount
+from cronstable_builtin.monitors.peer_breaches import PeerBreaches
 from cronstable_builtin.monitors.peer_faults import PeerFaults
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
 from cronstable_builtin.monitors.silent_nodes import SilentNodes
+from cronstable_builtin.monitors.sla_facts import SlaFactReader
 from cronstable_builtin.monitors.store_events import StoreEvents
 from cronstable_builtin.monitors.stream_watch import StreamWatch
 from cronstable_builtin.monitors.stuck_runs import StuckRuns
@@ -33,11 +35,25 @@ class MonitorsFeature:
         self._build_io_monitors(core, deps, view)
 
     def _build_job_monitors(self, core: Components, view: ClusterViewFeature) -> None:
-        self._lateness_watch = LatenessWatch(
+        hooks = core.alert_sender.hooks
+        facts = SlaFactReader(
             loaded=core.loaded_config,
+            state=core.state_client,
+            versions=core.job_versions,
+            pauses=core.pause_tracker,
+            history=core.run_history,
+        )
+        self._lateness_watch = LatenessWatch(
+            tasks=core.tasks,
+            loaded=core.loaded_config,
+            state=core.state_client,
             gate=core.gate,
             pauses=core.pause_tracker,
             active=core.active_runs,
+            cluster_runs=view.shared_runs,
+            facts=facts,
+            hooks=hooks,
+            peers=PeerBreaches(state=core.state_client, hooks=hooks, statuses=view.status_exchange),
             observers=core.observers,
             clock=core.clock,
             log=core.log,
@@ -118,10 +134,10 @@ class MonitorsFeature:
     @feature_hook
     def list_phases(self) -> Phases:
         return Phases(
-            service_loops=[self._stream_watch.run],
+            service_loops=[self._stream_watch.run, self._lateness_watch.run],
+            on_stop=[self._lateness_watch.check],
             on_load=[self._store_events.load, self._silent_nodes.load, *(each.load for each in self._announcers)],
             scheduling_loops=[
-                self._lateness_watch.run,
                 self.pinned_jobs.run,
                 self._store_events.run,
                 self._silent_nodes.run,

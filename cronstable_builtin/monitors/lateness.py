@@ -5,199 +5,208 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
+from typing import Final
 
+import anyio
+from anyio.abc import TaskGroup
 from attrs import define
+from msgspec.structs import replace
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.cron.expression import Schedule
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.journal.rules.row_order import is_fresh
+from cronstable.engine.reporting.hook_incidents import HookIncidents
+from cronstable.engine.reporting.job_runs import select_runs
+from cronstable.engine.scope import is_every_node
+from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import Verdict
 from cronstable.model.hooks import Lateness
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
-from cronstable_builtin.monitors.rules.lateness import (
-    Breach,
-    Check,
-    SlaFacts,
-    count_excluded,
-    find_breaches,
-    latch,
-    read_limits,
-)
+from cronstable_builtin.cluster_view.shared_runs import SharedRuns
+from cronstable_builtin.monitors.peer_breaches import PeerBreaches
+from cronstable_builtin.monitors.rules.lateness import Breach, Check, SlaFacts, find_breaches, read_limits, select_told
+from cronstable_builtin.monitors.rules.sla_times import count_paused, find_success_row
+from cronstable_builtin.monitors.sla_facts import SlaFactReader
 
 CHECK_OFFSET: Seconds = 0.5
 """The delay of the check after each full minute, so that it sees the runs that start on the minute."""
+REFRESH_TIMEOUT: Final[Seconds] = 10.0
+SHORT_RUN_NEWS: Final[Seconds] = 3600.0
+"""How long after its end a short run is still reported. A new limit or an upgrade does not report an older one."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LatenessWatch(RunObserver):
-    """Checks the SLA limits of the jobs that this node owns.
+    """Checks the ``sla`` limits. The breaches that were told are stored in ``HookIncidents``.
 
-    A node keeps checking a job until another owner is known. After a loss of quorum, the last owner therefore reports
-    that the job does not run. Pauses, excluded times and the time before this node owned the job do not count.
+    The node of a run reports that it has started late, or is too long or too short, also while that node stops or is
+    drained. The job's owner reports what has not happened. A node stays the owner until another is known. After a loss
+    of quorum, the last owner therefore reports that the job does not run.
     """
 
+    _tasks: TaskGroup
     _loaded: LoadedConfig
+    _state: StateClient
     _gate: Gate
     _pauses: PauseTracker
     _active: ActiveRuns
+    _cluster_runs: SharedRuns
+    _facts: SlaFactReader
+    _hooks: HookIncidents
+    _peers: PeerBreaches
     _observers: Observers
     _clock: Clock
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._owned: set[str] = set()
-        self._since: dict[str, tuple[Schedule, float]] = {}
-        self._started: dict[str, float] = {}
-        self._succeeded: dict[str, tuple[float, Seconds | None]] = {}
+        self._owned_since: dict[str, float] = {}
+        self._began = self._clock.now().wall
         self._checked_at = 0.0
-        self._began = float("inf")
         self._worst_spans: dict[str, dict[Check, Seconds]] = {}
-        self._latched: dict[str, frozenset[Check]] = {}
         self._found: dict[str, tuple[Lateness, ...]] = {}
         self.late: Mapping[str, tuple[Lateness, ...]] = MappingProxyType({})
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        """Record a start, which satisfies every scheduled time up to now."""
-        self._started[job.name] = run.started_at
-        if run.key.scheduled_at is not None and run.key.trigger is Trigger.SCHEDULE:
-            self._record_span(job, Check.LATE_START, run.key.scheduled_at, run.started_at - run.key.scheduled_at)
-
-    def on_adopted(self, job: Job, run: LiveRun) -> None:
-        """Count a run that was taken over from another daemon as a start."""
-        if not run.pid:
-            self._started[job.name] = max(run.started_at, self._started.get(job.name, 0.0))
+        """Record the delay of an occurrence's first run, unless a person has asked for that run."""
+        key = run.key
+        is_catch_up = key.trigger is Trigger.CATCHUP and key.started_by is None and not key.attempt
+        is_first_run = is_catch_up or key.trigger is Trigger.SCHEDULE
+        if is_first_run and key.scheduled_at is not None and "sla" in job.options.raw:
+            paused = count_paused(self._pauses.list_intervals(job.name), key.scheduled_at, run.started_at)
+            self._record_span(job, Check.LATE_START, key.scheduled_at, run.started_at - key.scheduled_at - paused)
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
-        """Record a result. A run that failed counts as started, so it is not also reported as late."""
-        if record.started_at is not None:
-            self._started[job.name] = max(record.started_at, self._started.get(job.name, 0.0))
-        if record.outcome is Outcome.SUCCESS:
-            self._succeeded[job.name] = (record.finished_at, record.duration)
+        """Record the duration of a run. A daemon that stops will not reach its next check, so it checks at once."""
+        if "sla" not in job.options.raw:
+            return
         if record.started_at is not None and record.duration is not None:
             self._record_span(job, Check.LONG_RUN, record.started_at, record.duration)
+        if self._loaded.stopping and (present := self._gate.find_job(job.name)) is not None:
+            self._tasks.start_soon(self._check_soon, present)
 
-    def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
-        """Restore the job's last success from stored history, so that a restart does not hide a stale job."""
-        now = self._clock.now().wall
-        for record in rows:
-            # The time of a success from the future is a guess, which would advance with each read.
-            is_guess = record.finished_at > now and is_fresh(record, now) and job in self._succeeded
-            at = record.finished_at if record.finished_at <= now else record.order
-            if record.outcome is Outcome.SUCCESS and not is_guess and at > self._succeeded.get(job, (0.0, None))[0]:
-                self._succeeded[job] = (at, None)
+    async def _check_soon(self, job: Job) -> None:
+        """Check a job once all observers have its last row."""
+        self._check_jobs([job])
 
     def _record_span(self, job: Job, check: Check, since: float, span: Seconds) -> None:
-        """Keep the longest span between two checks. Ignore a span that was already over its limit at the last check."""
-        limit = read_limits(job.options.raw).get(check)
-        if limit is not None and since + limit >= self._checked_at:
+        """Keep the longest span between two checks. Ignore a span that the last check has found over its limit."""
+        if (limit := read_limits(job.options.raw).get(check)) is None:
+            return
+        name = self._loaded.names.get_present(job.name)
+        was_found = any(each.check == check for each in self._found.get(name, ()))
+        if not (was_found and since + limit < self._checked_at):
             worst = self._worst_spans.setdefault(job.name, {})
             worst[check] = max(span, worst.get(check, 0.0))
 
     async def run(self) -> None:
-        """Check once at the start, then after each full minute while any job has limits."""
+        """Check after each full minute while any job has limits, until cancelled."""
         while True:
-            self.check()
-            if not any("sla" in job.options.raw for job in self._gate.jobs.values()):
+            while not self._list_limited():
+                self.check()  # A job that a reload leaves without limits is no longer late.
                 await self._gate.wait_for_load()
-                # Breaches from before the reload are not reported.
-                self._checked_at = self._clock.now().wall
             wall = self._clock.now().wall
             await self._clock.sleep(60 - (wall - CHECK_OFFSET) % 60)
+            with anyio.move_on_after(REFRESH_TIMEOUT):
+                await self._facts.wait_current()
+                await self._cluster_runs.refresh()
+            self.check()
+
+    def _list_limited(self) -> list[Job]:
+        return [job for job in self._gate.jobs.values() if "sla" in job.options.raw]
 
     def check(self) -> None:
         """Check the limits of every job now."""
-        jobs = self._gate.jobs
-        self._began = min(self._began, self._clock.now().wall)
-        limited = {name: job for name, job in jobs.items() if "sla" in job.options.raw}
-        for known in (self._started, self._succeeded):
-            for name in [name for name in known if name not in jobs]:
-                del known[name]
-        # A job that a reload leaves without limits is no longer late.
-        for table in (self._since, self._worst_spans, self._latched, self._found):
-            for name in [name for name in table if name not in limited]:
-                del table[name]
-        for job in limited.values():
+        jobs = self._list_limited()
+        names = {job.name for job in jobs}
+        self._found = {name: found for name, found in self._found.items() if name in names}
+        self._owned_since = {name: at for name, at in self._owned_since.items() if name in names}
+        self._check_jobs(jobs)
+        self._worst_spans.clear()
+        self._peers.forget()
+        if self._gate.jobs:
+            self._checked_at = self._clock.now().wall
+
+    def _check_jobs(self, jobs: Sequence[Job]) -> None:
+        has_all_runs = bool(jobs) and self._cluster_runs.get_coverage().source != "none"
+        for job in jobs:
             try:
-                self._check_job(job)
+                self._check_job(job, has_all_runs=has_all_runs)
             except Exception:  # noqa: BLE001 - one job's error must not stop the other checks
                 self._log.exception("job %s: the lateness check failed", job.name)
-        self._checked_at = self._clock.now().wall
         if self._found != self.late:
             self.late = MappingProxyType(dict(self._found))
 
-    def _check_job(self, job: Job) -> None:
+    def _check_job(self, job: Job, *, has_all_runs: bool) -> None:
         now = self._clock.now().wall
-        between = self._worst_spans.pop(job.name, {})
-        schedule, since = self._since.get(job.name, (None, now))
-        # After the clock was set back, times from the future would silence the checks.
-        since = min(since, now)
-        if self._started.get(job.name, now) > now:
-            self._started[job.name] = now
-        if (success := self._succeeded.get(job.name)) is not None and success[0] > now:
-            self._succeeded[job.name] = (now, success[1])
-        if not self._owns(job) or self._pauses.check(job) is not None or not job.options.enabled:
-            self._since[job.name] = (job.schedule, now)
-            self._latched.pop(job.name, None)
-            self._found.pop(job.name, None)
+        is_owner = self._owns(job, now)
+        shown = self._found.pop(job.name, ())
+        if self._pauses.check(job) is not None or not job.options.enabled or self._hooks.awaits_move(job):
             return
-        if schedule is None or not schedule.is_written_like(job.schedule):
-            since = now
-        self._since[job.name] = (job.schedule, since)
-        facts = self._collect_facts(job, since, now, between)
+        runs = select_runs(self._cluster_runs, job, self._loaded.node)
+        told = self._hooks.get_breaches(job)
+        is_complete = self._facts.is_complete(job)
+        known_since = 0.0 if is_complete else self._began
+        if not has_all_runs and not is_every_node(job):
+            known_since = max(known_since, self._owned_since.get(job.name, now))
+        facts = self._facts.read(job, runs, known_since=known_since, watched_since=self._began, now=now)
+        facts = self._add_run_facts(job, facts, runs, told)
         tripped = find_breaches(read_limits(job.options.raw), facts)
-        self._latched[job.name], fresh, recovered = latch(self._latched.get(job.name, frozenset()), tripped)
-        self._store_breaches(job, tripped, now)
-        for breach in fresh:
-            self._report(job, breach, facts)
-        for check in recovered:
-            self._log.info("job %s: %s is met again", job.name, check.key)
-
-    def _owns(self, job: Job) -> bool:
-        if self._gate.check_leadership(job).verdict is Verdict.RUN:
-            self._owned.add(job.name)
-        elif self._gate.has_moved(job):
-            self._owned.discard(job.name)
-        return job.name in self._owned
-
-    def _collect_facts(self, job: Job, since: float, now: float, between: Mapping[Check, Seconds]) -> SlaFacts:
-        success, duration = self._succeeded.get(job.name, (since, None))
-        watched_from = 0.0 if since <= self._began else since
-        due = job.schedule.next_after(int(max(since, self._started.get(job.name, since))))
-        is_overdue = due is not None and due <= now
-        success = max(success, watched_from)
-        runs = self._active.get_live_runs().get(job.name, ())
-        return SlaFacts(
-            now=now,
-            due=due if is_overdue else None,
-            oldest_start=min((run.started_at for run in runs), default=None),
-            success_since=success + count_excluded(job.schedule, int(success), int(now)),
-            last_duration=duration,
-            late_start=between.get(Check.LATE_START),
-            long_run=between.get(Check.LONG_RUN),
-        )
-
-    def _store_breaches(self, job: Job, tripped: Sequence[Breach], now: float) -> None:
-        """Store the job's current breaches, each with the time at which it began."""
-        before = {lateness.check: lateness.since for lateness in self._found.pop(job.name, ())}
-        last = self._succeeded.get(job.name, (None, None))[0]
-        found = tuple(
-            Lateness(b.check.value, b.threshold, b.observed, last, before.get(b.check.value, now)) for b in tripped
-        )
-        if found:
+        own = [each for each in tripped if self._is_own(job, each, runs, facts, is_owner=is_owner)]
+        if found := _describe(tripped if is_owner else own, runs, told, now):
             self._found[job.name] = found
+        # In a shared store, only the owner ends a breach. Another node may lag behind.
+        may_end = is_complete and (is_owner or not self._state.shared)
+        ended = told.keys() - {each.check.value for each in tripped} if may_end else set()
+        elsewhere = select_told(self._peers.get_told(job), tripped, now)
+        # This node's copy of the incident may be outdated, so a breach that is new here is always looked up.
+        settled = told.keys() & {each.check for each in shown}
+        has_news = any(each.check not in settled for each in own) or not elsewhere.keys() <= told.keys()
+        if ended or has_news:
+            reports = {each.check.value: self._make_report(job, each, facts, runs) for each in own}
+            self._store(job, reports, ended, elsewhere, now)
 
-    def _report(self, job: Job, breach: Breach, facts: SlaFacts) -> None:
-        self._log.warning("job %s: %s", job.name, breach.description)
-        key = RunKey("", job.name, facts.due)
+    def _owns(self, job: Job, now: float) -> bool:
+        if self._gate.check_leadership(job).verdict is Verdict.RUN:
+            # Without an earlier check, no other owner has been seen.
+            self._owned_since.setdefault(job.name, now if self._checked_at else self._began)
+        elif self._loaded.stopping or self._gate.has_moved(job):
+            self._owned_since.pop(job.name, None)
+        return job.name in self._owned_since
+
+    def _add_run_facts(self, job: Job, facts: SlaFacts, runs: JobRuns, told: Mapping[str, float]) -> SlaFacts:
+        """Add the duration of the last success, and the worst spans of this node's runs since the last check."""
+        spans: dict[Check, Seconds] = {}
+        for name in self._loaded.names.list_all(job.name):
+            spans |= self._worst_spans.get(name, {})
+        facts = replace(facts, late_start=spans.get(Check.LATE_START), long_run=spans.get(Check.LONG_RUN))
+        if (success := find_success_row(runs)) is None:
+            return facts
+        is_news = facts.now - success.finished_at < SHORT_RUN_NEWS
+        return replace(facts, last_duration=success.duration) if is_news or Check.SHORT_RUN in told else facts
+
+    def _is_own(self, job: Job, breach: Breach, runs: JobRuns, facts: SlaFacts, *, is_owner: bool) -> bool:
+        """Return True if this node reports the breach."""
+        match breach.check:
+            case Check.LONG_RUN:
+                starts = [each.run.started_at for each in self._active.list_runs(job.name) if each.run is not None]
+                longest = max([facts.long_run or 0.0, *(facts.now - at for at in starts)])
+                return longest > breach.threshold
+            case Check.SHORT_RUN:
+                success = find_success_row(runs)
+                ran_here = success is not None and success.node in (None, self._loaded.node)
+                return ran_here or (is_owner and self._state.shared)  # The run's node may be gone.
+            case _:
+                return is_owner or breach.past
+
+    def _make_report(self, job: Job, breach: Breach, facts: SlaFacts, runs: JobRuns) -> Report:
         record = RunRecord(
-            key,
+            RunKey("", job.name, facts.due),
             Outcome.FAILURE,
             exit_code=None,
             started_at=facts.oldest_start,
@@ -205,6 +214,26 @@ class LatenessWatch(RunObserver):
             duration=None,
             fail_reason=breach.description,
         )
-        lateness = next(item for item in self._found[job.name] if item.check == breach.check)
-        report = Report("onLate", job, record, self._loaded.hostname, facts=lateness)
-        self._observers.notify(RunObserver.on_report, report)
+        (lateness,) = _describe([breach], runs, {}, facts.now)
+        return Report("onLate", job, record, self._loaded.hostname, facts=lateness)
+
+    def _store(
+        self, job: Job, reports: Mapping[str, Report], ended: set[str], elsewhere: Mapping[str, float], now: float
+    ) -> None:
+        """Store the job's breaches, and send those of the ``reports`` that no node has sent."""
+
+        def tell(check: str) -> None:
+            self._log.warning("job %s: %s", job.name, reports[check].record.fail_reason)
+            self._observers.notify(RunObserver.on_report, reports[check])
+
+        for check in sorted(ended):
+            self._log.info("job %s: %sSeconds is met again", job.name, check)
+        self._hooks.update_breaches(job, dict.fromkeys(reports, now), ended=ended, told_elsewhere=elsewhere, tell=tell)
+
+
+def _describe(breaches: Sequence[Breach], runs: JobRuns, told: Mapping[str, float], now: float) -> tuple[Lateness, ...]:
+    """Return the breaches as reports and the snapshot have them. One that is not ``told`` yet begins ``now``."""
+    return tuple(
+        Lateness(each.check.value, each.threshold, each.observed, runs.last_success, told.get(each.check.value, now))
+        for each in breaches
+    )

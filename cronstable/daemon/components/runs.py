@@ -100,6 +100,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         loaded=parts.loaded_config, incidents=incidents, reports=parts.report_sender, clock=parts.clock
     )
     parts.alert_sender = AlertSender(
+        versions=parts.job_versions,
         incidents=incidents,
         grouper=parts.alert_grouper,
         tasks=parts.tasks,

@@ -21,6 +21,7 @@ from cronstable.model.health import judge_incident
 from cronstable.model.hooks import Alert
 from cronstable.model.job import Job
 from cronstable.model.repairs import Repair, RepairEntry
+from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
@@ -55,14 +56,16 @@ class AlertComposer:
         listed = await self._list_to_repair(job, incident, latest)
         if incident.waits_for_repair and not listed:
             return None  # The incident is about to be closed, or this node has not read the history yet.
-        self._host.log.info("job %s: alert: %s (failures in a row: %d)", job.name, incident.kind, incident.occurrences)
+        news = f"ends, because the job was {record.skip_detail}" if is_edit_row(record) else incident.kind
+        self._host.log.info("job %s: alert: %s (failures in a row: %d)", job.name, news, incident.occurrences)
         undone = listed if incident.waits_for_repair else ()
         if undone:
             record = _choose_row(listed, record, takes_first=True)
         elif record.skip_reason != STUCK and (latest is None or latest.outcome is not Outcome.FAILURE):
             record = _choose_row([each for each in listed if each.job == job.name], record, takes_first=False)
         if not incident.is_open:
-            record = self._find_given_up(job, incident, dismissals) or record
+            given_up = None if is_edit_row(record) else self._find_given_up(job, incident, dismissals)
+            record = given_up or record
         elif record is not latest:
             record = await add_output(self._host, record)
         alert = Alert(

@@ -25,11 +25,23 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.alert_output import READ_TIMEOUT
 from cronstable.engine.reporting.alert_reports import PARENT_TIMEOUT, AlertComposer
+from cronstable.engine.reporting.destinations import Destinations
+from cronstable.engine.reporting.edited_jobs import EditFollower
 from cronstable.engine.reporting.groups import AlertGrouper
-from cronstable.engine.reporting.incidents import PREFIX, Change, IncidentStore
+from cronstable.engine.reporting.hook_incidents import HookIncidents
+from cronstable.engine.reporting.incident_queue import (
+    QUEUE_LIMIT,
+    UPDATE_TIMEOUT,
+    IncidentQueue,
+    find_only_node,
+    if_present,
+)
+from cronstable.engine.reporting.incidents import Change, IncidentStore, is_for_hooks, is_of_a_node
 from cronstable.engine.reporting.inherited_pages import InheritedPageCloser
+from cronstable.engine.reporting.job_runs import select_runs
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.alerts import (
+    ALERT,
     Incident,
     MissedRow,
     add_failure,
@@ -44,17 +56,18 @@ from cronstable.engine.reporting.rules.alerts import (
 )
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
+from cronstable.engine.state.job_versions import JobVersions
+from cronstable.engine.state.rules.records import decode_run, encode_run
 from cronstable.model.account import Series, judge_row
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job, get_alert_policy
-from cronstable.model.job_names import Moves
 from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, list_failed, select_deciding
 from cronstable.model.output import shorten_output
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.results import LastRun
+from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome, RowKind, RunRecord, merge_rows
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
@@ -64,9 +77,6 @@ CHECK_INTERVAL: Final[Seconds] = 60.0
 """How often a node looks for due reminders and for the incidents of other nodes."""
 CHECKS_PER_READ: Final = 5
 """Every so many checks, a node reads all incidents again, because other nodes change them too."""
-UPDATE_TIMEOUT: Final[Seconds] = 120.0
-QUEUE_LIMIT: Final = 50_000
-"""The most updates that wait for the store. One outage can fail every job, with a few updates each."""
 SEARCHED_ROWS: Final = (20, 1000)
 """How many history rows are searched for the last success, first and at most."""
 
@@ -88,6 +98,7 @@ class AlertSender(RunObserver):
     _state: StateClient
     _gate: Gate
     _scopes: JobScopes
+    _versions: JobVersions
     _incidents: IncidentStore
     _reports: ReportSender
     _grouper: AlertGrouper
@@ -112,7 +123,37 @@ class AlertSender(RunObserver):
         """This node's part of ``HostSnapshot.alerts``."""
         self._listed: dict[str, _Place] = {}  # by incident: its keys in ``open``
         self._grouped: dict[str, tuple[float, int, int]] = {}  # by incident: the transmission that has waited here
-        self._loaded.names.watch(self._review_names)
+        self._destinations = Destinations(self._loaded)
+        self._updates = IncidentQueue(
+            loaded=self._loaded,
+            gate=self._gate,
+            incidents=self._incidents,
+            queue=self._queue,
+            on_updated=self._update_open,
+        )
+        self._name_incident = self._updates.name_incident
+        self.hooks = HookIncidents(
+            loaded=self._loaded,
+            incidents=self._incidents,
+            queue=self._updates,
+            destinations=self._destinations,
+            reports=self._reports,
+            advisers=self._advisers,
+            host=self._host,
+        )
+        self.edits = EditFollower(
+            loaded=self._loaded,
+            gate=self._gate,
+            state=self._state,
+            scopes=self._scopes,
+            versions=self._versions,
+            incidents=self._incidents,
+            queue=self._updates,
+            destinations=self._destinations,
+            read_new=self._read_new,
+            end=self._end,
+            host=self._host,
+        )
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
@@ -148,6 +189,7 @@ class AlertSender(RunObserver):
         """Count the success or failure that a report is about."""
         job = self._gate.jobs.get(report.job.name, report.job)
         event = report.event
+        self.hooks.on_report(job, report)
         if event == "onSuccess":
             self._pages.note_success(report)
         policy = self._find_policy(job)
@@ -172,7 +214,7 @@ class AlertSender(RunObserver):
             is_final = event == "onPermanentFailure"
             return add_failure(incident, row, job.options, policy, self._now(), final=is_final, known=known)
 
-        self._submit(self._name_incident(job), change, record, job)
+        self._submit(job, change, record)
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         self._pages.note_rows(job, rows)
@@ -201,7 +243,7 @@ class AlertSender(RunObserver):
             opened = await self._open(job, incident, held.finished_at)
             return add_failure(opened, row, job.options, policy, self._now(), final=True)
 
-        self._submit(name, change)
+        self._submit(job, change)
 
     def on_corrected(self, record: RunRecord) -> None:
         """End the incident of a run that has succeeded after all, unless another failure is open."""
@@ -290,7 +332,7 @@ class AlertSender(RunObserver):
             row = incident.run if dismissal is None else encode_run(dismissal, self._loaded.node)
             return add_recovery(incident, row, policy, self._now(), has_undone=False)
 
-        self._submit(self._name_incident(job), change)
+        self._submit(job, change)
 
     def _find_dismissal(self, job: Job, incident: Incident) -> RunRecord | None:
         """Return the latest dismissal that ends the incident's streak."""
@@ -327,7 +369,7 @@ class AlertSender(RunObserver):
             incident = await self._open(job, incident, record.key.scheduled_at or record.finished_at)
             return add_missed(incident, rows, job.options, policy, self._now())
 
-        self._submit(name, change, record, job)
+        self._submit(job, change, record)
         self._missed[name] = rows
 
     def _has_hanging_run(self, job: Job) -> bool:
@@ -335,13 +377,14 @@ class AlertSender(RunObserver):
 
     def list_failing(self) -> list[str]:
         """Return the jobs that have an open incident, as far as this node knows."""
-        alerted = (incident.job for incident in self._incidents.known.values() if incident.is_failing)
+        known = self._incidents.known.items()
+        alerted = (incident.job for name, incident in known if incident.is_failing and not is_for_hooks(name))
         return [*alerted, *self._reports.pages.list_jobs()]
 
     def note_runs_elsewhere(self, job: Job, last: LastRun | None) -> None:
         """End a job's incident if a node that does not share it has had a success since."""
         self._pages.note_last_run(job, last)
-        incident = None if _find_only_node(job) else self._incidents.known.get(self._name_incident(job))
+        incident = None if find_only_node(job) else self._incidents.known.get(self._name_incident(job))
         if incident is None or last is None or not incident.is_failing:
             return
         if last.run.outcome is Outcome.SUCCESS and last.run.finished_at > incident.since:
@@ -352,11 +395,17 @@ class AlertSender(RunObserver):
         if incident is not None and incident.is_failing:
             return incident
         rows = await self._read_to_success(job, since)
-        opened = Incident(job.name, {}, since, self._now(), _find_last_success(rows, since))
+        opened = Incident(job.name, {}, since, self._now(), self._find_success_before(job, rows, since))
         if failed := self._list_renamed_failures(job, rows):
             opened = replace(opened, since=min(since, failed[0].finished_at))
             return recount(opened, failed, encode_run(failed[-1], self._loaded.node))
         return opened
+
+    def _find_success_before(self, job: Job, own_rows: Sequence[RunRecord], before: float) -> float | None:
+        """Return the last success on any node. ``own_rows`` can reach further back than the shared rows."""
+        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        found = (runs.last_success, _find_last_success(runs.history, before), _find_last_success(own_rows, before))
+        return max((at for at in found if at is not None and at <= before), default=None)
 
     def _list_renamed_failures(self, job: Job, rows: Sequence[RunRecord]) -> list[RunRecord]:
         """Return the streak up to its last row under another name. No update has counted that row for this name."""
@@ -366,103 +415,159 @@ class AlertSender(RunObserver):
             failed.pop()
         return failed
 
-    async def _follow_renames(self, incident: Incident) -> Incident | None:
-        """Drop an incident whose name has passed to another job. If a rename was undone, add the results since."""
-        if (last := decode_run(incident.job, incident.run)) is None:
-            return incident
-        if not self._loaded.names.select(incident.job, incident.job, [last]):
-            return None
+    async def _add_success_since_rename(self, incident: Incident) -> Incident:
+        """End the streak if the job has succeeded under another name than the incident had at that time."""
         job = self._gate.jobs.get(incident.job)
-        if job is None or not incident.is_failing or not self._is_own(job, last):
+        last = decode_run(incident.job, incident.run)
+        if job is None or last is None or not incident.is_failing or not self._is_own(job, last):
             return incident
-        rows = [row for row in self._gate.list_rows(job) if self._is_own(job, row)]
-        later = [row for row in rows if row.former_name and row.finished_at > last.finished_at]
-        if not later or not self._gate.may_start(job) or (policy := self._find_policy(job)) is None:
+        if not self._gate.may_start(job) or (policy := self._find_policy(job)) is None:
             return incident
-        failed = self._list_renamed_failures(job, rows)
-        if failed and failed[-1] in later:
-            return recount(incident, failed, encode_run(failed[-1], self._loaded.node))
-        successes = [row for row in later if row.outcome is Outcome.SUCCESS]
-        return await self._add_success(job, incident, successes[-1], policy) if successes else incident
+        rows = (row for row in self._gate.list_rows(job) if self._is_own(job, row))
+        later = (row for row in rows if row.outcome is Outcome.SUCCESS and row.finished_at > last.finished_at)
+        uncounted = [row for row in later if row.former_name != last.former_name]
+        return await self._add_success(job, incident, uncounted[-1], policy) if uncounted else incident
 
     async def run(self) -> None:
-        """Send reminders and resend undelivered messages, until cancelled."""
+        """Send reminders, resend undelivered messages and close pages, until cancelled."""
         jobs: Mapping[str, Job] = {}
         wanted = False
-        if any(job.options.has_alert for job in self._gate.jobs.values()):
-            await self.read_incidents()  # The list to repair needs them at once.
         for check in count():
             await self._host.clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._host.clock.now()))
             if jobs is not self._gate.jobs:
                 jobs = self._gate.jobs
-                wanted = any(job.options.has_alert for job in jobs.values())
+                wanted = any(map(self._may_have_incident, jobs.values()))
             if wanted or self._incidents.known:
                 names = await self._incidents.list_outdated()
                 for name, known in self._incidents.known.items():
-                    if known.waits_for_repair and known.job in jobs:
-                        self._close_if_settled(jobs[known.job])
+                    if (job := jobs.get(known.job)) is not None:
+                        self._settle(name, known, job)
                     if check % CHECKS_PER_READ == 0 or self._review(name, known) != known:
                         names.add(name)
                 for name in sorted(names):
-                    self._submit(name, _if_present(partial(self._review, name)))
+                    self._submit_upkeep(name, partial(self._review, name))
                 await self._queue.finish(UPDATE_TIMEOUT)
+
+    def _may_have_incident(self, job: Job) -> bool:
+        return job.options.has_alert or "sla" in job.options.raw or self._reports.has_pager(job)
+
+    def _settle(self, name: str, incident: Incident, job: Job) -> None:
+        """Close what a success on another node or a repair has ended."""
+        if incident.waits_for_repair:
+            self._close_if_settled(job)
+        elif is_for_hooks(name) and self.edits.is_responsible(name, incident, job):
+            self.hooks.review(job)
 
     async def read_incidents(self) -> None:
         """Queue a read of all incidents."""
         for name in sorted(await self._incidents.list_outdated() | self._incidents.known.keys()):
             self._reread(name)
 
+    async def _read_new(self) -> None:
+        """Read the incidents that other daemons have opened or closed."""
+        for name in sorted(await self._incidents.list_outdated()):
+            self._reread(name)
+        await self._queue.finish(UPDATE_TIMEOUT)
+
     async def resend_lost(self, may_resend: Callable[[Job], bool]) -> None:
         """Resend the messages of these jobs that have waited for a group on another daemon, and are overdue."""
         now = self._now()
         known = self._incidents.known
-        self._grouped = {name: sent for name, sent in self._grouped.items() if name in known}
+        grouped = {self._follow_move(name): sent for name, sent in self._grouped.items()}
+        self._grouped = {name: sent for name, sent in grouped.items() if name in known}
         for name, incident in known.items():
             job = self._gate.jobs.get(incident.job)
             if job is None or self._grouped.get(name) == incident.transmission:
                 continue
             if resend_if_lost(incident, now) is not incident and may_resend(job):
-                self._submit(name, _if_present(partial(resend_if_lost, now=now)))
+                self._submit_upkeep(name, partial(resend_if_lost, now=now))
         await self._queue.finish(UPDATE_TIMEOUT)
+
+    def _follow_move(self, name: str) -> str:
+        """Return the name of an incident that a rename may have moved."""
+        return name if name in self._incidents.known else self._updates.moved.get(name, name)
 
     def _review(self, name: str, incident: Incident) -> Incident | None:
         """Apply the passage of time. Return None for an incident that no node has touched within the grace period."""
         job = self._gate.jobs.get(incident.job)
+        if is_for_hooks(name):
+            return self._expire(incident) if job is None else incident
+        if (ended := self._find_ended_job(incident)) and (policy := self._find_policy(ended)):
+            is_own = self.edits.is_responsible(name, incident, ended)
+            return send_if_due(incident, policy, self._now()) if is_own else incident
         policy = self._find_policy(job)
-        if job is None or policy is None:
-            grace = self._state.policy.gc_grace if self._state.policy is not None else 0.0
-            is_expired = grace is not None and abs(self._now() - incident.changed_at) > grace
-            return None if is_expired else incident
+        if job is None or policy is None or self._updates.find_owner(incident) != job.name:
+            return self._expire(incident)
         runs_here = name == self._name_incident(job) and self._gate.may_start(job)
         return send_if_due(incident, policy, self._now()) if runs_here else incident
 
+    def _expire(self, incident: Incident) -> Incident | None:
+        grace = self._state.policy.gc_grace if self._state.policy is not None else 0.0
+        is_expired = grace is not None and abs(self._now() - incident.changed_at) > grace
+        return None if is_expired else incident
+
+    def _find_ended_job(self, incident: Incident) -> Job | None:
+        """Return the job of an incident that an edit has ended, and whose last message may be undelivered."""
+        row = None if incident.is_open else decode_run(incident.job, incident.run)
+        return self.edits.find_ended_job(incident) if row is not None and is_edit_row(row) else None
+
+    def _end(self, name: str, job: Job, edit: RunRecord) -> None:
+        """End an incident of a job that the row ``edit`` shows as disabled or removed."""
+        if is_for_hooks(name):
+            self.hooks.end(name, job, edit)
+            return
+
+        def end(incident: Incident) -> Incident | None:
+            if not incident.is_open:
+                return incident
+            if (policy := self._find_policy(job)) is None:
+                return None
+            # The line key keeps the incident apart from a crontab's line that has taken the name.
+            row = {**encode_run(edit, self._loaded.node), "lineKey": self._find_line_key(incident)}
+            return add_recovery(incident, row, policy, self._now(), has_undone=False)
+
+        self._updates.submit_for_any_job(name, if_present(end), partial(self._send_if_new, name, edit, job))
+
+    def _find_line_key(self, incident: Incident) -> str | None:
+        row = decode_run(incident.job, incident.run)
+        return None if row is None else self._loaded.names.lines.stamp(row).line_key
+
     def _reread(self, name: str) -> None:
         """Queue an update without a change. It reads the incident, and stores it if it is unsaved."""
-        self._submit(name, _if_present(lambda incident: incident))
+        self._submit_upkeep(name, lambda incident: incident)
 
-    def _submit(self, name: str, change: Change, record: RunRecord | None = None, job: Job | None = None) -> None:
-        """Queue a change of the incident ``name``, and send the message that the change causes, if any."""
+    def _submit(self, job: Job, change: Change, record: RunRecord | None = None) -> None:
+        """Queue a change of the job's incident, and send the message that the change causes, if any."""
 
-        async def change_own(incident: Incident | None) -> Incident | None:
-            return await change(incident and await self._follow_renames(incident))
+        async def change_and_note(incident: Incident | None) -> Incident | None:
+            changed = await change(incident)
+            return changed and self._destinations.note(changed, job, [ALERT])
 
-        async def update() -> None:
-            before, after = await self._incidents.update(name, change_own)
-            self._update_open(name, after)
-            if after is None or not after.messages:
-                return
-            if before is None or before.transmission != after.transmission:
-                # A reload may have removed the job while it ran.
-                await self._send(name, after, record, self._gate.jobs.get(after.job, job))
-
+        name = self._name_incident(job)
         # A later row of missed runs must not overtake this update.
         self._missed.pop(name, None)
-        self._queue.submit(name, update)
+        self._updates.submit(name, change_and_note, partial(self._send_if_new, name, record, job))
 
-    def _review_names(self, moves: Moves) -> None:
-        for name, incident in self._incidents.known.items():
-            if incident.job in moves:
-                self._reread(name)
+    def _submit_upkeep(self, name: str, rule: Callable[[Incident], Incident | None]) -> None:
+        """Queue a change that no result has caused. It applies only if the incident ``name`` exists."""
+
+        async def change(incident: Incident | None) -> Incident | None:
+            if incident is not None and not is_for_hooks(name):
+                incident = await self._add_success_since_rename(incident)
+            return incident and rule(incident)
+
+        self._missed.pop(name, None)
+        self._updates.submit_for_any_job(name, change, partial(self._send_if_new, name, None, None))
+
+    async def _send_if_new(
+        self, name: str, record: RunRecord | None, job: Job | None, before: Incident | None, after: Incident | None
+    ) -> None:
+        """Send the message that a change has caused. ``job`` is used if a reload has removed it meanwhile."""
+        if after is None or not after.messages:
+            return
+        if before is None or before.transmission != after.transmission:
+            present = self._find_ended_job(after) or self._gate.jobs.get(after.job, job)
+            await self._send(name, after, record, present)
 
     def _update_open(self, name: str, incident: Incident | None) -> None:
         """Keep ``open`` in step with an incident. Snapshots share its values, so those are replaced."""
@@ -474,9 +579,9 @@ class AlertSender(RunObserver):
             return
         job = self._gate.configured.get(incident.job)
         row = decode_run(incident.job, incident.run)
-        if job is None or row is None:
+        if job is None or row is None or self._updates.find_owner(incident) != job.name:
             return
-        node = (_find_only_node(job) or row.node) if name.startswith(f"{PREFIX}/node") else None
+        node = (find_only_node(job) or row.node) if is_of_a_node(name) else None
         at = incident.failed_time or 0
         series = dataclasses.replace(judge_row(row), first=at, last=at, count=1)
         self._listed[name] = _Place(job.name, node)
@@ -489,21 +594,26 @@ class AlertSender(RunObserver):
         if job is None or policy is None or record is None:
             return
         report = await self._composer.compose(job, incident, record, latest, self._dismissals)
-        if report is not None:
-            self._pass_on(name, incident, report, policy)
+        if report is None:
+            return
+        self._pass_on(name, incident, report, policy)
+        if not incident.is_open:
+            former_pages = [page for page in incident.pages if page.job != job.name]
+            self.hooks.close_pages(dataclasses.replace(report, host=self._loaded.hostname), former_pages)
 
     def _pass_on(self, name: str, sent: Incident, report: Report, policy: AlertPolicy) -> None:
         """Give a message to its reporters, and store its waits and its deliveries."""
 
         def on_delivered(reporter: str) -> None:
-            self._submit(name, _if_present(lambda latest: confirm(latest, sent, reporter)))
+            for each in dict.fromkeys((name, self._updates.moved.get(name, name))):
+                self._submit_upkeep(each, lambda latest: confirm(latest, sent, reporter))
 
         waits = self._grouper.send(
             name, report, policy, sent.undelivered, on_delivered=on_delivered, is_resent=sent.resends > 0
         )
         if waits:
             self._grouped[name] = sent.transmission
-            self._submit(name, _if_present(lambda latest: note_waits(latest, sent, waits)))
+            self._submit_upkeep(name, lambda latest: note_waits(latest, sent, waits))
 
     async def _read_to_success(self, job: Job, before: float) -> list[RunRecord]:
         """Return the latest rows that count on this node, oldest first. They reach a success, if there is one."""
@@ -522,13 +632,6 @@ class AlertSender(RunObserver):
             return None
         return dataclasses.replace(policy, after_failures=1) if self._advisers.undone.is_tracked(job.name) else policy
 
-    def _name_incident(self, job: Job) -> str:
-        if is_every_node(job):
-            node = _find_only_node(job) if job.name in self._gate.elsewhere else self._loaded.node
-            if node is not None:
-                return make_stream_name(f"{PREFIX}/node", node, job.name)
-        return make_stream_name(f"{PREFIX}/job", job.name)
-
     def _now(self) -> float:
         return self._host.clock.now().wall
 
@@ -536,19 +639,3 @@ class AlertSender(RunObserver):
 def _find_last_success(rows: Sequence[RunRecord], before: float) -> float | None:
     ends = (row.finished_at for row in reversed(rows) if row.outcome is Outcome.SUCCESS)
     return next((at for at in ends if at <= before), None)
-
-
-def _find_only_node(job: Job) -> str | None:
-    """Return the one name in ``onNodes``. Other nodes then use that node's incident, which its success ends."""
-    first, *others = job.options.on_nodes or ("*",)
-    is_pattern = any(char in first for char in "*?[")
-    return None if others or is_pattern else first
-
-
-def _if_present(rule: Callable[[Incident], Incident | None]) -> Change:
-    """Return a change that applies ``rule`` if the incident exists."""
-
-    async def change(incident: Incident | None) -> Incident | None:
-        return incident and rule(incident)
-
-    return change

@@ -10,13 +10,31 @@ from msgspec.structs import replace
 
 from cronstable.engine.reporting.rules.alerts import Incident
 from cronstable.engine.state.client import Conflict, StateClient, Stored, Unavailable
+from cronstable.engine.state.rules.records import make_stream_name
 from cronstable.model.clock import Clock
 from cronstable.model.decoding import decode_as
 
 PREFIX: Final = "alerts"
+HOOKS_PREFIX: Final = "alerts/hooks"
+"""The incidents of ``hook_incidents.py``. They have sent no alert, so a node of 2.8 sends nothing for them."""
 WRITE_TRIES: Final = 5
 
 Change: TypeAlias = Callable[[Incident | None], Awaitable[Incident | None]]
+
+
+def is_for_hooks(name: str) -> bool:
+    """Return True if an incident is that of a job's hooks, and not that of its ``alert``."""
+    return name.startswith(f"{HOOKS_PREFIX}/")
+
+
+def is_of_a_node(name: str) -> bool:
+    """Return True if an incident is about the runs on only one node."""
+    return name.startswith((f"{PREFIX}/node/", f"{HOOKS_PREFIX}/node/"))
+
+
+def is_of_node(name: str, node: str, job: str) -> bool:
+    """Return True if an incident is about a job's runs on this ``node``."""
+    return any(name == make_stream_name(f"{prefix}/node", node, job) for prefix in (PREFIX, HOOKS_PREFIX))
 
 
 class IncidentStore:

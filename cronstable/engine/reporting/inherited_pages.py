@@ -53,13 +53,13 @@ class InheritedPageCloser:
         """Look for a stored failure before a success on this daemon. A local store is asked once per job."""
         job = report.job
         may_have_news = self._state.shared or (self._state.configured and job.name not in self._searched)
-        if may_have_news and job.name not in self._reports.pages and self._reports.has_pager(job, FAILURE_EVENTS):
+        if may_have_news and job.name not in self._reports.pages and self._reports.has_pager(job):
             self._searched.add(job.name)
             self._queue.submit(f"pages/{job.name}", partial(self._search, report))
 
     def note_dismissal(self, job: Job, dismissal: RunRecord) -> None:
         """Close the incident of a failure that an operator has dismissed."""
-        if self._reports.has_pager(job, FAILURE_EVENTS):
+        if self._reports.has_pager(job):
             report = Report("onSuccess", job, dismissal, self._loaded.hostname)
             self._queue.submit(f"pages/{job.name}", partial(self._search, report))
 

@@ -81,7 +81,7 @@ class ReportSender(RunObserver):
         if report.event == "onSuccess":
             self.close_incidents(report, self.pages.close(report.record))
 
-    def has_pager(self, job: Job, events: Sequence[JobEvent] = (*FAILURE_EVENTS, "onLate")) -> bool:
+    def has_pager(self, job: Job, events: Sequence[JobEvent] = FAILURE_EVENTS) -> bool:
         """Return True if one of these hooks has a reporter that closes incidents."""
         return bool(self._sections.list_pagers(job, events))
 
@@ -93,10 +93,24 @@ class ReportSender(RunObserver):
             # The message of `onSuccess` closes the incident too.
             if is_silent(success) or key not in self._sections.list_pagers(success.job, ["onSuccess"]):
                 reporter, _ = key
-                report = replace(success, record=discard_output(success.record))
-                chain = Chain(success.job.name, reporter)
-                entry = QueuedMessage(report, chain, lambda: None, self._clock.now().boot, is_closing=True)
-                self._deliverer.add(entry, section)
+                self._close(success, reporter, section)
+
+    def close_page(self, end: Report, name: str, hooks: Sequence[str]) -> None:
+        """Queue the closing of the incident that these hooks have opened while the job had this ``name``."""
+        named = replace(end, job=replace(end.job, name=name))
+        for (reporter, _), section in self._sections.list_pagers(end.job, hooks).items():
+            self._close(named, reporter, section)
+
+    def _close(self, end: Report, reporter: str, section: Mapping[str, Json]) -> None:
+        report = replace(end, record=discard_output(end.record))
+        chain = Chain(end.job.name, reporter)
+        entry = QueuedMessage(report, chain, lambda: None, self._clock.now().boot, is_closing=True)
+        self._deliverer.add(entry, section)
+
+    def send_to_pagers(self, report: Report, hook: JobEvent) -> None:
+        """Queue a message for those reporters of a hook that close incidents. The others expect no end."""
+        for (reporter, _), section in self._sections.list_pagers(report.job, [hook]).items():
+            self._submit(report, {reporter: dict(section)}, report.job.name)
 
     def list_reporters(self, report: Report) -> list[str]:
         """Return the names of the reporters that a report goes to."""
@@ -106,7 +120,7 @@ class ReportSender(RunObserver):
         """Queue a report for some of its reporters."""
         sections = get_sections(report.job, report.event)
         self._submit(report, {name: sections.get(name) for name in reporters}, report.job.name)
-        if report.event != "onSuccess" and self.has_pager(report.job, [report.event]):
+        if report.event in FAILURE_EVENTS and self.has_pager(report.job, [report.event]):
             self.pages.open(report.record, [report.event], is_own=True)
 
     def send_alert(

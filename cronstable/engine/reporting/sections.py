@@ -8,7 +8,6 @@ from typing import TypeGuard
 
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.engine.reporting.group_window import takes_groups
-from cronstable.model.hooks import JobEvent
 from cronstable.model.job import Job, Json
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.manager import Provided
@@ -48,7 +47,7 @@ class SectionParser:
                 self._settings[key] = error
         return self._settings[key]
 
-    def list_pagers(self, job: Job, events: Sequence[JobEvent]) -> dict[tuple[str, str], Mapping[str, Json]]:
+    def list_pagers(self, job: Job, events: Sequence[str]) -> dict[tuple[str, str], Mapping[str, Json]]:
         """Return the distinct sections of these hooks whose notifiers close incidents."""
         pagers = {}
         for event in events:

@@ -194,6 +194,10 @@ class RunHistory:
         """Return True if the store may have newer rows of the job, and ``fail-closed`` forbids a start without them."""
         return self._state.fail_closed and (self._state.error is not None or not self._is_known(job))
 
+    def is_loaded(self, job: str) -> bool:
+        """Return True if the job's stored history has been read under its present names, or there is no store."""
+        return not self._state.configured or (job in self._known and job not in self._outdated)
+
     def _is_known(self, job: str) -> bool:
         read_at = self._read_at.get(job)
         if read_at is None or job in self._outdated or not self._versions.is_read:

@@ -72,6 +72,7 @@ class JobVersions:
         self._jobs: Mapping[str, Job] = {}  # During a reload, they lag behind ``LoadedConfig.jobs``.
         self._has_jobs = anyio.Event()
         self._stored = StoredVersions([])
+        self._latest: tuple[StoredVersions | None, Mapping[str, JobVersion]] = None, {}  # a cache of `find_stored`
         self._generation: int | None = None  # of the store that was read last
         self._writes: Sequence[Write | None] = ()
         self._loaded_at: float | None = None
@@ -123,6 +124,17 @@ class JobVersions:
         """Return a configured job, or a stand-in for a removed one."""
         former = self.index.list_former(name)
         return self._jobs.get(name) or (self.make_job(former[-1]) if former else None)
+
+    def find_stored(self, name: str) -> JobVersion | None:
+        """Return a job's latest version that counts for the cluster. Unlike ``index``, it ignores outdated files."""
+        indexed, latest = self._latest
+        if indexed is not self._stored:
+            oldest_first = sorted(self._stored.versions, key=lambda each: (each.until is None, each.until or 0))
+            # A removed line of a crontab has got a suffix, so it is found by the name that it had.
+            latest = {each.line[0]: each for each in oldest_first if each.line is not None}
+            latest |= {each.job: each for each in oldest_first}
+            self._latest = self._stored, latest
+        return latest.get(name)
 
     def correct_start(self, job: Job, own: EpochSeconds) -> EpochSeconds:
         """Return since when the cluster has had the job's schedule. ``own`` is the time that this node would name."""

@@ -80,6 +80,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     alerts: tuple[SharedAlert, ...] = ()  # the open ones that other nodes cannot derive from the rows
     faults: dict[str, str] = {}  # by reason: the conditions of this node that the others show
     silences: Silences | None = None
+    breaches: dict[str, dict[str, float]] = {}  # without a shared store, by job and `sla` check: when it was told
 
     def get_notice(self, topic: str) -> Notice | None:
         """Return the last notice that this node knows, or None if it sends no messages about the topic."""

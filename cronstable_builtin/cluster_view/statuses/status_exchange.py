@@ -81,6 +81,7 @@ class StatusExchange:
         self._asks: dict[str, None] = {}
         self._retries: dict[str, PendingRetry] = {}
         self._alerts: tuple[SharedAlert, ...] = ()
+        self._breaches: dict[str, dict[str, float]] = {}
         self._faults: dict[str, str] = {}
         self._notices: dict[str, Notice | None] = {}
         self._symptoms: dict[str, str] = {}
@@ -171,6 +172,12 @@ class StatusExchange:
         """Put these alerts into this node's status."""
         if alerts != self._alerts:
             self._alerts = alerts
+            self.wake()
+
+    def share_breaches(self, breaches: dict[str, dict[str, float]]) -> None:
+        """Put these ``sla`` breaches into this node's status."""
+        if breaches != self._breaches:
+            self._breaches = breaches
             self.wake()
 
     def share_faults(self, faults: dict[str, str]) -> None:
@@ -349,6 +356,7 @@ class StatusExchange:
             answers=dict(self.answers),
             retries=self._retries,
             alerts=self._alerts,
+            breaches=self._breaches,
             faults=self._faults,
             silences=self._silences,
             notice=jobs_notice,
@@ -363,7 +371,7 @@ class StatusExchange:
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
         has_problem = any(each.has_problem for each in (status, *self.list_statuses()))
-        has_items = any((status.heard, status.retries, status.alerts, status.faults))
+        has_items = any((status.heard, status.retries, status.alerts, status.breaches, status.faults))
         return has_details or announces or has_problem or has_items
 
     def _encode(self, status: NodeStatus) -> Json:

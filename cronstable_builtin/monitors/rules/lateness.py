@@ -7,7 +7,6 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
 
@@ -42,8 +41,8 @@ class SlaFacts(Struct, frozen=True):
     """The input of the ``sla`` checks for one job at wall time ``now``.
 
     ``due``: the oldest scheduled time without a run. ``oldest_start``: the start of the oldest active run.
-    ``success_since``: the time of the last success, or else when this node began to watch the job. It is moved on by
-    the time that calendars have excluded since.
+    ``success_since``: the time of the last success, or else when the job was added. It is moved on by the time that
+    pauses and calendars have excluded since.
     ``last_duration``: the duration of the last successful run.
     ``late_start``, ``long_run``: the largest start delay and run duration since the previous poll.
     """
@@ -55,6 +54,7 @@ class SlaFacts(Struct, frozen=True):
     last_duration: Seconds | None = None
     late_start: Seconds | None = None
     long_run: Seconds | None = None
+    paused_since_due: Seconds = 0.0
 
 
 class Breach(Struct, frozen=True):
@@ -84,26 +84,10 @@ class Breach(Struct, frozen=True):
                 return f"the last success took only {self.observed:g} s ({limit})"
 
 
-def count_excluded(schedule: Schedule, since: EpochSeconds, until: EpochSeconds) -> int:
-    """Return the seconds between two times that the schedule's calendars exclude."""
-    zone = schedule.zone
-    total = 0
-    while since < until:
-        free_ends = (each.find_free_end(since, zone) for each in schedule.calendars)
-        start = min((at for at in free_ends if at is not None), default=until)
-        if start >= until:
-            break
-        ranges = (each.find_range(start, zone) for each in schedule.calendars)
-        range_ends = [each[1] for each in ranges if each is not None]
-        since = max(start + 1, since + 1, *range_ends)  # Each round advances, whatever the calendars answer.
-        total += min(since, until) - start
-    return total
-
-
 def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:
     """Return the current breaches in the order of ``Check``."""
     beginnings = {
-        Check.LATE_START: facts.due,
+        Check.LATE_START: None if facts.due is None else facts.due + facts.paused_since_due,
         Check.LONG_RUN: facts.oldest_start,
         Check.NO_SUCCESS: facts.success_since,
     }
@@ -124,10 +108,14 @@ def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:
     return tuple(found)
 
 
-def latch(
-    latched: frozenset[Check], tripped: Sequence[Breach]
-) -> tuple[frozenset[Check], tuple[Breach, ...], tuple[Check, ...]]:
-    """Compare current breaches with earlier ones. Return (breached checks, new breaches, recovered checks)."""
-    now = frozenset(breach.check for breach in tripped)
-    fresh = tuple(breach for breach in tripped if breach.check not in latched)
-    return now, fresh, tuple(check for check in Check if check in latched - now)
+def select_told(told: Mapping[str, float], tripped: Sequence[Breach], now: float) -> dict[str, float]:
+    """Return those of another node's breaches that this node sees too. ``told`` has the time of each message."""
+    found = {}
+    for breach in tripped:
+        told_at = told.get(breach.check.value)
+        if told_at is None:
+            continue
+        # A message from before the present span was about an earlier breach.
+        if breach.check is Check.SHORT_RUN or told_at >= now - breach.observed:
+            found[breach.check.value] = told_at
+    return found

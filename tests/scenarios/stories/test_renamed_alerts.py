@@ -97,14 +97,18 @@ async def test_a_failure_before_a_miss_is_not_called_a_miss(name):
 @on_setups(GossipCluster)
 @pytest.mark.parametrize("fails_again", [True, False])
 @virtual
-async def test_an_alert_that_returns_with_its_name_knows_the_runs_since(setup, fails_again):
+async def test_an_alert_follows_a_rename_and_its_undoing(setup, fails_again):
     async with setup(make_job(schedule="0,1 8 * * *", alert={"repeatAfter": 150})).running() as site:
         await begin(site, *([0, 60] if fails_again else [0]))
         await rename(site, "new", "reload")
         await site.wait_until(70)
         await rename(site, "old", "reload")
         await site.wait_until(230)
-        assert list_alerts(site, "old") == ["has failed", "still needs a repair" if fails_again else "has recovered"]
+        told = list_alerts(site, "old"), list_alerts(site, "new")
+        if fails_again:
+            assert told == (["has failed", "still needs a repair"], [])
+        else:
+            assert told == (["has failed"], ["has recovered"])
         for repair in (await expect(site.running_nodes[-1], int(fails_again))).commands:
             assert repair in template_variables(site.messages[-1])["message"]
 

@@ -9,13 +9,13 @@ import anyio
 
 from cronstable.api import Done, Drain, Pause, StartRun
 from tests.daemons import DUE, REPORT
+from tests.scenarios.paging_site import PAGER
 from tests.scenarios.week.story import AFTER, END, EVENT, Fact, at
 from tests.setups import Guide, OneMachine
 from tests.terminal import fetch
 
 FACTS = {}
 FAILS = {"exit_code": 3}
-PAGER = {"report": {"apprise": {"url": {"fromEnvVar": "PAGER"}}}}
 RETRY_AT = 200
 RETRY = {"retry": {"maximumRetries": 1, "initialDelay": RETRY_AT, "maximumDelay": RETRY_AT}}
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from cronstable.api import template_variables
 from cronstable.testing.clock import run_virtual
 from tests.daemons import DUE
+from tests.scenarios.paging_site import add_pager
 from tests.setups import Guide, OneMachine
 
 BEGIN, EVENT, AFTER, END = -90, 70, 150, 310
@@ -90,38 +91,12 @@ class Subject:
         self.site.plans[job or self.first_name] = list(runs)
 
 
-class Pager:
-    """The notifier of ``apprise``, as a paging service."""
-
-    def __init__(self, site):
-        self._pages = site.pages
-
-    async def send(self, message):
-        raise AssertionError("a notifier with receivers gets send_to")
-
-    async def list_receivers(self):
-        return ["pager"]
-
-    async def send_to(self, receiver, message):
-        self._pages.append((message.job.name, "open"))
-
-    async def close_incident(self, receiver, message):
-        self._pages.append((message.job.name, "close"))
-
-
 class Story:
     def __init__(self, setup, facts):
-        class PagingNode(setup.node_class):
-            def make_dependencies(self):
-                def make(provided, settings, host):
-                    return Pager(self.fleet) if provided.descriptor.name == "apprise" else self
-
-                return replace(super().make_dependencies(), make_notifier=make)
-
         self.site = site = setup(at=DUE + BEGIN, defaults={"killTimeout": KILL_TIMEOUT})
-        site.node_class, site.script, site.plans, site.pages = PagingNode, self._script, {}, []
+        add_pager(site)
+        site.script, site.plans = self._script, {}
         site.clock_moves = True
-        site.environ.update(ENVIRON)
         self.subjects = [Subject(site, fact) for fact in facts]
         for fact in facts:
             site.sections.update(fact.sections)

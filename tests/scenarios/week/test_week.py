@@ -22,12 +22,12 @@ EVENTS = {
 
 TABLE = """
                                | restart  leader  texts  timeouts  rename  left-out
-sla.maxTimeSinceSuccessSeconds | kept     kept    kept   kept      kept    -
-sla.lateAfterSeconds           | kept     kept    kept   kept      kept    -
-sla.maxRuntimeSeconds          | kept     kept    kept   kept      kept    -
-sla.minRuntimeSeconds          | kept     kept    kept   kept      kept    -
-that onLate was sent           | kept     kept    kept   kept      kept    -
-the page of onLate             | kept     kept    kept   kept      kept    -
+sla.maxTimeSinceSuccessSeconds | kept     kept    kept   kept      kept    kept
+sla.lateAfterSeconds           | kept     kept    kept   kept      kept    kept
+sla.maxRuntimeSeconds          | kept     kept    kept   kept      kept    kept
+sla.minRuntimeSeconds          | kept     kept    kept   kept      kept    kept
+that onLate was sent           | kept     kept    kept   kept      kept    kept
+the page of onLate             | kept     kept    kept   kept      kept    kept
 alert.afterFailures            | kept     kept    kept   kept      kept    kept
 an alert's recovery            | kept     kept    kept   kept      kept    kept
 alert.repeatAfter              | kept     kept    kept   kept      kept    kept
@@ -46,22 +46,6 @@ a drain                        | lost     -       kept   kept      -       -
 notify.minDuration             | lost     -       kept   kept      -       -
 """
 
-KNOWN_FAULTS = """
-sla.maxTimeSinceSuccessSeconds | restart leader rename | lost | the time since the last success begins anew
-sla.lateAfterSeconds           | restart leader rename | lost | a start that was due before the event is never late
-sla.maxRuntimeSeconds          | restart leader        | lost | a stopping daemon does not check its runs
-sla.minRuntimeSeconds          | restart leader rename | lost | a short run just before the event is not reported
-that onLate was sent           | restart leader rename | told | the same breach is reported again
-the page of onLate             | restart leader rename | lost | the next success does not close the page
-an alert's recovery            | rename                | lost | the open alert stays under the old name
-alert.repeatAfter              | rename                | lost | the open alert stays under the old name
-"""
-"""The cells that do not hold yet, with today's result. Each is an expected failure, but only with that result."""
-
-
-class KnownFault(Exception):
-    """A cell has the result that ``KNOWN_FAULTS`` lists."""
-
 
 def split_rows(text):
     return [[field.strip() for field in line.split("|")] for line in text.strip("\n").splitlines()]
@@ -76,31 +60,13 @@ def read_cells():
                 yield (row, event), result
 
 
-def read_faults():
-    for row, events, result, reason in split_rows(KNOWN_FAULTS):
-        for event in events.split():
-            yield (row, event), (result, reason)
+CELLS = dict(read_cells())
 
 
-CELLS, FAULTS = dict(read_cells()), dict(read_faults())
-
-
-def make_case(row, event):
-    marks = []
-    if (row, event) in FAULTS:
-        _, reason = FAULTS[row, event]
-        marks.append(pytest.mark.xfail(reason=reason, raises=KnownFault, strict=True))
-    return pytest.param(row, event, marks=marks, id=f"{event}: {row}")
-
-
-@pytest.mark.parametrize(("row", "event"), [make_case(*cell) for cell in CELLS])
+@pytest.mark.parametrize(("row", "event"), CELLS, ids=[f"{event}: {row}" for row, event in CELLS])
 def test_a_fact_after_an_event(row, event):
     column = [fact for name, fact in FACTS.items() if (name, event) in CELLS]
-    result = observe(FACTS[row], EVENTS[event], column)
-    known_result, reason = FAULTS.get((row, event), (None, None))
-    if result == known_result:
-        raise KnownFault(reason)
-    assert result == CELLS[row, event]
+    assert observe(FACTS[row], EVENTS[event], column) == CELLS[row, event]
 
 
 COMPUTED = ("every", "the time of H")

@@ -19,8 +19,16 @@ RESEND_DELAY: Final[Seconds] = 300.0
 MAX_RESENDS: Final = 8
 LOST_AFTER: Final[Seconds] = 15.0
 """How long after the time of its group another daemon takes an undelivered message over."""
+ALERT: Final = "alert"
 GAPS_KEPT: Final = 8
 """How many of its latest rows of missed runs an incident remembers."""
+
+
+class Page(Struct, frozen=True):
+    """An incident in a paging service. The ``hook``, or ``alert``, has opened it under the name ``job``."""
+
+    job: str
+    hook: str
 
 
 class Incident(Struct, frozen=True, rename="camel"):
@@ -34,6 +42,9 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``retries``: how many runs of the ``streak`` were further attempts at an occurrence.
     ``waits_until``: by reporter, the time of the group that the latest message has joined.
     ``missed``: how many of the streak's occurrences were missed.
+    ``destinations``: by hook, or for ``alert``, the hash of its reporters. See ``destinations.py``.
+    ``pages``: the pages that the incident has to close. An alert lists only those under former names of its job.
+    ``breaches``: by ``sla`` check, when its breach was first seen. Only the incident of a job's hooks has them.
     """
 
     job: str
@@ -53,6 +64,9 @@ class Incident(Struct, frozen=True, rename="camel"):
     retries: int = 0
     waits_until: Mapping[str, float] = field(default_factory=dict)
     missed: int = 0
+    destinations: Mapping[str, str] = field(default_factory=dict)
+    pages: tuple[Page, ...] = ()
+    breaches: Mapping[str, float] = field(default_factory=dict)
 
     @property
     def occurrences(self) -> int:
@@ -166,6 +180,29 @@ def add_recovery(
     if incident.kind is None:
         return replace(incident, kind="recovered", run=run)
     return _send(replace(incident, kind="recovered", run=run, waits_for_repair=has_undone), policy, now)
+
+
+def add_page(incident: Incident, page: Page) -> Incident:
+    """Have the incident close this page at its end."""
+    return incident if page in incident.pages else replace(incident, pages=(*incident.pages, page))
+
+
+def rename(incident: Incident, job: str, run: Mapping[str, Any], *, for_hooks: bool) -> Incident:
+    """Give an incident to the job's new name. ``run`` is its row under that name."""
+    if not for_hooks and incident.messages:
+        incident = add_page(incident, Page(incident.job, ALERT))
+    return replace(incident, job=job, run=run)
+
+
+def merge_renamed(present: Incident | None, renamed: Incident) -> Incident:
+    """Return one incident for a job that may have got a second one under its new name. The newer streak goes on."""
+    if present is None or not present.is_open:
+        return renamed
+    if renamed.messages and not present.messages:
+        return renamed  # Only this one has told of the failure, so it must send the recovery.
+    for page in renamed.pages:
+        present = add_page(present, page)
+    return replace(present, breaches={**present.breaches, **renamed.breaches})
 
 
 def send_if_due(incident: Incident, policy: AlertPolicy, now: float) -> Incident:

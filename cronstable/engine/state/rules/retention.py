@@ -154,7 +154,7 @@ def _list_names(node: str, jobs: set[str]) -> list[str]:
         *(make_stream_name(prefix, node) for prefix in ("manifests", "roster/node", "roster/versions")),
         *(make_stream_name("counters", node, str(shard)) for shard in range(SHARD_COUNT)),
         *(make_stream_name("catchup", job, node) for job in jobs),
-        *(make_stream_name("alerts/node", node, job) for job in jobs),
+        *(make_stream_name(prefix, node, job) for prefix in ("alerts/node", "alerts/hooks/node") for job in jobs),
     ]
 
 
@@ -163,7 +163,7 @@ def _parse_nodes(name: str) -> list[str]:
     match name.split("/"):
         case ["catchup", *parts]:
             return ["/".join(parts[start:]) for start in range(1, len(parts))]
-        case ["alerts", "node", *parts] | ["fleet", "answers", *parts]:
+        case ["alerts", "node", *parts] | ["alerts", "hooks", "node", *parts] | ["fleet", "answers", *parts]:
             return ["/".join(parts[:end]) for end in range(1, len(parts))]
     return []
 

@@ -1,12 +1,10 @@
-"""The limits of ``sla`` one by one, and the latch."""
+"""The limits of ``sla`` one by one."""
 
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from cronstable_builtin.monitors.rules.lateness import Breach, Check, SlaFacts, find_breaches, latch, read_limits
+from cronstable_builtin.monitors.rules.lateness import Check, SlaFacts, find_breaches, read_limits
 
 ALL = {Check.LATE_START: 60.0, Check.LONG_RUN: 100.0, Check.NO_SUCCESS: 1000.0, Check.SHORT_RUN: 10.0}
 NOW = 10_000.0
@@ -55,19 +53,6 @@ def test_description_names_the_key_and_observed_value() -> None:
 def test_limits_are_read_from_the_job() -> None:
     assert read_limits({}) == {}
     assert read_limits({"sla": {"lateAfterSeconds": 5}}) == {Check.LATE_START: 5.0}
-
-
-@given(st.lists(st.sets(st.sampled_from(list(Check))), max_size=30))
-def test_breach_is_reported_once_until_recovery(rounds: list[set[Check]]) -> None:
-    latched: frozenset[Check] = frozenset()
-    reported: set[Check] = set()
-    for tripped in rounds:
-        latched, fresh, over = latch(latched, [Breach(c, 1.0, 2.0) for c in sorted(tripped)])
-        new = {breach.check for breach in fresh}
-        assert not new & reported
-        assert set(over) <= reported
-        reported = (reported | new) - set(over)
-        assert latched == tripped == reported
 
 
 def test_description_distinguishes_past_and_ongoing_breaches() -> None:

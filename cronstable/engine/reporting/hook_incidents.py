@@ -1,0 +1,178 @@
+"""Stores what a job's hooks have told: the breached ``sla`` limits, and the pages that are open.
+
+These facts have an incident beside that of the job's ``alert``, because they begin and end at other times.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+
+from attrs import define
+from msgspec.structs import replace
+
+from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.advisers import AdviserRegistry
+from cronstable.engine.reporting.destinations import Destinations
+from cronstable.engine.reporting.incident_queue import IncidentQueue, if_present
+from cronstable.engine.reporting.incidents import IncidentStore, is_of_a_node
+from cronstable.engine.reporting.job_runs import select_runs
+from cronstable.engine.reporting.reports import ReportSender
+from cronstable.engine.reporting.rules.alerts import Incident, Page, add_page
+from cronstable.engine.state.rules.records import encode_run
+from cronstable.model.hooks import Alert
+from cronstable.model.job import Job
+from cronstable.model.job_state import CLOSING
+from cronstable.model.rows import make_skipped_row
+from cronstable.model.runs import RunKey, RunRecord
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.notifier import Report
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class HookIncidents:
+    """Keeps one incident for each job that has a breach or a page, and deletes it when neither is left."""
+
+    _loaded: LoadedConfig
+    _incidents: IncidentStore
+    _queue: IncidentQueue
+    _destinations: Destinations
+    _reports: ReportSender
+    _advisers: AdviserRegistry
+    _host: Host
+
+    def get_breaches(self, job: Job) -> Mapping[str, float]:
+        """Return the breached checks that have been told, each with the wall time at which it was first seen."""
+        incident = self._incidents.known.get(self._name(job))
+        return {} if incident is None else incident.breaches
+
+    def list_breaches(self) -> Iterator[tuple[str, dict[str, float]]]:
+        """Yield each job that has breaches, with those breaches, unless each node runs it for itself."""
+        for name, incident in self._incidents.known.items():
+            if incident.breaches and not is_of_a_node(name) and incident.job in self._loaded.jobs:
+                yield incident.job, dict(incident.breaches)
+
+    def awaits_move(self, job: Job) -> bool:
+        """Return True if the job's incident is still under a former name."""
+        former = (dataclasses.replace(job, name=name) for name in self._loaded.names.list_former(job.name))
+        return any(self._name(each) in self._incidents.known for each in former)
+
+    def update_breaches(
+        self,
+        job: Job,
+        found: Mapping[str, float],
+        *,
+        ended: Collection[str],
+        told_elsewhere: Mapping[str, float],
+        tell: Callable[[str], None],
+    ) -> None:
+        """Store the ``found`` breaches, and call ``tell`` with each check that no node has told yet."""
+        untold: list[str] = []
+
+        async def change(stored: Incident | None) -> Incident | None:
+            incident = stored or self._make_incident(job)
+            told = {check: since for check, since in incident.breaches.items() if check not in ended}
+            told = {**told_elsewhere, **told}
+            untold[:] = [check for check in found if check not in told]
+            incident = replace(incident, breaches={**found, **told})
+            if untold and self._reports.has_pager(job, ["onLate"]):
+                incident = self._add_page(incident, job, "onLate")
+            return _keep_if_needed(incident)
+
+        async def tell_all(before: Incident | None, after: Incident | None) -> None:
+            for check in untold:
+                tell(check)
+
+        self._queue.submit(self._name(job), change, tell_all)
+
+    def on_report(self, job: Job, report: Report) -> None:
+        """Note the page that a failure opens, or close the pages that a success ends."""
+
+        async def change(incident: Incident | None) -> Incident:
+            incident = incident or self._make_incident(job)
+            is_open = Page(job.name, report.event) in incident.pages
+            return incident if is_open else self._add_page(incident, job, report.event)
+
+        if report.event == "onSuccess":
+            self.close_if_settled(job)
+        elif report.event != "onLate" and self._reports.has_pager(job, [report.event]):
+            self._queue.submit(self._name(job), change)
+
+    def review(self, job: Job) -> None:
+        """Close the pages that a run on another node has ended, and forget the breaches of a job without limits."""
+        self.close_if_settled(job)
+        if "sla" not in job.options.raw and (ended := self.get_breaches(job)):
+            self.update_breaches(job, {}, ended=ended, told_elsewhere={}, tell=lambda check: None)
+
+    def close_if_settled(self, job: Job) -> None:
+        """Close the job's pages if a success or a dismissal has followed them, and no failure or work is open."""
+        known = self._incidents.known.get(self._name(job))
+        if known is None or not known.pages or (row := self._find_settling_row(job, known)) is None:
+            return
+
+        def drop_pages(incident: Incident) -> Incident | None:
+            has_newer_page = incident.sent_at != known.sent_at
+            return incident if has_newer_page else _keep_if_needed(replace(incident, pages=(), destinations={}))
+
+        async def close(before: Incident | None, after: Incident | None) -> None:
+            if before is None or before == after:
+                return
+            # `ReportSender` closes the page of a failure under the job's present name.
+            pages = [page for page in before.pages if page.hook == "onLate" or page.job != job.name]
+            self.close_pages(Report("onSuccess", job, row, self._loaded.hostname), pages)
+
+        self._queue.submit(self._name(job), if_present(drop_pages), close)
+
+    def _find_settling_row(self, job: Job, incident: Incident) -> RunRecord | None:
+        runs = select_runs(self._host.snapshot().cluster_runs, job, self._loaded.node)
+        if runs.judge().failure is not None or self._advisers.undone.list_for_alert(job.name):
+            return None
+        closing = (row for row in reversed((*runs.deciding, *runs.history)) if row.kind in CLOSING)
+        return next((row for row in closing if row.finished_at > incident.sent_at), None)
+
+    def end(self, name: str, job: Job, edit: RunRecord) -> None:
+        """Delete the incident of a job that an edit has disabled or removed, and close its pages."""
+
+        async def close(before: Incident | None, after: Incident | None) -> None:
+            if before is None:
+                return  # Another node has ended it.
+            report = Report("onSuccess", job, edit, self._loaded.hostname, alert=Alert("recovered", 0, before.since))
+            pages = list(before.pages)
+            if (late_page := Page(job.name, "onLate")) in pages:
+                pages.remove(late_page)  # The last message closes it.
+            if any(page.hook == "onLate" for page in before.pages):
+                self._reports.send_to_pagers(report, "onLate")
+            self.close_pages(report, pages)
+
+        self._queue.submit_for_any_job(name, if_present(lambda _: None), close)
+
+    def close_pages(self, report: Report, pages: Sequence[Page]) -> None:
+        """Close pages of the report's job, unless their name has passed to a job that has paged since."""
+        for name in dict.fromkeys(page.job for page in pages):
+            if name == report.job.name or not self._has_paged(name):
+                self._reports.close_page(report, name, [page.hook for page in pages if page.job == name])
+
+    def _has_paged(self, name: str) -> bool:
+        if (job := self._loaded.jobs.get(name)) is None:
+            return False
+        names = (self._name(job), self._queue.name_incident(job))
+        incidents = filter(None, map(self._incidents.known.get, names))
+        return any(each.is_open and (each.pages or each.messages) for each in incidents)
+
+    def _make_incident(self, job: Job) -> Incident:
+        """Return an empty incident. Its row only shows since when the job has had its name."""
+        now = self._host.clock.now().wall
+        row = make_skipped_row(RunKey("", job.name, None), at=now, reason=None)
+        return Incident(job.name, encode_run(row, self._loaded.node), now, now)
+
+    def _add_page(self, incident: Incident, job: Job, hook: str) -> Incident:
+        incident = add_page(incident, Page(job.name, hook))
+        incident = replace(incident, sent_at=self._host.clock.now().wall)
+        return self._destinations.note(incident, job, [page.hook for page in incident.pages])
+
+    def _name(self, job: Job) -> str:
+        return self._queue.name_incident(job, for_hooks=True)
+
+
+def _keep_if_needed(incident: Incident) -> Incident | None:
+    return incident if incident.breaches or incident.pages else None

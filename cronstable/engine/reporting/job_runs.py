@@ -1,0 +1,18 @@
+"""Gives the alerts and the ``sla`` checks the runs that ``status`` and the dashboard show."""
+
+from __future__ import annotations
+
+from cronstable.engine.scope import is_every_node
+from cronstable.model.cluster_runs import JobRuns
+from cronstable.model.job import Job
+from cronstable.plugin.contract.cluster_runs import ClusterRuns
+
+
+def select_runs(cluster_runs: ClusterRuns | None, job: Job, node: str) -> JobRuns:
+    """Return a job's runs on all nodes. If each node runs the job for itself, return only those on ``node``."""
+    if cluster_runs is None:
+        return JobRuns()
+    runs = cluster_runs.get_job(job)
+    if is_every_node(job) and runs.nodes:
+        return runs.nodes.get(node, JobRuns())
+    return runs
