@@ -58,6 +58,7 @@ _NOISE: Final = _compile_any(
     r"^#\d+ +(\{main\}|0x|\[internal|\S+\(\d+\): )",  # PHP, debuggers
     r"^\s*\.\.\. \d+ ",
     r"(traceback|stack ?trace|backtrace|stack)( \(.*\))?:$",
+    r"^Emitted .* at:$",  # Node.js
     r"^(during handling of )?the above exception",
     r"^[\s|]*[~^]+(-+ .*)?$",  # points into the line above
     r"^[a-z][\w.]* (version |v)\d+(\.\d+)+( \(.*\))?$",
@@ -70,7 +71,7 @@ _MARGIN: Final = re.compile(r"^\s+\| |^\s+(?=\[cause\]|Caused by)|^npm (error|ER
 """What stands before a nested error, or before each line of a report."""
 _LOW_LEVEL: Final = _compile_any(
     r"(?-i:\b(TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|HINT|DETAIL|CONTEXT|STATEMENT|LINE \d+)\b)",
-    r"\b(debug|info|notice|note|hint|help|usage|warn|\w*warning|deprecated)[:\]]",
+    r"\b(debug|info|notice|note|hint|detail|help|usage|warn|\w*warning|deprecated)[:\]]",
     r"""\blevel"?[=:] ?"?(trace|debug|info|warn)""",
     r"^(\S+ )?(try|see|please)\b|\bif (it|this|that|you) ",
 )
@@ -94,24 +95,37 @@ _CLOSING: Final = _compile_any(
 _CONSEQUENCE: Final = _compile_any(
     r"\b(broken pipe|unexpectedly closed|hung up unexpectedly|unexpected EOF in archive)\b",
     r"\bcould not (read from remote repository|create the Java Virtual Machine)\b",
+    r"\b(lifecycle script|failed at the \S+ script)\b",  # npm
+    r"^Aborted \(core dumped\)$",
 )
 _FAILURE: Final = _compile_words(
-    r"(?-i:\w*(Error|Exception))|errors?|exception|err|fatal|critical|severe|panic(ked)?|fail(s|ed|ure)?|abort(ed|ing)"
+    r"(?-i:\w*(Error|Exception))|errors?|exception|err|fatal|critical|severe|problem",
+    r"panic(ked)?|fail(s|ed|ure)?|abort(ed|ing)",
 )
 _CAUSE: Final = _compile_words(
     r"cannot|can't|(could|does|did|is|was)( not|n't)|unable to|no (such|space|route|rule)",
     r"not (a|an|in|found|set|permitted|allowed|supported)|too (many|long|large)|out of (memory|range)|read-only",
     r"denied|refused|rejected|forbidden|unauthorized|timed out|expired|exceeded|killed|segmentation fault|conflict",
     r"invalid|illegal|missing|corrupt(ed)?|un(known|expected|recognized|defined|bound|reachable|available|caught)",
+    r"curl: \(\d+\)",
     r"at \S+ line \d+",  # Perl's `die`
 )
 _EXCEPTION_CLASS: Final = re.compile(r"([\w.]+\.[A-Z]\w+|[A-Z][a-z]+[A-Z][a-z]\w*)(: |$)")
 _NO_FAILURES: Final = _compile_any(
     r"\b(0|no|without) (errors?|fail\w+)", r"""\b(errors?|fail\w+)"?[=:] ?(0|null|none|false)\b(?![.x:])"""
 )
-_VERDICT: Final = _compile_any(
-    r"(^|[:\]\d] )([a-z]+,? ){0,3}(failed|failure|aborted|aborting|occurred|with errors)([ ,;.-]+[a-z]+ing( up)?)?\W*$"
+_VERDICT: Final = re.compile(
+    r"""
+    (^|[:\]\d][ ]) ([a-z]+,?[ ]){0,3}  # what has failed, in a few words
+    (failed|failure|aborted|aborting|occurred|with[ ](\d+[ ])?error(s|\(s\))?|error(?=[ ](on|at)[ ]line))
+    ([ ](after|in|on[ ]line|at[ ]line)[ ][\d.]+[ ]?[a-z]*)?  # when or where
+    ([ ,;.-]+[a-z]+ing([ ]up)?)?  # such as "exiting" or "giving up"
+    \W*$
+    """,
+    re.IGNORECASE | re.VERBOSE,
 )
+_PROSE: Final = re.compile(r"([A-Za-z']+[,.]? ){7,}[A-Za-z']+[,.]?")
+"""A sentence without a label, a name or a number. After an error, it is likely a part of an explanation."""
 
 
 def find_error_line(stdout: str | None, stderr: str | None) -> str:
@@ -182,9 +196,9 @@ def _rank_words(line: str) -> _Rank:
     if _CONSEQUENCE.search(line):
         return _Rank.VERDICT
     if _CAUSE.search(line):
-        return _Rank.ERROR
+        return _Rank.VERDICT if _PROSE.fullmatch(line) else _Rank.ERROR
     if failure is not None:
-        return _Rank.VERDICT if _VERDICT.search(line) else _Rank.ERROR
+        return _Rank.VERDICT if _VERDICT.search(line) or _PROSE.fullmatch(line) else _Rank.ERROR
     if _EXCEPTION_CLASS.match(line):
         return _Rank.ERROR
     return _Rank.ASIDE if _STEP.search(line) else _Rank.ORDINARY

@@ -43,6 +43,13 @@ def test_a_script_that_joins_the_streams_and_prints_around_the_program(name):
         "> a.rb:1:in `f': no rows (RuntimeError)\n\tfrom a.rb:2:in `<main>'",
         "> java.io.IOException: no rows\n" + "\tat org.framework.Error.call(Error.java:1)\n" * 400,
         "loaded 5 rows\n> gzip: stdout: Broken pipe",
+        "> ERROR: no rows\nJob failed after 3.2 seconds\nFinished with 1 error(s)\nbackup.sh: error on line 12",
+        "> curl: (60) SSL certificate\n\ncurl failed to verify the legitimacy of the server and therefore could not",
+        "loaded 5 rows\n> The export could not find any of the files that it needs.",
+        "> pg_dump: error: permission denied\npg_dump: detail: Query was: LOCK TABLE public.errors",
+        "> FATAL ERROR: JavaScript heap out of memory\n 1: 0xb8 node::OOMErrorHandler() [node]\nAborted (core dumped)",
+        "> Error: no rows\n    at f (a.js:1:1)\nEmitted 'error' event on Socket instance at:\n    at g (a.js:2:1)",
+        "> Error: no rows\nnpm error Lifecycle script `sync` failed with error:\nnpm error code 1",
         "> make: *** [Makefile:2: all] Error 1",
         "+ cd /srv\n> + test -f ready",
         "> no rows\n[... output may be missing: the connection failed ...]",
@@ -72,7 +79,7 @@ def test_the_streams(stdout, stderr, line):
     assert find_error_line(stdout, stderr) == line
 
 
-@pytest.mark.parametrize("piece", ["a", " ", "1 ", "^", "(", "*** ", "exit code ", "\x1b]", "a.", ": a ", "\n"])
+@pytest.mark.parametrize("piece", ["a", " ", "1 ", "^", "(", "*** ", "exit code ", "\x1b]", "a ", "a.", ": a ", "\n"])
 def test_long_output_takes_little_time(piece):
     output = f"warning: {piece * 2000}x\n" * LINES_READ
     began = time.process_time()
