@@ -39,9 +39,6 @@ BUSY: Final = "cyan"
 WARNING: Final = "yellow"
 DIM: Final = "dim"
 
-OUTCOMES: Final = {"success": GOOD, "failure": BAD, "cancelled": WARNING, "unknown": WARNING, "skipped": DIM}
-"""The colour of each outcome."""
-
 
 class Cell(Struct, frozen=True):
     """A table cell with its text and its colour on a terminal."""

@@ -39,6 +39,7 @@ class State(StrEnum):
     DISABLED = "disabled"
 
 
+_RANKS: Final[Mapping[str, int]] = {state: rank for rank, state in enumerate(State)}
 _JOB_STATES: Final = {"not done": State.TO_REPAIR, "unknown": State.INTERRUPTED}
 """The values of a job's ``state`` in JSON that are not shown as they are."""
 _ROW_STATES: Final = {
@@ -61,13 +62,18 @@ _SKIP_STATES: Final[Mapping[str | None, State]] = {
     STUCK: State.STUCK,
 }
 """The skips whose reason says more than their kind."""
-_PARENT_NOT_OK: Final = re.compile(r" (failed|was (cancelled|interrupted|skipped)|is disabled)(,| and |$)")
+_PARENT_NOT_OK: Final = re.compile(r" (failed|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)")
 """Finds a parent without a success in a rule's explanation. The row has no other sign of what the rule refused."""
 
 
 def name_state(state: str) -> str:
     """Return the word for a job's ``state`` in JSON. A newer node's word is returned as it is."""
     return _JOB_STATES.get(state, state)
+
+
+def rank_state(word: str) -> float:
+    """Return a key that sorts the most urgent word first. A newer node's word comes just before ``ok``."""
+    return _RANKS.get(word, _RANKS[State.OK] - 0.5)
 
 
 def name_row(

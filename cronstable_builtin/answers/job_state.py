@@ -1,4 +1,4 @@
-"""Chooses a job's ``state``, the word that ``status``, ``list`` and the dashboard print.
+"""Chooses a job's ``state`` in JSON, from which ``status``, ``list`` and the dashboard take their word.
 
 The rule reads only the job's other fields. So a command can apply it to the answer of a node before 2.8.
 """
@@ -66,14 +66,6 @@ def is_all_in_doubt(entry: JobExtrasJson) -> bool:
     return count_doubtful(entry) == entry.get("to_repair")
 
 
-def name_outcome(run: Mapping[str, object]) -> str:
-    """Return a run's ``outcome``, or ``interrupted``, which the API sends as ``unknown`` with a ``fail_reason``."""
-    cause, _, _ = str(run.get("fail_reason")).partition(":")
-    if run.get("outcome") == "unknown" and cause == "interrupted":
-        return cause
-    return str(run.get("outcome"))
-
-
 def _is_on(node: str | None, fact: Mapping[str, object] | None) -> bool:
     return fact is not None and fact.get("node") == node
 
@@ -134,5 +126,8 @@ def _name_last_result(entry: JobJson) -> str:
 
 
 def _name_result(run: RunJson) -> str:
-    outcome = name_outcome(run)
+    outcome = str(run.get("outcome"))
+    cause, _, _ = str(run.get("fail_reason")).partition(":")
+    if outcome == "unknown" and cause == "interrupted":
+        return cause
     return _OUTCOME_STATES.get(outcome, outcome)

@@ -45,7 +45,7 @@ def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as
         answer = _poll(node, path, wait, strict=strict)
     except ErrorResponse as error:
         if error.status == 503 and (cause := _fetch_cause(node)):
-            raise NodeError(f"{node.label} is not ready: {cause}") from error
+            raise NodeError(f"the node is not ready: {cause}") from error
         raise
     if answer.get("status") != healthy:
         raise NodeError(f"{node.label} does not report {healthy!r}: is this the API of a cronstable 2?")
@@ -57,7 +57,7 @@ def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as
         click.echo(healthy)
     if not text:
         return
-    message = f"{node.label} is {text}; {_fetch_cause(node) or '`cronstable status` has the cause'}"
+    message = f"the node is {text}; {_fetch_cause(node) or '`cronstable status` has the cause'}"
     if strict:
         raise NodeError(message)
     click.echo(f"cronstable: {message}", err=True)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 import threading
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC
 from itertools import accumulate
 from typing import Final
 
@@ -13,11 +15,11 @@ import click
 from cronstable.cli.schedule_tools import Length, read_clock
 from cronstable.cli.terminal import (
     BAD,
-    BUSY,
     DIM,
     GOOD,
     WARNING,
     Cell,
+    convert_times,
     format_age,
     format_duration,
     format_span,
@@ -32,9 +34,9 @@ from cronstable.cli.terminal import (
 )
 from cronstable.model.config_faults import PARTLY_USABLE
 from cronstable.model.printable import format_count
+from cronstable.model.state_words import State, name_json_row, name_state, rank_state
 from cronstable_builtin.answers.job_state import (
     BAD_STATES,
-    NOT_RUN,
     TROUBLE,
     JobPart,
     add_states,
@@ -46,25 +48,22 @@ from cronstable_builtin.answers.runs import RunJson
 from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
 from cronstable_builtin.remote.error_hints import warn_of_typos
+from cronstable_builtin.remote.error_lines import fetch_error_lines
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
+from cronstable_builtin.remote.state_table import format_state, format_sums, show_with_verdict
 from cronstable_builtin.remote.time_of_day import choose_shown_zone
 from cronstable_builtin.remote.waiting import (
-    explain_end,
+    explain_dismissal,
     explain_reason,
+    explain_run,
     explain_skip,
     format_pools,
     format_retry,
     format_waiting,
 )
 
-_STATES: Final = {
-    **dict.fromkeys(BAD_STATES, BAD),
-    "running": BUSY, "waiting": BUSY, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING,
-    "skipped": DIM, "not known here": DIM, "no run yet": DIM, "disabled": DIM,
-}  # fmt: skip
-"""The colour of each job state, in the order in which ``status`` lists them."""
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 """The columns of ``status`` that move below their row first on a narrow terminal."""
 _STATUS_OPTIONAL: Final = ("TOOK", "EXIT")
@@ -92,7 +91,7 @@ def list_command(
     """
     if len(patterns) > 1:
         warn_of_typos(node, patterns)
-    entries = _fetch_jobs(node, ran_on, Selection(patterns, tags))
+    entries = _select(_fetch_jobs(node, ran_on), Selection(patterns, tags))
     if as_json:
         show_json(entries)
         return
@@ -156,25 +155,52 @@ def status_command(
     """
     if len(patterns) > 1:
         warn_of_typos(node, patterns)
-    selection = Selection(patterns, tags)
+    view = _StatusView(node, ran_on, Selection(patterns, tags))
     if watch and not as_json and is_terminal():
-        _watch(context, node, ran_on, selection, interval)
+        _watch(context, view, interval)
         return
     while True:
-        summary = node.get(SummaryJson, f"/summary{build_query(node=ran_on)}")
-        entries = _fetch_jobs(node, ran_on, selection)
+        view.refresh()
         if as_json:
-            show_json({"summary": summary, "jobs": entries})
+            show_json({"summary": view.summary, "jobs": view.entries})
         else:
-            for cell in _format_summary(summary):
-                click.echo(cell.text)
-            show_table(*_build_status_table(entries, read_clock(context)), _STATUS_STACK, optional=_STATUS_OPTIONAL)
+            verdict = [cell.text for cell in view.format_verdict()]
+            show_with_verdict(verdict, *view.build_table(read_clock(context)), _STATUS_STACK, _STATUS_OPTIONAL)
         if not watch:
             return
         threading.Event().wait(interval)
 
 
-def _watch(context: click.Context, node: NodeClient, ran_on: str | None, selection: Selection, interval: float) -> None:
+class _StatusView:
+    """The answers from which ``status`` prints. It asks only once for the error line of a run."""
+
+    def __init__(self, node: NodeClient, ran_on: str | None, selection: Selection) -> None:
+        self._node = node
+        self._ran_on = ran_on
+        self._selection = selection
+        self._errors: dict[str, str] = {}  # by run id
+
+    def refresh(self) -> None:
+        self.summary = self._node.get(SummaryJson, f"/summary{build_query(node=self._ran_on)}")
+        self._all_entries = _fetch_jobs(self._node, self._ran_on)
+        self.entries = _select(self._all_entries, self._selection)
+
+    def format_verdict(self) -> list[Cell]:
+        return _format_summary(self.summary, self._all_entries)
+
+    def build_table(self, now: float) -> tuple[list[str], list[list[Cell]]]:
+        jobs = {}  # by the id of a failed run
+        for entry in self.entries:
+            for run in map(_get_shown_run, _split_by_node(entry)):
+                if run.get("outcome") == "failure" and (run_id := run.get("run_id")):
+                    jobs[run_id] = entry["name"]
+        new = [(job, run_id) for run_id, job in jobs.items() if run_id not in self._errors]
+        known = self._errors | fetch_error_lines(self._node, new)
+        self._errors = {run_id: known.get(run_id, "") for run_id in jobs}
+        return _build_status_table(self.entries, now, self._errors)
+
+
+def _watch(context: click.Context, view: _StatusView, interval: float) -> None:
     """Refresh a full-screen status display that shows as many jobs as fit."""
     from rich.console import Console, Group
     from rich.live import Live
@@ -184,10 +210,9 @@ def _watch(context: click.Context, node: NodeClient, ran_on: str | None, selecti
     with Live(console=console, auto_refresh=False, screen=True) as live:
         while True:
             try:
-                summary = node.get(SummaryJson, f"/summary{build_query(node=ran_on)}")
-                entries = _fetch_jobs(node, ran_on, selection)
-                lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
-                headings, rows = _build_status_table(entries, read_clock(context))
+                view.refresh()
+                lines = [Text(cell.text, style=cell.style) for cell in view.format_verdict()]
+                headings, rows = view.build_table(read_clock(context))
                 header, *jobs = render_table(
                     console, headings, rows[: console.height], _STATUS_STACK, optional=_STATUS_OPTIONAL
                 )
@@ -244,9 +269,17 @@ def _name_nodes(entry: JobPart) -> str:
 
 
 def _format_last(entry: JobJson) -> Cell:
-    parts = [(part["state"], _name_nodes(part)) for part in _split_by_node(entry)]
+    parts = [(_name_job(part), _name_nodes(part)) for part in _split_by_node(entry)]
     text = ", ".join(f"{state} on {nodes}" if nodes else state for state, nodes in parts)
-    return Cell(sanitize(text), _STATES.get(entry["state"], ""))
+    return Cell(sanitize(text), format_state(name_state(entry["state"])).style)
+
+
+def _name_job(entry: JobJson) -> str:
+    """Return a job's word. JSON has only two states for a skip, so its row says more, such as ``may have run``."""
+    run = _get_shown_run(entry)
+    if entry["state"] in (State.SKIPPED, State.MISSED) and run.get("skip_reason"):
+        return name_json_row(run)
+    return name_state(entry["state"])
 
 
 def _get_shown_run(entry: JobJson) -> RunJson:
@@ -257,11 +290,15 @@ def _get_shown_run(entry: JobJson) -> RunJson:
     return to_object(incident or last)
 
 
-def _fetch_jobs(node: NodeClient, ran_on: str | None, selection: Selection) -> list[JobJson]:
+def _fetch_jobs(node: NodeClient, ran_on: str | None) -> list[JobJson]:
     entries = node.get_rows(JobJson, f"/jobs{build_query(words='true', node=ran_on)}")
     for entry in entries:
         if "state" not in entry:  # The node is older than 2.8.
             add_states(entry)
+    return entries
+
+
+def _select(entries: list[JobJson], selection: Selection) -> list[JobJson]:
     matches = selection.filter(entries)
     if selection.patterns and not matches:
         raise click.ClickException(f"no job is called {' or '.join(map(repr, selection.patterns))}")
@@ -305,31 +342,33 @@ def _format_next_start(entry: JobJson, now: float) -> Cell:
     return _format_next(entry)
 
 
-def _build_status_table(entries: Sequence[JobJson], now: float) -> tuple[list[str], list[list[Cell]]]:
-    ranks = {state: rank for rank, state in enumerate(_STATES)}
-    unknown_rank = ranks["ok"] - 0.5  # A state from a newer node sorts just before "ok".
+def _build_status_table(
+    entries: Sequence[JobJson], now: float, errors: Mapping[str, str]
+) -> tuple[list[str], list[list[Cell]]]:
+    """``errors`` has the error lines of failed runs, by run id."""
     parts = [part for entry in entries for part in _split_by_node(entry)]
-    ordered = sorted(parts, key=lambda entry: (ranks.get(entry["state"], unknown_rank), str(entry.get("name"))))
+    ordered = sorted(parts, key=lambda entry: (rank_state(name_state(entry["state"])), str(entry.get("name"))))
     headings = ["STATE", "JOB", "LAST", "EXIT", "TOOK", "NEXT", "NOTE"]
-    rows = [_format_status(entry, now) for entry in ordered]
+    rows = [_format_status(entry, now, errors) for entry in ordered]
     if _is_cluster(entries):
         insert_column(headings, rows, "NODE", [Cell(_name_nodes(entry)) for entry in ordered])
     return headings, rows
 
 
-def _format_status(entry: JobJson, now: float) -> list[Cell]:
+def _format_status(entry: JobJson, now: float, errors: Mapping[str, str]) -> list[Cell]:
     state = entry["state"]
     run = _get_shown_run(entry)
     since = run.get("started_at") if state == "stuck" else run.get("finished_at")
     code = run.get("exit_code")
+    note = _format_note(entry, run, now, errors.get(run.get("run_id") or "", ""))
     return [
-        Cell(sanitize(state), _STATES.get(state, "")),
+        Cell(sanitize(_name_job(entry)), format_state(name_state(state)).style),  # The node says what needs a person.
         Cell(sanitize(entry.get("name")), "bold"),
         Cell(format_age(since, now)),
         Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
         Cell(format_duration(run.get("duration"))),
         _format_next_start(entry, now),
-        Cell(sanitize(_format_note(entry, run, now)), WARNING),
+        Cell(convert_times(sanitize(note), choose_shown_zone(entry)), WARNING),
     ]
 
 
@@ -351,13 +390,19 @@ def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
 def _describe_undone(entry: JobJson) -> Iterator[str]:
     for undone in to_rows([entry.get("undone")]):
         yield f"{undone.get('count')} to repair"
-    if (count := count_doubtful(entry)) and entry["state"] != "may have run":
+    if (count := count_doubtful(entry)) and _name_job(entry) != State.MAY_HAVE_RUN:
         yield f"{count} may have run"
 
 
-def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
+def _format_note(entry: JobJson, run: RunJson, now: float, error: str) -> str:
+    """Return the cause of the job's state, and then what else is to say about the job."""
     paused, sla = entry.get("paused"), entry.get("sla")
-    notes = [*_describe_active(entry, now), *_describe_undone(entry)]
+    notes = [*_describe_active(entry, now)]
+    if (waiting := to_rows(entry.get("waiting", []))) and entry.get("health") != "stuck":
+        notes.append(format_waiting(waiting, now))
+    else:
+        notes += filter(None, _describe_cause(entry, run, error))
+    notes += _describe_undone(entry)
     if entry.get("health_note"):
         notes.append(str(entry["health_note"]))
     if entry.get("removed"):
@@ -369,15 +414,11 @@ def _format_note(entry: JobJson, run: RunJson, now: float) -> str:
         notes.append("late")
     if retry := format_retry(entry, now):
         notes.append(retry)
-    if (waiting := to_rows(entry.get("waiting", []))) and entry.get("health") != "stuck":
-        notes.append(format_waiting(waiting, now))
-    else:
-        notes += _describe_cause(entry, run)
     return "; ".join(notes)
 
 
 def _describe_pause(entry: JobJson) -> str:
-    """Return the end and the note of the job's pause. Begin with "paused" if the job's state shows trouble instead."""
+    """Return the end and the note of the job's pause. Begin with "paused" if the job has another state."""
     pause = to_object(entry.get("paused"))
     parts = []
     if until := format_time(pause.get("until"), choose_shown_zone(entry)):
@@ -385,7 +426,7 @@ def _describe_pause(entry: JobJson) -> str:
     if note := pause.get("note"):
         parts.append(str(note))
     text = ": ".join(parts)
-    return f"paused {text}" if entry.get("health") in TROUBLE or entry["state"] == "not done" else text
+    return text if entry["state"] == State.PAUSED else f"paused {text}"
 
 
 def _describe_protection(entry: JobJson, now: float) -> Iterator[str]:
@@ -396,47 +437,48 @@ def _describe_protection(entry: JobJson, now: float) -> Iterator[str]:
     yield "protected" if end == pause.get("until") else f"protected until {format_time(end, choose_shown_zone(entry))}"
 
 
-def _describe_cause(entry: JobJson, run: RunJson) -> Iterator[str]:
+def _describe_cause(entry: JobJson, run: RunJson, error: str) -> Iterator[str]:
     """Yield why the shown run has ended or was skipped. After a pause or an edit, yield the oldest cause to repair."""
-    is_skip_of_past_pause = run.get("skip_reason") == "paused" and not entry.get("paused")
-    if run.get("skip_detail") and run.get("outcome") == "success":
-        yield f"confirmed by {run.get('started_by')}: {run['skip_detail']}"
+    if run.get("skip_reason") == "paused" and entry.get("paused"):
+        return  # The note has the pause.
+    if run.get("skip_reason") == "dismissed":
+        yield explain_dismissal(run).removeprefix("dismissed").lstrip(": ")
+    elif run.get("skip_detail") and run.get("outcome") == "success":
+        yield explain_run(run)
     elif run.get("skip_detail") and run.get("skip_reason") != "paused":
         yield explain_reason(run.get("skip_reason"), run["skip_detail"])
-    elif entry.get("undone") and (not run or is_skip_of_past_pause):
+    elif entry.get("undone") and (not run or run.get("skip_reason") == "paused"):
         oldest = to_rows(to_object(entry["undone"]).get("series"))[:1]
         yield from filter(None, (each.get("text") for each in oldest))
     elif run.get("skip_reason"):
         count = run.get("skipped_count")
         several = f"{count} occurrences: " if isinstance(count, int) and count > 1 else ""
         yield several + explain_skip(run["skip_reason"], None)
-    elif run.get("outcome") == "failure" and run.get("fail_reason"):
-        yield explain_end(run)
+    elif run.get("outcome") == "failure":
+        is_exit_only = explain_run(run) == f"exit {run.get('exit_code')}"  # That has its own column.
+        yield error if error and is_exit_only else explain_run(run, error)
 
 
-def _count_jobs(summary: SummaryJson) -> str:
-    """Return how many jobs are in each state that is worth a word."""
-    jobs, health = to_object(summary.get("jobs")), summary.get("health")
+def _count_jobs(summary: SummaryJson, entries: Sequence[JobJson]) -> str:
+    """Return how many jobs are in each state that is worth a word. A job in trouble may also run or be paused."""
+    counts = Counter(_name_job(entry) for entry in entries if entry["state"] in BAD_STATES)
+    del counts[State.TO_REPAIR]  # The next line counts the occurrences of those jobs.
+    jobs = to_object(summary.get("jobs"))
     active = summary.get("runs") or jobs
-    counts = {"running": active.get("running"), "waiting": jobs.get("waiting")}
-    if health is None:
-        counts["failing"] = jobs.get("failing")
-    else:
-        counts |= {key: health.get(key) for key in TROUBLE}
-    if doubtful := summary.get("may_have_run"):
-        counts["missed"] = (counts.get("missed") or 0) - doubtful.get("missed", 0)
-        counts["may have run"] = sum(doubtful.get(key, 0) for key in NOT_RUN)
-    counts |= {"paused": jobs.get("paused"), "disabled": jobs.get("disabled")}
-    if summary.get("to_repair"):  # It includes the occurrences of the jobs that are undone.
-        counts["undone"] = None
-    notes = {"running": f" ({runs} runs)"} if (runs := active.get("active_runs")) else {}
-    return ", ".join(f"{count} {TROUBLE.get(key, key)}{notes.get(key, '')}" for key, count in counts.items() if count)
+    counts[State.RUNNING] = active.get("running") or 0
+    counts[State.WAITING] = jobs.get("waiting") or 0
+    counts[State.PAUSED] = jobs.get("paused") or 0
+    counts[State.DISABLED] = jobs.get("disabled") or 0
+    text = format_sums(counts)
+    if runs := active.get("active_runs"):
+        text = text.replace(State.RUNNING, f"{State.RUNNING} ({runs} runs)")
+    return text
 
 
-def _format_summary(summary: SummaryJson) -> list[Cell]:
+def _format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cell]:
     runs, cluster, reload = summary.get("runs"), summary.get("cluster"), summary.get("reload")
     totals = format_count(to_object(summary.get("jobs")).get("total", 0), "job")
-    if by_state := _count_jobs(summary):
+    if by_state := _count_jobs(summary, entries):
         totals += f", {by_state}"
     lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
     lines.append(Cell(f"{summary.get('node_name')}: {totals}", "bold"))
@@ -448,7 +490,7 @@ def _format_summary(summary: SummaryJson) -> list[Cell]:
     lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
     for reason, text in _join_store_errors(conditions).items():
         is_warning = reason in ("stopping", "drained") or reason.endswith("-warning")
-        lines.append(Cell(sanitize(text), WARNING if is_warning else BAD))
+        lines.append(Cell(convert_times(sanitize(text), UTC), WARNING if is_warning else BAD))
     if isinstance(runs, dict) and runs.get("note"):
         lines.append(Cell(sanitize(runs["note"]), WARNING))
     if isinstance(reload, dict) and reload.get("ok") is False:
@@ -470,11 +512,8 @@ def _join_store_errors(conditions: Mapping[str, str | None]) -> Mapping[str, str
 def _format_nodes(nodes: NodeCountsJson, summary: SummaryJson) -> Cell:
     parts = [f"{nodes.get('up')} of {format_count(nodes.get('total', 0), 'node')} up"]
     for row in to_rows(nodes.get("silent")):
-        since, now = parse_time(row.get("since")), parse_time(summary.get("generated_at"))
         text = f"{row.get('node')} silent"
-        if since and now and since.date() == now.date():
-            text += f" since {since:%H:%M} UTC"
-        elif since:
+        if since := parse_time(row.get("since")):
             text += f" since {format_time(since.replace(second=0))}"
         parts.append(text)
     parts += [f"{name} drained" for name in nodes.get("drained") or ()]

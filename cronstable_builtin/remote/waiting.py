@@ -9,13 +9,15 @@ from cronstable.cli.terminal import format_duration, format_span, format_time, i
 from cronstable.model.decision import because
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
-from cronstable.model.state_words import name_json_row
+from cronstable.model.state_words import State, name_json_row
 from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
 from cronstable_builtin.answers.runs import ActiveRunJson, RunJson, RunRowJson
 from cronstable_builtin.answers.summary import PoolUseJson
 from cronstable_builtin.remote.client import to_object
 from cronstable_builtin.remote.time_of_day import choose_shown_zone
 
+ON_TIME: Final = 60
+"""The most seconds after its scheduled time at which a row still needs only one of its two times."""
 MAX_POOLS_SHOWN: Final = 10
 MAX_NAMES_SHOWN: Final = 5
 
@@ -55,6 +57,31 @@ def explain_end(run: AnyRun) -> str:
     return text
 
 
+def name_caller(label: str | None) -> str:
+    """Return the label of the caller of a command, or "" if the caller had no token."""
+    return "" if label in (None, "anonymous") else sanitize(label)
+
+
+def explain_dismissal(row: AnyRun) -> str:
+    """Return who has given the work up and why, such as ``dismissed by admin: not installed yet``."""
+    caller = name_caller(row.get("started_by"))
+    by = f" by {caller}" if caller else ""
+    return f"dismissed{by}: {row.get('skip_detail')}"
+
+
+def explain_run(run: AnyRun, error: str = "") -> str:
+    """Return what a run's state does not say, such as ``Connection refused (exit 2)``. ``error`` is its error line."""
+    state = name_json_row(run)
+    if state == State.OK and (detail := run.get("skip_detail")):
+        return f"confirmed by {run.get('started_by')}: {detail}"
+    cause = explain_end(run).removeprefix(f"{state}: ")
+    if cause == state:
+        cause = ""
+    if caller := name_caller(run.get("cancelled_by")):
+        cause = f"by {caller}: {cause}" if cause else f"by {caller}"
+    return f"{error} ({cause})" if error and cause else error or cause
+
+
 def format_result(run: RunRowJson | ActiveRunJson) -> str:
     """Return a run's state, followed by its duration and the cause of its failure if it has them."""
     outcome, reason = run.get("outcome"), run.get("fail_reason")
@@ -65,6 +92,13 @@ def format_result(run: RunRowJson | ActiveRunJson) -> str:
     if reason and reason not in (outcome, state):
         text += ": " + explain_failure(str(reason)).removeprefix(f"{state}: ")
     return text
+
+
+def is_on_time(row: HistoryRow) -> bool:
+    """Return True if a run has started, or a skip was recorded, right at its scheduled time."""
+    due = parse_time(row.get("scheduled_at"))
+    began = parse_time(row.get("started_at") or row.get("finished_at"))
+    return due is not None and began is not None and 0 <= (began - due).total_seconds() < ON_TIME
 
 
 def name_attempt(run: HistoryRow | WaitingAttemptJson) -> str:
@@ -97,7 +131,7 @@ def format_waiting(waiting: Sequence[WaitingAttemptJson], now: float) -> str:
 
 
 def format_retry(entry: JobJson, now: float) -> str:
-    """Describe a job's pending retry, such as ``retry 1 of 3 in 9m, at 2026-11-30T02:40:00Z on node-a``, or nothing."""
+    """Describe a job's pending retry, such as ``retry 1 of 3 in 9 min on node-a``, or nothing."""
     retry = to_object(entry.get("retry"))
     due = parse_time(retry.get("nextRetryAt"))
     if due is None:
@@ -105,7 +139,7 @@ def format_retry(entry: JobJson, now: float) -> str:
     limit = "" if retry.get("maxAttempts") is None else f" of {retry['maxAttempts']}"
     left = due.timestamp() - now
     at = format_time(retry.get("nextRetryAt"), choose_shown_zone(entry))
-    when = f"in {format_span(left + 0.999)}, at {at}" if left > 0 else f"due since {at}"
+    when = f"in {format_span(left + 0.999)}" if left > 0 else f"due since {at}"
     where = f" on {retry['node']}" if retry.get("node") and entry.get("runs_source") else ""
     return sanitize(f"retry {retry.get('attempt')}{limit} {when}{where}")
 

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from datetime import UTC, tzinfo
+from typing import Final
 
 import click
 
 from cronstable.cli.schedule_tools import read_clock
-from cronstable.cli.terminal import convert_times, show_json
-from cronstable_builtin.answers.summary import ConditionJson
-from cronstable_builtin.remote.client import NodeClient, NodeError
+from cronstable.cli.terminal import convert_times, sanitize, show_json
+from cronstable.model.config_faults import PARTLY_USABLE
+from cronstable.model.decision import Reason
+from cronstable.model.state_words import name_row
+from cronstable_builtin.answers.schedules import WhyJson
+from cronstable_builtin.answers.summary import ConditionJson, SummaryJson
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_object
 from cronstable_builtin.remote.date_check import explain_other_date
+from cronstable_builtin.remote.history.audit import list_node_options
 from cronstable_builtin.remote.node_options import JOB, node_options
 from cronstable_builtin.remote.start_options import read_node_time
-from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, get_job_zone, parse_moment
-from cronstable_builtin.remote.waiting import HistoryRow, explain_reason, format_retry
+from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
+from cronstable_builtin.remote.waiting import HistoryRow, explain_reason, explain_skip, format_retry
 from cronstable_builtin.remote.why_history import HISTORY, AnyDecision
+from cronstable_builtin.remote.why_not_due import format_not_due
 from cronstable_builtin.remote.why_records import (
     Decisions,
     FoundRecords,
@@ -28,7 +38,18 @@ from cronstable_builtin.remote.why_records import (
     get_explanation,
     select_runs,
 )
-from cronstable_builtin.remote.why_text import explain_no_match, format_answer, format_not_due_answer, format_notes
+from cronstable_builtin.remote.why_text import (
+    explain_no_record,
+    format_answer,
+    format_notes,
+    format_present,
+    format_repair,
+    judge_found,
+)
+from cronstable_builtin.remote.why_verdict import Verdict
+
+_LEFT_OUT: Final = re.compile(r"have left out some jobs(?: \((?P<names>.*)\))?;")
+"""Matches a node's refusal of an unknown job after a start with ``--keep-going``."""
 
 
 @click.command("why")
@@ -38,7 +59,7 @@ from cronstable_builtin.remote.why_text import explain_no_match, format_answer, 
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.pass_context
 def why_command(context: click.Context, job: str, when: str | None, node: NodeClient, as_json: bool) -> None:
-    """Explain why JOB ran at T, was skipped or missed, or is waiting.
+    """Say what became of JOB at T, why, and how to repair it.
 
     \b
     cronstable why nightly-backup
@@ -49,13 +70,19 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
     2026-11-30. It defaults to the latest one. If JOB was not due at T, the output explains its schedule. If a calendar
     excludes T, it names the calendar and the entry, also for a T in the future.
 
-    The cluster's verdict comes first. It is based on this node's decisions and on the history. Other nodes add their
+    The answer is based on this node's decisions and on the history. Other nodes add their
     decisions only with gossip or cluster.observability.
 
-    Exit code: 0 on success, 1 if the request fails or no decision is remembered, 2 for wrong usage.
+    Exit code: 0 on success, 1 if the request fails or there is no record, 2 for wrong usage.
     """
     moment = None if when is None else parse_moment(when)
-    facts = fetch_facts(node, job, read_clock(context))
+    try:
+        facts = fetch_facts(node, job, read_clock(context))
+    except ErrorResponse as error:
+        if not (left_out := _LEFT_OUT.search(str(error.document.get("error")))):
+            raise
+        _print_lines(_explain_left_out(node, job, left_out["names"] or ""), UTC, err=as_json)
+        context.exit(1)
     if moment is not None and moment.day is not None:
         _warn_of_other_date(facts, moment)
     found = fetch_latest_records(facts) if moment is None else fetch_records_at(facts, moment)
@@ -64,18 +91,58 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
             gaps = _describe_decisions(found.matches, found.history, facts.answer)
             show_json({"job": job, "decisions": gaps, "schedule": schedule, **facts.answer.fleet})
         else:
-            _print_lines(facts, format_not_due_answer(facts, found, moment, schedule))
+            _print_lines(_format_not_due(facts, found, moment, schedule), facts.zone)
         return
     conditions = fetch_conditions(node)
-    notes = list(format_notes(facts, found, conditions))
-    if not found.matches and not found.excluded:
-        message = "\n".join([explain_no_match(facts, moment), *notes])
-        raise NodeError(convert_times(message, choose_shown_zone(facts.entry)))
-    if as_json:
+    has_record = bool(found.matches or found.excluded)
+    if as_json and has_record:
         show_json(_describe_answer(facts, found, conditions))
+        return
+    verdicts = judge_found(facts, found)
+    _print_lines(_format_lines(facts, found, verdicts, moment), facts.zone, err=as_json)
+    _print_lines(format_notes(facts, verdicts, conditions), facts.zone, err=as_json)
+    for line in format_repair(facts, verdicts, list_node_options(context.params, node)):
+        click.echo(line, err=as_json)
+    if not has_record:
+        context.exit(1)
+
+
+def _format_lines(
+    facts: JobFacts, found: FoundRecords, verdicts: Sequence[Verdict], moment: TimeArgument | None
+) -> list[str]:
+    """Return the answer. Without a time, the question is about the present, which therefore comes first."""
+    present = [*format_present(facts)]
+    is_paused_skip = bool(verdicts) and verdicts[0].skip[0] == Reason.PAUSED
+    if moment is None and is_paused_skip and facts.entry.get("paused"):
+        return present  # The skip would only repeat the pause.
+    if found.matches or found.excluded:
+        past = [*format_answer(facts, found, verdicts)]
+    elif moment is not None:
+        past = [*explain_no_record(facts, moment.get_spans(facts.now, get_job_zone(facts.entry))[0])]
     else:
-        _print_lines(facts, format_answer(facts, found))
-        _print_lines(facts, notes)
+        past = [] if present else [*explain_no_record(facts, None)]
+    return present + past if moment is None else past + present
+
+
+def _format_not_due(facts: JobFacts, found: FoundRecords, moment: TimeArgument, schedule: WhyJson) -> Iterator[str]:
+    zone = get_job_zone(facts.entry)
+    in_gap = moment.is_in_dst_gap(facts.now, zone)
+    asked = moment.text if in_gap or moment.day else facts.format_time(moment.get_first_second(facts.now, zone))
+    yield from format_not_due(facts.job, asked, schedule, in_gap=in_gap, is_day=bool(moment.day))
+    for gap in found.matches:
+        state = name_row("skipped", gap["reason"])
+        yield f"  around that time: {state}: {explain_skip(gap['reason'], get_explanation(gap))}"
+
+
+def _explain_left_out(node: NodeClient, job: str, names: str) -> Iterator[str]:
+    """Yield the answer about a job that the node lacks while some files have errors. It may not know their jobs."""
+    if job in re.split(", | and ", names):
+        yield f"{job} is not loaded, because its file has errors."
+    else:
+        yield f"{job} is not loaded. It may be in a file that has errors."
+    with suppress(NodeError):
+        errors = to_object(node.get(SummaryJson, "/summary").get("reload")).get("error") or ""
+        yield from (f"  {line.strip()}" for line in errors.removeprefix(PARTLY_USABLE).strip().splitlines())
 
 
 def _warn_of_other_date(facts: JobFacts, moment: TimeArgument) -> None:
@@ -119,9 +186,10 @@ def _explain(row: AnyDecision) -> str:
     return explain_reason(row["reason"], get_explanation(row))
 
 
-def _print_lines(facts: JobFacts, lines: Iterable[str]) -> None:
+def _print_lines(lines: Iterable[str], zone: tzinfo | None, *, err: bool = False) -> None:
+    """Print sentences, which may have a node's own words and times. With ``--json``, they are kept out of stdout."""
     for line in lines:
-        click.echo(convert_times(line, choose_shown_zone(facts.entry)))
+        click.echo(convert_times(sanitize(line), zone), err=err)
 
 
 def _find_runs(row: AnyDecision, history: list[HistoryRow], answer: Decisions) -> list[HistoryRow]:

@@ -110,11 +110,6 @@ def add_waiting(decisions: Sequence[AnyDecision], waiting: Sequence[WaitingAttem
     return sorted(found, key=lambda row: -_get_due_time(row))
 
 
-def is_detail(row: AnyDecision, group: Sequence[AnyDecision]) -> bool:
-    """Return True if the row is a follower's routine skip, and the group also has the occurrence's real verdict."""
-    return row["reason"] in SILENT_SKIPS and any(other["reason"] not in SILENT_SKIPS for other in group)
-
-
 def _rank(row: AnyDecision) -> int:
     """Sort a start first, and a follower's routine skip last."""
     if row["verdict"] == "run":

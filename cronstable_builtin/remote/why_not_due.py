@@ -9,12 +9,9 @@ from typing import Final
 from urllib.parse import quote
 
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import sanitize
 from cronstable_builtin.answers.schedules import ExcludedJson, OccurrenceJson, WhyJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 
-COLUMNS: Final = {"day": "day of the month or week"}
-"""Display names for the schedule columns whose API names are unclear."""
 MAX_ENTRIES: Final = 10
 MARKS: Final = {
     "moved": "clocks go forward: moved to the end of the gap",
@@ -50,14 +47,14 @@ def fetch_latest_exclusion(node: NodeClient, job: str, after: int, now: int) -> 
     return found if (_parse_time(found) or 0) > after else None
 
 
-def format_exclusion(excluded: ExcludedJson | None) -> Iterator[str]:
-    """Yield a line for each calendar entry that excludes an occurrence."""
+def format_exclusion(job: str, excluded: ExcludedJson | None) -> Iterator[str]:
+    """Yield a sentence for each calendar entry that excludes an occurrence."""
     at = _parse_time(excluded)
     if at is None or not isinstance(excluded, dict):
         return
     for row in to_rows(excluded.get("by"))[:MAX_ENTRIES]:
         entry = f"{row['label']} ({row.get('span')})" if row.get("label") else row.get("span")
-        yield sanitize(f"{format_rfc3339(at)} is excluded by the calendar {row.get('calendar')}: {entry}")
+        yield f"{job} is not due at {format_rfc3339(at)}: the calendar {row.get('calendar')} excludes {entry}."
 
 
 def is_in_dst_gap(wall: datetime) -> bool:
@@ -66,34 +63,18 @@ def is_in_dst_gap(wall: datetime) -> bool:
     return actual.replace(tzinfo=None) != wall.replace(tzinfo=None)
 
 
-def format_not_due(
-    job: str, asked: str, response: WhyJson, *, in_gap: bool, is_day: bool = False, is_future: bool = False
-) -> Iterator[str]:
-    """Yield lines that name the mismatching columns, calendar or clock change, and the nearest occurrences."""
-    yield f"{job}, {asked}"
-    schedule = f"{response.get('schedule')} ({response.get('words')})"
-    yield sanitize(f"  {'will not be' if is_future else 'was not'} due, by the schedule it has now: {schedule}")
-    if in_gap:
-        yield "  clocks go forward on that day and skip this time"
+def format_not_due(job: str, asked: str, response: WhyJson, *, in_gap: bool, is_day: bool = False) -> Iterator[str]:
+    """Yield that the job was not due, its schedule, and the nearest occurrences. The caller shortens the times."""
+    when = f"on {asked}" if is_day else f"at {asked}"
+    if response.get("excluded"):
+        yield from format_exclusion(job, response["excluded"])
+    elif in_gap:
+        yield f"{job} was not due {when}: clocks go forward on that day and skip this time."
     else:
-        if not is_day:
-            yield f"  that is {response.get('local')} in its time zone, {response.get('timezone')}"
-        if mismatches := [*_list_mismatches(response, is_day=is_day)]:
-            yield f"  does not match: {', '.join(mismatches)}"
-    yield from (f"  {line}" for line in format_exclusion(response.get("excluded")))
+        schedule = f"{response.get('words')}, {response.get('timezone')}"
+        yield f"{job} was not due {when}, by its present schedule: {schedule}."
     yield f"  due before: {_format_occurrence(response.get('previous'))}"
     yield f"  due after: {_format_occurrence(response.get('next'))}"
-
-
-def _list_mismatches(response: WhyJson, *, is_day: bool) -> Iterator[str]:
-    """Yield the columns of the schedule that the time does not match. For a whole day, only the date counts."""
-    columns = response.get("columns")
-    if not isinstance(columns, dict):
-        return
-    ignored = ("second", "minute", "hour") if is_day else ()
-    for name, fits in columns.items():
-        if fits is False and name not in ignored:
-            yield COLUMNS.get(name, name)
 
 
 def _format_occurrence(value: OccurrenceJson | None) -> str:
@@ -101,8 +82,8 @@ def _format_occurrence(value: OccurrenceJson | None) -> str:
     if at is None or not isinstance(value, dict):
         return "never"
     mark = str(value.get("mark"))
-    note = "" if mark == "none" else f", {MARKS.get(mark, mark)}"
-    return f"{format_rfc3339(at)} ({value.get('local')}{note})"
+    note = "" if mark == "none" else f" ({MARKS.get(mark, mark)})"
+    return format_rfc3339(at) + note
 
 
 def _parse_time(value: OccurrenceJson | ExcludedJson | None) -> int | None:

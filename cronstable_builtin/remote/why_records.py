@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Sequence
-from datetime import datetime
-from typing import Final, TypeVar
+from datetime import datetime, tzinfo
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec import Struct, structs
 
+from cronstable.cli.terminal import Moment, format_time
 from cronstable.model.decision import RULE_SKIPS, Reason
 from cronstable.model.job import Json
+from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, CommandJson, ToRepairJson
 from cronstable_builtin.answers.cluster import ClusterJson
 from cronstable_builtin.answers.common import Answer, JsonObject
 from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
@@ -18,7 +20,8 @@ from cronstable_builtin.answers.runs import DecisionsJson, NodeAskedJson, RunsJs
 from cronstable_builtin.answers.schedules import ExcludedJson, WhyJson
 from cronstable_builtin.answers.summary import ConditionJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
-from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone
+from cronstable_builtin.remote.node_options import build_query
+from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, get_job_zone
 from cronstable_builtin.remote.waiting import HistoryRow, RunningRow
 from cronstable_builtin.remote.why_history import HISTORY, AnyDecision, add_history, add_waiting, find_latest
 from cronstable_builtin.remote.why_not_due import fetch_latest_exclusion, fetch_not_due_reason
@@ -69,6 +72,19 @@ class JobFacts(Struct, frozen=True):
     def per_node(self) -> bool:
         """True if each node runs the job's occurrences on its own."""
         return self.entry.get("clusterPolicy") == "EveryNode" or self.entry.get("nodes") is not None
+
+    @property
+    def is_in_cluster(self) -> bool:
+        """True if another node could have run the job."""
+        return len(self.answer.nodes) > 1 or "runs_source" in self.entry or "clusterPolicy" in self.entry
+
+    @property
+    def zone(self) -> tzinfo | None:
+        """The zone in which the answer gives its times."""
+        return choose_shown_zone(self.entry)
+
+    def format_time(self, time: Moment) -> str:
+        return format_time(time, self.zone)
 
     @property
     def has_calendars(self) -> bool:
@@ -128,7 +144,7 @@ def _add_active(entry: JobJson, history: list[HistoryRow]) -> list[HistoryRow]:
     """Put the active runs before the history. A run that ended between the two requests is listed once."""
     ended = {row["run_id"] for row in history}
     active: list[RunningRow] = [
-        {**run, "outcome": "still running", "duration": None, "fail_reason": None}
+        {**run, "outcome": "running", "duration": None, "fail_reason": None}
         for run in to_rows(entry.get("running_on", []))
         if run["run_id"] not in ended
     ]
@@ -151,6 +167,45 @@ def fetch_conditions(node: NodeClient) -> list[ConditionJson]:
         return to_rows(node.get(ClusterJson, "/cluster").get("conditions", []))
     except NodeError:
         return []
+
+
+def fetch_account(facts: JobFacts, first: int, last: int) -> AuditJobJson:
+    """Fetch the job's account of a period, which says where its history begins. It may be empty."""
+    # With `each`, the period may be longer than a year.
+    query = f"{build_query(job=facts.job)}&from={first}&to={last}&each=1"
+    try:
+        jobs = to_rows(facts.node.get(AuditJson, f"/audit{query}").get("jobs"))
+    except NodeError:
+        jobs = []
+    return to_object(next((each for each in jobs if each.get("name") == facts.job), None))
+
+
+class FoundRepair(NamedTuple):
+    """A repair of ``job``, which covers so many occurrences. ``confirm`` replaces it if the work was done."""
+
+    repair: CommandJson | None = None
+    confirm: str | None = None
+    covered: int = 0
+    job: str | None = None
+
+
+def fetch_repair(facts: JobFacts, wanted: Sequence[tuple[str | None, str | None]]) -> FoundRepair:
+    """Fetch the repair of the first (scheduled time, node) that is to repair. A manual run has no such time."""
+    try:
+        document = facts.node.get(ToRepairJson, f"/audit/to-repair{build_query(job=facts.job)}")
+    except NodeError:
+        return FoundRepair()
+    for due, node in wanted:
+        for series in to_rows(document.get("undone")):
+            is_own = series["job"] == facts.job and series["node"] in (None, node)
+            if is_own and due and require_time(series["first"]) <= require_time(due) <= require_time(series["last"]):
+                repair = series["repair"]
+                return FoundRepair(repair, repair.get("confirm"), series["count"], repair["job"])
+        for incident in to_rows(document.get("incidents")):
+            is_own = incident["job"] == facts.job and incident["node"] in (None, node)
+            if is_own and due is None:
+                return FoundRepair(incident["repair"], covered=1)
+    return FoundRepair()
 
 
 def _fetch_decisions(node: NodeClient, job: str) -> Decisions:

@@ -1,281 +1,258 @@
-"""Writes the answer of ``cronstable why`` as text."""
+"""Writes the answer of ``cronstable why`` as text. The first line is the answer, and the last one the repair."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import format_duration, sanitize
-from cronstable.model.decision import VERDICT_TEXTS, Reason, is_missed
-from cronstable.model.job import Json
+from cronstable.model.decision import Reason
 from cronstable.model.printable import format_count
-from cronstable.model.runs import explain_failure
-from cronstable_builtin.answers.job_state import name_outcome
-from cronstable_builtin.answers.jobs import WaitingAttemptJson
-from cronstable_builtin.answers.schedules import WhyJson
+from cronstable.model.state_words import State, name_json_row
+from cronstable_builtin.answers.audit import CommandJson
 from cronstable_builtin.answers.summary import ConditionJson
 from cronstable_builtin.remote.client import to_object
-from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone
-from cronstable_builtin.remote.waiting import HistoryRow, explain_skip, format_retry, name_attempt, name_run
-from cronstable_builtin.remote.why_history import HISTORY, AnyDecision, is_detail
-from cronstable_builtin.remote.why_not_due import format_exclusion, format_not_due
+from cronstable_builtin.remote.error_lines import fetch_error_line
+from cronstable_builtin.remote.history.audit_text import Reach, format_command
+from cronstable_builtin.remote.waiting import (
+    HistoryRow,
+    explain_dismissal,
+    explain_run,
+    explain_skip,
+    format_retry,
+    is_on_time,
+    name_caller,
+    name_run,
+)
+from cronstable_builtin.remote.why_not_due import format_exclusion
 from cronstable_builtin.remote.why_records import (
-    Decisions,
     FoundRecords,
     JobFacts,
+    fetch_account,
+    fetch_repair,
     get_evidence,
     get_explanation,
     group_by_time,
-    require_time,
-    select_runs,
 )
+from cronstable_builtin.remote.why_verdict import Verdict, judge_group, name_decision
 
 MAX_TIMES_SHOWN: Final = 10
 """Maximum number of scheduled times in the text output. One minute can contain sixty."""
-WALL_TIME_KEYS: Final = frozenset({"expiry", "first", "last", "until"})
-"""The evidence keys whose values are Unix times."""
-INTERNAL_KEYS: Final = frozenset({"boot", "deadline", "fence", "attempt"})
-"""The evidence keys that only ``--json`` shows."""
-ROUTINE_STARTS: Final = frozenset({Reason.NO_ELECTION, Reason.LEADER, Reason.OWNER, Reason.EVERY_NODE, Reason.MANUAL})
-"""The reasons of a start that need no explanation."""
+_VERBS: Final[dict[str, str]] = {
+    State.OK: "ran ok at",
+    State.FAILED: "failed at",
+    State.MAY_HAVE_RUN: "may have run at",
+    State.RUNNING: "is running, and was due at",
+    State.WAITING: "is waiting, and was due at",
+    State.INTERRUPTED: "was interrupted in its run of",
+    State.NOT_KNOWN_HERE: "started at",
+}
+"""What follows the job's name. Any other state is written like "was missed at"."""
 
 
-def format_not_due_answer(
-    facts: JobFacts, found: FoundRecords, moment: TimeArgument, schedule: WhyJson
-) -> Iterator[str]:
-    """Yield the lines that say why the job was not due at ``moment``, and the gap that contains that time."""
-    zone = get_job_zone(facts.entry)
-    in_gap = moment.is_in_dst_gap(facts.now, zone)
-    start = moment.get_first_second(facts.now, zone)
-    asked = moment.text if in_gap or moment.day else format_rfc3339(start)
-    yield from format_not_due(
-        facts.job, asked, schedule, in_gap=in_gap, is_day=bool(moment.day), is_future=start > facts.now
-    )
-    for row in found.matches:
-        yield "  the occurrences around that time:"
-        yield from _format_decision(row, [], facts.answer, is_settled=False)
+def format_present(facts: JobFacts) -> Iterator[str]:
+    """Yield a sentence for each thing about the job's present that no row tells, such as a pause."""
+    job, entry = facts.job, facts.entry
+    if entry.get("removed"):
+        yield f"{job} is not in this node's configuration."
+    elif entry.get("enabled") is False:
+        yield f"{job} is disabled."
+    if pause := to_object(entry.get("paused")):
+        note = f" ({pause['note']})" if pause.get("note") else ""
+        yield f"{job} is paused until {facts.format_time(pause.get('until'))}{note}."
+    if entry.get("health") == "stuck":
+        yield f"{job} is stuck: {to_object(entry.get('incident')).get('skip_detail')}."
+    if retry := format_retry(entry, facts.now):
+        yield f"{job} is retrying: {retry}."
+    if cause := entry.get("health_note"):
+        yield f"{job} cannot start: {cause}."
+    for ancestors in entry.get("paused_ancestors", ()):
+        yield f"{job} is stopped by {ancestors['text']}."
 
 
-def format_answer(facts: JobFacts, found: FoundRecords) -> Iterator[str]:
-    for line in format_exclusion(found.excluded):
-        yield f"{facts.job}, {line}"
-    groups = group_by_time(found.matches)
-    for group in groups[:MAX_TIMES_SHOWN]:
-        yield from _format_group(facts, group, found.runs)
-    if len(groups) > MAX_TIMES_SHOWN:
-        yield f"and {format_count(len(groups) - MAX_TIMES_SHOWN, 'earlier one')}; --json shows all"
-    yield from _format_unanswered(facts.answer)
+def judge_found(facts: JobFacts, found: FoundRecords) -> list[Verdict]:
+    """Return the verdicts on the times that the text shows, newest first."""
+    groups = group_by_time(found.matches)[:MAX_TIMES_SHOWN]
+    return [verdict for group in groups for verdict in judge_group(group, found.runs, per_node=facts.per_node)]
 
 
-def format_notes(facts: JobFacts, found: FoundRecords, conditions: Iterable[ConditionJson]) -> Iterator[str]:
-    """Yield the lines about the present state of the node and the job."""
+def format_answer(facts: JobFacts, found: FoundRecords, verdicts: Sequence[Verdict]) -> Iterator[str]:
+    """Yield a sentence for each verdict, with its details indented below it."""
+    yield from format_exclusion(facts.job, found.excluded)
+    for verdict in verdicts:
+        yield _format_verdict(facts, verdict)
+        yield from (f"  {line}" for line in _format_details(facts, verdict))
+    if (more := len(group_by_time(found.matches)) - MAX_TIMES_SHOWN) > 0:
+        yield f"and {format_count(more, 'earlier one')}; --json shows all"
+
+
+def _format_verdict(facts: JobFacts, verdict: Verdict) -> str:
+    verb = _VERBS.get(verdict.state, f"was {verdict.state} at")
+    began = (verdict.row and verdict.row.get("started_at")) or verdict.decision["decided_at"]
+    if verdict.scheduled_at is None:
+        verb = verb.replace(", and was due at", " since")
+    text = f"{facts.job} {verb} {facts.format_time(verdict.scheduled_at or began)}"
+    if facts.per_node:
+        text += f" on {verdict.node}"
+    if cause := _explain(facts, verdict):
+        text += f": {cause}"
+    if (dismissal := verdict.dismissal) is not None:
+        text = f"{text.removesuffix('.')}. It was {explain_dismissal(dismissal)}"
+    return f"{text.removesuffix('.')}."
+
+
+def _explain(facts: JobFacts, verdict: Verdict) -> str:
+    row = verdict.row
+    if verdict.state == State.DISMISSED:
+        return ""
+    if verdict.state == State.NOT_KNOWN_HERE:
+        return "its result is not known here"
+    if row is None or row["outcome"] == "skipped":
+        return explain_skip(*verdict.skip)
+    error = fetch_error_line(facts.node, facts.job, row["run_id"]) if verdict.state == State.FAILED else ""
+    return explain_run(row, error)
+
+
+def _format_details(facts: JobFacts, verdict: Verdict) -> Iterator[str]:
+    """Yield the runs, and which node has decided what."""
+    decision = verdict.decision
+    evidence = get_evidence(decision)
+    if (skip := verdict.first_skip) is not None:
+        yield f"at first {name_decision(skip)}: {explain_skip(skip['reason'], get_explanation(skip))}"
+    for run in verdict.runs:
+        yield _format_run(facts, run, verdict)
+    if verdict.state == State.NOT_KNOWN_HERE:
+        yield f"run {decision['run_id']} on {verdict.node}" if decision["run_id"] else f"on {verdict.node}"
+    elif isinstance(waiting := decision.get("waiting"), dict):
+        deadline = facts.format_time(waiting.get("deadline"))
+        end = f", and missed if it still waits at {deadline}" if deadline else ""
+        yield f"on {verdict.node} since {facts.format_time(waiting.get('since'))}{end}"
+    elif not verdict.runs and not facts.per_node:
+        other = evidence.get("owner") or evidence.get("leader")
+        if other not in (None, verdict.node) and verdict.state == State.MAY_HAVE_RUN:
+            yield f"{verdict.node} left it to {other}; ask that node"
+        elif facts.is_in_cluster:
+            yield f"decided by {verdict.node}"
+    if not verdict.runs and (error := evidence.get("store_error")):
+        yield f"the cluster's store failed: {error}"
+    if decision["verdict"] == "run" and decision["reason"] in (Reason.CATCH_UP, Reason.TAKEN_OVER):
+        yield explain_skip(decision["reason"], None)
+    if not verdict.runs and evidence.get("first") != evidence.get("last"):
+        count = f"{evidence['count']} " if evidence.get("count") else ""
+        first, last = facts.format_time(evidence.get("first")), facts.format_time(evidence.get("last"))
+        yield f"one of the {count}occurrences from {first} to {last}"
+
+
+def _format_run(facts: JobFacts, run: HistoryRow, verdict: Verdict) -> str:
+    """Return the line of one attempt. It leaves out what the verdict has said."""
+    notes = [name_run(run)]
+    if run.get("trigger") == "reboot":
+        notes.append("at boot")
+    if caller := name_caller(run.get("started_by")):
+        notes.append(f"by {caller}")
+    elif run.get("trigger") == "manual":
+        notes.append("by hand")
+    text = f"run {run['run_id']} on {run.get('node') or verdict.node}"
+    if any(notes):
+        text += f" ({', '.join(filter(None, notes))})"
+    if run["scheduled_at"] and run.get("started_at") and not is_on_time(run):
+        text += f" at {facts.format_time(run['started_at'])}"
+    parts = [format_duration(run["duration"])]
+    if len(verdict.runs) > 1 or run is not verdict.row:
+        parts = [name_json_row(run), *parts]
+    if run is not verdict.row:
+        parts.append(explain_run(run))
+    return ", ".join([text, *filter(None, parts)])
+
+
+def format_notes(facts: JobFacts, verdicts: Sequence[Verdict], conditions: Iterable[ConditionJson]) -> Iterator[str]:
+    """Yield what the answer may lack, and what is still to come."""
+    for node in facts.answer.nodes:
+        if node["answered"] is not True:
+            yield f"No answer from {node['node'] or node['host']}: {node['problem']}"
+    if facts.entry.get("runs_source") == "none":
+        yield "The nodes share no history, so this answer lacks the results of other nodes."
     for row in conditions:
         if row.get("reason") not in ("restore-warning", "history-warning"):  # These explain no decision.
-            yield f"now on this node: {sanitize(row.get('message'))}"
-    for pause in facts.entry.get("paused_ancestors", ()):
-        yield f"now stopped by {sanitize(pause['text'])}"
-    shown = [match.get("waiting") for match in found.matches]
-    others = [row for row in facts.waiting if row not in shown]
-    if others:
-        yield _format_also_waiting(others)
-    if retry := format_retry(facts.entry, facts.now):
-        yield f"pending: {retry}; `cronstable rerun` starts it now, and `cronstable cancel` drops it"
-    if facts.entry.get("runs_source") == "none":
-        yield "the nodes share no history, so this answer lacks the results of other nodes"
+            yield f"Now on this node: {row.get('message')}"
+    shown = [verdict.decision.get("waiting") for verdict in verdicts]
+    if others := [row for row in facts.waiting if row not in shown]:
+        due = f" of {facts.format_time(others[0]['scheduled_at'])}" if others[0].get("scheduled_at") else ""
+        more = f" (and {len(others) - 1} more)" if len(others) > 1 else ""
+        yield f"The run{due}{more} is waiting: {others[0].get('detail')}."
+    if facts.entry.get("retry"):
+        yield "`cronstable rerun` starts the retry now, and `cronstable cancel` drops it."
 
 
-def _format_also_waiting(waiting: Sequence[WaitingAttemptJson]) -> str:
-    first = waiting[0]
-    more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
-    due = f" due {_format_time(first['scheduled_at'])}" if first.get("scheduled_at") else ""
-    return f"waiting now: the attempt{due}{more}: {sanitize(first.get('detail'))}"
-
-
-def explain_no_match(facts: JobFacts, moment: TimeArgument | None) -> str:
-    """Return the error message for a query that matched no decision."""
-    node, job, entry, now = facts.node, facts.job, facts.entry, facts.now
-    rows = facts.answer.filter_local(facts.answer.rows)
-    wait = entry.get("scheduled_in")
-    due = f"; it is due next at {format_rfc3339(round(now + wait))}" if isinstance(wait, int | float) else ""
-    if entry.get("enabled") is False:
-        due = "; the job is disabled"
-    elif entry.get("schedule") == "@manual":
-        due = "; it runs only when started by hand"
-    elif entry.get("never_fires"):
-        due = "; its schedule has no time left"
-    if moment is None:
-        return f"{node.label} has not decided about {job!r} yet{due}"
-    start = moment.get_first_second(now, get_job_zone(entry))
-    if start > now:
-        return f"{job!r} at {format_rfc3339(start)}: that time is in the future{due}"
-    extent = f"it remembers {_count_decisions(rows)}"
-    return f"{node.label} remembers no decision about {job!r} at {format_rfc3339(start)} ({extent}){due}"
-
-
-def _count_decisions(rows: Sequence[AnyDecision]) -> str:
-    """Say how many decisions there are, and how far back they go."""
-    return f"{len(rows)}, back to {_format_time(rows[-1]['decided_at'])}" if rows else "none"
-
-
-def _format_group(facts: JobFacts, group: Sequence[AnyDecision], history: list[HistoryRow]) -> Iterator[str]:
-    """Yield the lines that describe all nodes' decisions about one scheduled time."""
-    runs = select_runs(history, group)
-    yield f"{facts.job}, {_describe_cause(group[0], runs)}"
-    for row, own_runs in _assign_runs(group, runs, per_node=facts.per_node):
-        yield from _format_decision(row, own_runs, facts.answer, is_settled=group[0]["verdict"] == "run")
-    has_derived_decision = any(row.get("source") == HISTORY or row.get("waiting") for row in group)
-    if group[0]["scheduled_at"] is not None and not has_derived_decision:
-        yield from _format_undecided(group, facts.answer)
-
-
-def _assign_runs(
-    group: Sequence[AnyDecision], runs: list[HistoryRow], *, per_node: bool
-) -> Iterator[tuple[AnyDecision, list[HistoryRow]]]:
-    """Yield the decisions to show, each with its runs. Retries and repeats go with the first one that fits them."""
-    started = {row["run_id"] for row in group}
-    for row in group:
-        if is_detail(row, group):
-            continue
-        others = started - {row["run_id"]}
-        candidates = [] if row.get("waiting") else runs
-        own = [run for run in candidates if run["run_id"] not in others]
-        if per_node:
-            own = [run for run in own if run.get("node") == row["node"]]
-        runs = [run for run in runs if run not in own]
-        yield row, own
-
-
-def _format_undecided(group: Sequence[AnyDecision], answer: Decisions) -> Iterator[str]:
-    """Yield a line for each node that answered, but has no decision in ``group``."""
-    decided = {row["node"] for row in group}
-    for node in answer.nodes:
-        if node["answered"] is True and node["node"] not in decided:
-            rows = [row for row in answer.rows if row["node"] == node["node"]]
-            yield f"  no decision of {node['node']} (it reports {_count_decisions(rows)})"
-
-
-def _describe_cause(row: AnyDecision, runs: Sequence[HistoryRow]) -> str:
-    if row["scheduled_at"] is not None:
-        return f"due {_format_time(row['scheduled_at'])}"
-    run = to_object(runs[0] if runs else None)
-    at = _format_time(row["decided_at"])
-    if row["reason"] == Reason.MANUAL or run.get("trigger") == "manual":
-        wanted = run.get("scheduled_at")
-        text = f"started by hand at {at}"
-        return text if wanted is None else f"{text} for {_format_time(wanted)}"
-    return f"started at boot, at {at}" if run.get("trigger") == "reboot" else f"requested by hand or at boot, at {at}"
-
-
-def _format_decision(row: AnyDecision, runs: list[HistoryRow], answer: Decisions, *, is_settled: bool) -> Iterator[str]:
-    """Yield the lines about one decision and its runs. ``is_settled``: some node has started the occurrence."""
-    if isinstance(waiting := row.get("waiting"), dict):
-        yield from _format_held_back(row, waiting)
+def format_repair(facts: JobFacts, verdicts: Sequence[Verdict], reach: Reach) -> Iterator[str]:
+    """Yield the command that repairs the first verdict that needs one, or else the one that lists the job's repairs."""
+    count = facts.entry.get("to_repair")
+    if not count:
         return
-    verdict = str(row["verdict"])
-    if _is_routine(row) and len(runs) == 1 and runs[0]["run_id"] == row["run_id"]:
-        yield f"  ran on {row['node']}: {_format_outcome(runs[0])}"
-        yield f"    run {row['run_id']}{_format_origin(runs[0], row)}"
+    repair, confirm, covered, job = fetch_repair(facts, [(each.scheduled_at, each.node) for each in verdicts])
+    if count > covered:
+        command = shlex.join(["cronstable", "audit", "--to-repair", facts.job])
+        yield f"{facts.job} has {count:,} to repair: {_format_command(command, None, reach)}"
+    if repair is None:
         return
-    # A provisional skip has cost nothing if another node started the occurrence.
-    missed = verdict == "skip" and is_missed(str(row["reason"])) and not (is_settled and row.get("provisional"))
-    yield f"  {'missed' if missed else VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{_format_reason(row)}"
-    yield from _format_runs(row, runs, answer)
-    if evidence := _format_all_evidence(row):
-        yield f"    {sanitize(evidence)}"
-    yield f"    decided {_format_time(row['decided_at'])}"
-    if verdict == "skip" and not is_settled and (other := _find_node_to_ask(row, answer)):
-        yield f"    ask {other} what it did"
+    repaired = sanitize(job or facts.job)  # A child's repair begins with its parent.
+    if note := repair.get("note"):
+        yield f"{repaired}: {sanitize(note)}."
+    if confirm:
+        yield f"If {repaired} has succeeded: {_format_command(confirm, repair, reach)}"
+        label = "If it has not"
+    elif repair["command"].startswith("cronstable dismiss"):
+        label = "To dismiss it"
+    else:
+        label = "To repair" if covered == 1 else f"To repair all {covered:,}"
+    yield f"{label}: {_format_command(repair['command'], repair, reach)}"
 
 
-def _is_routine(row: AnyDecision) -> bool:
-    """Return True if the decision is a start that needs no explanation."""
-    return row["verdict"] == "run" and (row["reason"] is None or str(row["reason"]) in ROUTINE_STARTS)
+def _format_command(command: str, repair: CommandJson | None, reach: Reach) -> str:
+    return format_command(command, repair, reach).strip()
 
 
-def _format_reason(row: AnyDecision) -> str:
-    if row["reason"] is None or _is_routine(row):
-        return ""
-    return f": {sanitize(explain_skip(str(row['reason']), get_explanation(row)))}"
+def explain_no_record(facts: JobFacts, span: tuple[int, int] | None) -> Iterator[str]:
+    """Yield the answer about a time without a decision or a row. ``span`` is None if the job has none at all."""
+    job = facts.job
+    if span is not None:
+        yield _explain_span(facts, *span)
+    elif facts.entry.get("runs_note"):
+        yield f"{job} has no run that is known here."
+    elif (beginning := to_object(fetch_account(facts, 0, int(facts.now)).get("history"))).get("reason") == "restart":
+        yield f"{job} has no run since {facts.format_time(beginning['begins'])}: {beginning['text']}."
+    else:
+        yield f"{job} has no run yet."
+    wait = facts.entry.get("scheduled_in")
+    if facts.entry.get("schedule") == "@manual":
+        yield f"{job} runs only when started by hand."
+    elif facts.entry.get("never_fires"):
+        yield f"The schedule of {job} has no time left."
+    elif isinstance(wait, int | float):
+        due = facts.entry.get("next_timestamp") or round(facts.now + wait)
+        yield f"{job} is due next at {facts.format_time(due)}."
 
 
-def _format_held_back(row: AnyDecision, waiting: WaitingAttemptJson) -> Iterator[str]:
-    attempt, deadline = name_attempt(waiting), waiting.get("deadline")
-    subject = f"{attempt} is " if attempt else ""
-    yield f"  {subject}held back on {row['node']}{_format_reason(row)}"
-    end = f"missed if it still waits at {_format_time(deadline)}" if deadline else "no deadline"
-    yield f"    since {_format_time(row['decided_at'])}; {end}"
-
-
-def _format_runs(row: AnyDecision, runs: list[HistoryRow], answer: Decisions) -> Iterator[str]:
-    """Yield a line for each of the ``runs``, and one for the decision's own run if it is not among them."""
-    if row["run_id"] is not None and row["run_id"] not in [run["run_id"] for run in runs]:
-        if row.get("source") == HISTORY or answer.filter_local([row]):
-            yield f"    run {row['run_id']}: still running, or older than the node's history"
-        else:
-            yield f"    run {row['run_id']}: ask {row['node']} what came of it"
-    for run in runs:
-        yield f"    run {run['run_id']}{_format_origin(run, row)}: {_format_outcome(run)}"
-
-
-def _format_all_evidence(row: AnyDecision) -> str:
-    if _is_routine(row):
-        return ""
-    hidden = INTERNAL_KEYS | ({"detail"} if get_explanation(row) else set())
-    shown = ((name, value) for name, value in get_evidence(row).items() if name not in hidden)
-    return ", ".join(f"{name}: {_format_evidence(name, value)}" for name, value in shown)
-
-
-def _find_node_to_ask(row: AnyDecision, answer: Decisions) -> Json:
-    """Return the node to which a skip left the occurrence, or None if that node has answered itself."""
-    evidence = get_evidence(row)
-    other = evidence.get("owner") or evidence.get("leader")
-    answered = {node["node"] for node in answer.nodes if node["answered"] is True}
-    return other if other and other != row["node"] and other not in answered else None
-
-
-def _format_unanswered(answer: Decisions) -> Iterator[str]:
-    """Yield a line with the reason for each node that did not answer."""
-    for node in answer.nodes:
-        if node["answered"] is not True:
-            yield f"no answer from {node['node'] or node['host']}: {node['problem']}"
-
-
-def _format_origin(run: HistoryRow, decision: AnyDecision) -> str:
-    """Return what sets a run apart from the decision under which it is listed."""
-    parts = [name_run(run)] if run["attempt"] else []
-    if run.get("started_by"):
-        parts.append(f"started by {sanitize(run['started_by'])}")
-    if run.get("node", decision["node"]) != decision["node"]:
-        parts.append(f"on {run['node']}")
-    return f" ({', '.join(parts)})" if parts else ""
-
-
-def _format_outcome(run: HistoryRow) -> str:
-    outcome, duration, reason = name_outcome(run), run["duration"], run["fail_reason"]
-    elapsed = f" in {format_duration(duration)}" if isinstance(duration, int | float) else ""
-    cause = explain_failure(str(reason)).removeprefix(f"{outcome}: ") if reason and reason != outcome else ""
-    return f"{outcome}{elapsed}: {sanitize(cause)}" if cause else f"{outcome}{elapsed}"
-
-
-def _format_evidence(name: str, value: Json) -> str:
-    if name in WALL_TIME_KEYS and isinstance(value, int | float):
-        return _format_unix_time(value)
-    if isinstance(value, bool):
-        return "yes" if value else "no"
-    if isinstance(value, float):
-        return f"{value:.3f}"
-    return "none" if value is None else str(value)
-
-
-def _format_unix_time(seconds: float) -> str:
-    """Format a Unix time. Show the raw number if it is out of range, as can happen with an edited lease file."""
-    try:
-        return format_rfc3339(int(seconds))
-    except (OverflowError, ValueError, OSError):
-        return str(seconds)
-
-
-def _format_time(iso: str | None) -> str:
-    """Format an API timestamp in whole seconds."""
-    return format_rfc3339(require_time(iso)) if isinstance(iso, str) else str(iso)
+def _explain_span(facts: JobFacts, start: int, end: int) -> str:
+    """Say why a second, minute or day has no record. Only the node's account can rule out a run."""
+    job, when = facts.job, facts.format_time(start)
+    if start > facts.now:
+        return f"{when} is in the future."
+    account = fetch_account(facts, start, min(end - 1, int(facts.now)))
+    for occurrence in account.get("occurrences", ())[:1]:
+        when = facts.format_time(occurrence["scheduled_at"])
+    beginning = to_object(account.get("history"))
+    begins = facts.format_time(beginning.get("begins"))
+    if beginning.get("reason") == "disabled":
+        return f"{job} has no record of {when}."  # The next line says that it is disabled.
+    if beginning.get("reason") == "new":
+        change = str(beginning.get("text")).removesuffix(" then").replace("the job is new", "it was added")
+        return f"{job} was not due at {when}: {change} later, at {begins}."
+    if begins:
+        return f"{job} may have run at {when}: its history begins at {begins}; {beginning.get('text')}."
+    if account.get("due") == 0:
+        return f"{job} has not been due since {when}."  # The day's time is still to come.
+    if account.get("open"):
+        return f"{job} is waiting, and was due at {when}: it may still start."
+    return f"{job} may have run at {when}: no run or skip is recorded."

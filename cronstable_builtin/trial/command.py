@@ -26,6 +26,7 @@ from cronstable.config.validation.accounts import find_account
 from cronstable.model.definition import definitions
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.state_words import name_record
 from cronstable.plugin.errors import PluginError
 from cronstable.process.posix_spawn import keep_descriptors_from_children
 from cronstable.process.spawn import SpawnFailed, clean_signal_state
@@ -304,9 +305,10 @@ def _describe_work(job: Job, mask: Callable[[str], str]) -> dict[str, str]:
 
 
 def _show_verdict(job: Job, record: RunRecord, *, has_default_path: bool) -> None:
-    reason = f": {record.fail_text}" if record.fail_text not in (None, record.outcome) else ""
+    state = name_record(record)
+    reason = f": {record.fail_text}" if record.fail_text not in (None, state) else ""
     took = f" in {duration}" if (duration := format_duration(record.duration)) else ""
-    print(sanitize(f"{job.name}: {record.outcome}{took}{reason}"), file=sys.stderr)
+    print(sanitize(f"{job.name}: {state}{took}{reason}"), file=sys.stderr)
     if "producesStderr" in (record.fail_reason or ""):
         print("hint: to let only the exit code count, write `failsWhen: {producesStderr: false}`", file=sys.stderr)
     elif record.exit_code == 127 and record.started_at is not None and job.runner is None:

@@ -78,6 +78,8 @@ def type_in(recorded, monkeypatch, capsys):
 
     def exchange(self, method, path, *_, **__):
         wanted = (method, path.partition("?")[0])
+        if wanted[1] == "/audit/to-repair" or "last=1" in path.split("&"):
+            return 404, b"{}"  # The repair and the error line are not recorded, and an answer does without them.
         found = next(each for each in recorded if (each["method"], each["path"].partition("?")[0]) == wanted)
         return found["status"], json.dumps(add_unknown(found["body"])).encode()
 
@@ -90,10 +92,10 @@ def type_in(recorded, monkeypatch, capsys):
 
 
 COMMANDS = {
-    "status": "a: 7 jobs, 1 running, 1 waiting",
+    "status": "1 retrying, 1 running, 1 waiting",
     "list": "retrying on a",
     "runs": "REGION=us",
-    "runs fails": "1 run, 0% successful",
+    "runs fails": "1 run, 0% ok",
     "audit": "cronstable rerun fails --scheduled-at 2027-01-15T09:00:00+01:00",
     "health": "ready",
     "pressure": "2027-01-15T08:00:00Z",
@@ -108,8 +110,8 @@ COMMANDS = {
     "drain": "drained a, which still has 1 run",
 }
 REWORDING = {
-    "why fails": "ran on a: failure in 1.0 s: exit 3",
-    "why waits": "held back on a",
+    "why fails": "fails failed at 2027-01-15 08:00 UTC: exit 3.",
+    "why waits": "waits is waiting",
     "next fails": "2027-01-15T09:00:00Z",
     "logs fails --grep caf": "1: caf",
 }

@@ -122,8 +122,8 @@ class TestThreeNodes:
         code = run(command)
         output = capsys.readouterr()
         lines = output.out.splitlines()
-        assert (code, output.err, lines[0]) == (0, "", f"tick, due {shorten(due)}")
-        assert lines[1].startswith(f"  ran on {name}")
+        assert (code, output.err, shorten(due) in lines[0]) == (0, "", True)
+        assert f" on {name}" in lines[1]
         assert [node for node in wanted if node != name and node in output.out] == []
         last.kill()
         found = call(first, DECISIONS)

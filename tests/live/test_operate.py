@@ -116,7 +116,7 @@ class Operator:
         wait_until(lambda: len(self.fleet.occurrences()) >= 3, 60, "scheduled runs")
         runner, scheduled, _ = self.fleet.occurrences()[1]
         answer = self.send(node, "why", "tick", scheduled)
-        assert f"ran on {runner}" in answer.splitlines()[1] or (not self.shares_runs and "share no history" in answer)
+        assert f" on {runner}" in answer.splitlines()[1] or (not self.shares_runs and "share no history" in answer)
 
     def rerun(self, node, other):
         def list_failures():

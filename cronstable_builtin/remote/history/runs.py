@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import tzinfo
 from http import HTTPStatus
 from statistics import median
@@ -13,11 +14,9 @@ import click
 
 from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.terminal import (
-    BUSY,
     DIM,
-    OUTCOMES,
-    WARNING,
     Cell,
+    convert_times,
     format_duration,
     format_table_time,
     format_time,
@@ -25,11 +24,9 @@ from cronstable.cli.terminal import (
     is_terminal,
     sanitize,
     show_json,
-    show_table,
 )
-from cronstable.model.decision import NEW_CLUSTER, is_missed
 from cronstable.model.printable import format_count
-from cronstable_builtin.answers.job_state import name_outcome
+from cronstable.model.state_words import State, name_json_row
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import (
     ActiveRunJson,
@@ -45,27 +42,50 @@ from cronstable_builtin.remote.history.period import Bound, Query, build_period_
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
+from cronstable_builtin.remote.state_table import format_state, format_sums, show_with_verdict
 from cronstable_builtin.remote.time_of_day import choose_shown_zone, find_zone
 from cronstable_builtin.remote.waiting import (
     HistoryRow,
     RunningRow,
-    explain_end,
+    explain_run,
     explain_skip,
-    name_attempt,
+    is_on_time,
+    name_caller,
     name_run,
 )
 
 DEFAULT_COUNT: Final = 20
 COUNT_IN_PERIOD: Final = 1000
-_OUTCOMES: Final = ("success", "failure", "cancelled", "interrupted", "skipped", "missed", "running")
-_STYLES: Final = {**OUTCOMES, "interrupted": WARNING, "missed": WARNING, "running": BUSY}
+_OUTCOMES: Final[dict[str, tuple[str, ...]]] = {
+    State.OK: ("success",),
+    State.FAILED: ("failure",),
+    State.INTERRUPTED: ("interrupted",),
+    State.CANCELLED: ("cancelled",),
+    State.MISSED: ("missed",),
+    State.MAY_HAVE_RUN: ("missed", "skipped"),
+    State.BLOCKED: ("skipped",),
+    State.DISMISSED: ("skipped",),
+    State.SKIPPED: ("skipped",),
+    State.RUNNING: ("running",),
+}
+"""The words of ``--outcome``, and the outcomes of GET /runs that include their rows."""
+_NARROW_WORDS: Final = frozenset({State.MAY_HAVE_RUN, State.BLOCKED, State.DISMISSED})
+"""The words that the API cannot filter by. ``missed`` and ``skipped`` keep their meaning, and include these rows."""
+_OLD_WORDS: Final = {"success": State.OK, "failure": State.FAILED}
+_CHOICES: Final = [word.replace(" ", "-") for word in _OUTCOMES]
 _STACK: Final = ("REASON", "PARAMS", "HANDLE", "BY", "FOR", "NODE", "TOOK", "EXIT")
 
 
 def _parse_outcomes(context: click.Context, option: click.Parameter, texts: Sequence[str]) -> list[str]:
-    words = [word for text in texts for word in text.split(",")]
-    words = [{"failed": "failure", "ok": "success"}.get(word, word) for word in words]  # as `status` says
-    return [str(click.Choice(_OUTCOMES).convert(word, option, context)) for word in words]
+    words = [_OLD_WORDS.get(word, word).replace(" ", "-") for text in texts for word in text.split(",")]
+    return [str(click.Choice(_CHOICES).convert(word, option, context)).replace("-", " ") for word in words]
+
+
+def _is_wanted(row: RunRowJson, words: Sequence[str]) -> bool:
+    """Return False for a skip that the node has sent only because it cannot filter by one of ``_NARROW_WORDS``."""
+    if row["outcome"] != "skipped" or _NARROW_WORDS.isdisjoint(words):
+        return True
+    return name_json_row(row) in words or (State.MISSED if row.get("missed") else State.SKIPPED) in words
 
 
 @click.command("runs", epilog=EPILOG)
@@ -80,7 +100,7 @@ def _parse_outcomes(context: click.Context, option: click.Parameter, texts: Sequ
     metavar="WORD",
     multiple=True,
     callback=_parse_outcomes,
-    help=f"Only these, separated by commas: {', '.join(_OUTCOMES)}.",
+    help=f"Only these, separated by commas: {', '.join(_CHOICES)}.",
 )
 @click.option("-n", "count", type=click.IntRange(1, 100_000), help="Finished runs to show: 20, or 1,000 with --since.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /runs or /jobs/JOB/runs as JSON.")
@@ -104,7 +124,7 @@ def runs_command(
 
     \b
     cronstable runs nightly-backup -n 3 --json
-    cronstable runs --since 22:00 --outcome failure,missed
+    cronstable runs --since 22:00 --outcome failed,missed
 
     Exit code: 0 on success, 1 if the request fails or the job is unknown, 2 for wrong usage.
     """
@@ -118,8 +138,9 @@ def runs_command(
             _show_job(history, entry, ran_on, read_clock(context))
         return
     query = build_period_query(node, Selection(patterns, tags), first, last)
-    query += [(name, value) for name, value in (("outcome", ",".join(outcomes)), ("node", ran_on)) if value]
-    document = _fetch_all(node, query, count)
+    sent = ",".join(dict.fromkeys(outcome for word in outcomes for outcome in _OUTCOMES[word]))
+    query += [(name, value) for name, value in (("outcome", sent), ("node", ran_on)) if value]
+    document = _fetch_all(node, query, count, outcomes)
     if as_json:
         show_json(document)
     else:
@@ -138,22 +159,24 @@ def _fetch_job(node: NodeClient, job: str, ran_on: str | None, count: int) -> Ru
         raise
 
 
-def _fetch_all(node: NodeClient, query: Query, count: int) -> RunListJson:
+def _fetch_all(node: NodeClient, query: Query, count: int, words: Sequence[str]) -> RunListJson:
     """Return the pages of GET /runs as one document with at most ``count`` finished runs."""
-    document = fetch_period(node, RunListJson, "/runs", [*query, ("limit", count)])
-    runs = to_rows(document.get("runs"))
+    least = 1 if _NARROW_WORDS.isdisjoint(words) else COUNT_IN_PERIOD  # Most rows of a page may be dropped.
+    document = fetch_period(node, RunListJson, "/runs", [*query, ("limit", max(least, count))])
+    runs = [row for row in to_rows(document.get("runs")) if _is_wanted(row, words)]
     page = document
     while len(runs) < count and isinstance(before := page.get("next"), str) and page.get("runs"):
-        page = fetch_period(node, RunListJson, "/runs", [*query, ("limit", count - len(runs)), ("before", before)])
-        runs += to_rows(page.get("runs"))
+        limit = max(least, count - len(runs))
+        page = fetch_period(node, RunListJson, "/runs", [*query, ("limit", limit), ("before", before)])
+        runs += (row for row in to_rows(page.get("runs")) if _is_wanted(row, words))
         document["problems"] = document.get("problems") or page.get("problems", [])
-    return {**document, "runs": [*runs], "next": page.get("next")}
+    # After a cut, the cursor only says that there are older rows. The command never sends it.
+    following = page.get("next") or ("more" if len(runs) > count else None)
+    return {**document, "runs": runs[:count], "next": following}
 
 
 def _show_job(document: RunsJson, entry: JobJson, ran_on: str | None, now: float) -> None:
     runs = to_rows(document.get("runs"))
-    if summary := _summarise(runs, document.get("stats")):
-        click.echo(summary)
     ended = {row.get("run_id") for row in runs}
     rows: list[HistoryRow] = []
     for run in reversed(to_rows(entry.get("running_on"))):
@@ -161,18 +184,21 @@ def _show_job(document: RunsJson, entry: JobJson, ran_on: str | None, now: float
             rows.append(_mark_running(run, entry.get("usual_duration"), now))
     rows += runs
     zone = choose_shown_zone(entry)
-    show_table(*_build_table(rows, [zone] * len(rows), keeps_unknown=not is_terminal()), stack=_STACK)
+    summary = _summarise(runs, document.get("stats"))
+    show_with_verdict([summary] if summary else [], *_build_table(rows, [zone] * len(rows)), _STACK)
 
 
 def _show_all(document: RunListJson, now: float) -> None:
     active, ended = to_rows(document.get("running")), to_rows(document.get("runs"))
     runs: list[ListedActiveRunJson | ListedRunJson] = [*active, *ended]
     marked = [_mark_running(run, run.get("usual_duration"), now) for run in active]
-    headings, rows = _build_table([*marked, *ended], [find_zone(run) for run in runs], keeps_unknown=False)
+    headings, rows = _build_table([*marked, *ended], [find_zone(run) for run in runs])
     headings.insert(1, "JOB")
     for row, run in zip(rows, runs, strict=True):
         row.insert(1, Cell(sanitize(run.get("job")), "bold"))
-    show_table(headings, rows, stack=_STACK, optional=("TOOK", "EXIT", "BY"))
+    sums = format_sums(_count_states([*marked, *ended])) or "no run or skip"
+    verdict = [sums] if is_terminal() else []  # A script expects the headings in the first line.
+    show_with_verdict(verdict, headings, rows, _STACK, optional=("TOOK", "EXIT", "BY"))
     if document.get("next"):
         click.echo("cronstable: there are older runs; -n shows more", err=True)
 
@@ -185,34 +211,37 @@ def _mark_running(run: ActiveRunJson, usual: float | None, now: float) -> Runnin
 
 def _summarise(runs: Sequence[RunRowJson], stats: StatsJson | None) -> str:
     """Return the line above a job's table. Scripts read the piped line, which therefore also has the average."""
+    # A refused manual start has no time, and is no occurrence. A dismissal repeats the times of other rows.
+    skips = _count_states(row for row in runs if row["scheduled_at"] and row.get("skip_reason"))
+    del skips[State.DISMISSED]
+    below = f"below: {format_sums(skips)}" if skips else ""
     if not isinstance(stats, dict) or not stats.get("total"):
-        return ""
+        return format_sums(skips)
     parts = [format_count(stats["total"], "run")]
     rate = stats.get("success_rate")
     if isinstance(rate, int | float):
-        parts.append(f"{rate:.0%} successful")
+        parts.append(f"{rate:.0%} ok")
     if not is_terminal():
         parts.append(f"average {format_duration(stats.get('avg_duration')) or '-'}")
     durations = (row.get("duration") for row in runs if row["outcome"] == "success")
     seconds = [each for each in durations if isinstance(each, int | float)]
     if seconds:
         parts.append(f"usually {format_duration(median(seconds))}")
-    # A refused manual start has no time, and is no occurrence.
-    counts = (row.get("skipped_count") for row in runs if _is_skipped_occurrence(row))
-    skips = sum(count if isinstance(count, int) else 1 for count in counts)
-    return ", ".join(parts) + (f"; {format_count(skips, 'occurrence')} below did not run" if skips else "")
+    return ", ".join(parts) + (f"; {below}" if below else "")
 
 
-def _is_skipped_occurrence(row: HistoryRow) -> bool:
-    return bool(row.get("scheduled_at")) and row.get("skip_reason") not in (None, "dismissed")
+def _count_states(rows: Iterable[HistoryRow]) -> Counter[str]:
+    """Count rows by their state. A gap counts for each of its occurrences."""
+    counts: Counter[str] = Counter()
+    for row in rows:
+        count = row.get("skipped_count")
+        counts[name_json_row(row)] += count if isinstance(count, int) else 1
+    return counts
 
 
-def _build_table(
-    runs: Sequence[HistoryRow], zones: Sequence[tzinfo | None], *, keeps_unknown: bool
-) -> tuple[list[str], list[list[Cell]]]:
-    """With ``keeps_unknown``, the words that scripts look for stay: ``unknown``, and ``rerun`` for a repeat."""
+def _build_table(runs: Sequence[HistoryRow], zones: Sequence[tzinfo | None]) -> tuple[list[str], list[list[Cell]]]:
     headings = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"]
-    rows = [format_run(run, zone, keeps_unknown=keeps_unknown) for run, zone in zip(runs, zones, strict=True)]
+    rows = [format_run(run, zone) for run, zone in zip(runs, zones, strict=True)]
     if len({str(row.get("node")) for row in runs}) > 1:
         insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
     if any(row.get("handle") is not None for row in runs):
@@ -227,49 +256,49 @@ def _list_request_columns(
     runs: Sequence[HistoryRow], zones: Sequence[tzinfo | None]
 ) -> Iterator[tuple[str, list[str]]]:
     """Yield the columns that say which time each run was for, and which parameters it had."""
-    yield "FOR", [format_table_time(row.get("scheduled_at"), zone) for row, zone in zip(runs, zones, strict=True)]
+    yield "FOR", [_format_due(row, zone) for row, zone in zip(runs, zones, strict=True)]
     given = (to_object(row.get("params")) for row in runs)
     yield "PARAMS", [" ".join(f"{name}={shlex.quote(str(value))}" for name, value in each.items()) for each in given]
 
 
-def _format_caller(label: str | None) -> str:
-    """Return the label of a run's caller, or "" if the caller had no token."""
-    return "" if label in (None, "anonymous") else sanitize(label)
+def _format_due(row: HistoryRow, zone: tzinfo | None) -> str:
+    """Return the time that a row is for. A terminal gets it only if the first column does not tell it."""
+    if is_terminal() and is_on_time(row):
+        return ""
+    return format_table_time(row.get("scheduled_at"), zone)
 
 
-def format_run(row: HistoryRow, zone: tzinfo | None, *, keeps_unknown: bool = False) -> list[Cell]:
+def format_run(row: HistoryRow, zone: tzinfo | None) -> list[Cell]:
     """Return the cells that every list of runs has."""
-    outcome = str(row.get("outcome")) if keeps_unknown else name_outcome(row)
-    if is_missed(str(row.get("skip_reason"))) and row.get("skip_detail") != NEW_CLUSTER:
-        outcome = "missed"
-    attempt = name_attempt(row) if keeps_unknown else name_run(row)
-    by = attempt or str(row.get("trigger") or "")
-    if starter := _format_caller(row.get("started_by")):
+    by = name_run(row) or str(row.get("trigger") or "")
+    if starter := name_caller(row.get("started_by")):
         by = f"{by} ({starter})" if by else starter
     when = format_table_time(row.get("started_at") or row.get("finished_at"), zone)  # A skip has no start.
     code = row.get("exit_code")
     return [
         Cell(when),
-        Cell(outcome, _STYLES.get(outcome, "")),
+        format_state(name_json_row(row)),
         Cell("" if code is None else str(code)),
         Cell(format_duration(row.get("duration"))),
         Cell(by),
         Cell(str(row.get("run_id") or ""), DIM),
-        Cell(sanitize(_explain(row, outcome, zone))),
+        Cell(convert_times(sanitize(_explain(row, zone)), zone)),
     ]
 
 
-def _explain(row: HistoryRow, outcome: str, zone: tzinfo | None) -> str:
-    if outcome == "running":
+def _explain(row: HistoryRow, zone: tzinfo | None) -> str:
+    if row["outcome"] == "running":
         usual = format_duration(row.get("usual_duration"))
         age = format_duration(row.get("duration"))
         return f"for {age}, usually {usual}" if usual else f"for {age}"
-    if skipped := row.get("skip_reason"):
+    if row.get("skip_reason") == "dismissed":
+        reason = str(row.get("skip_detail"))
+    elif skipped := row.get("skip_reason"):
         reason = explain_skip(skipped, row.get("skip_detail"))
+        if canceller := name_caller(row.get("cancelled_by")):
+            reason = f"by {canceller}: {reason}"
     else:
-        reason = "" if explain_end(row) == outcome else explain_end(row).removeprefix(f"{outcome}: ")
-    if canceller := _format_caller(row.get("cancelled_by")):
-        reason = f"by {canceller}: {reason}" if reason else f"by {canceller}"
+        reason = explain_run(row)
     if isinstance(count := row.get("skipped_count"), int) and count > 1:
         first, last = format_time(row.get("scheduled_at"), zone), format_time(row.get("skipped_until"), zone)
         reason = f"{count} occurrences from {first} to {last}: {reason}"

@@ -94,9 +94,9 @@ def test_runs_lists_many_jobs_and_the_active_run(send):
     assert lines[0].split()[:3] == ["STARTED", "JOB", "OUTCOME"]
     shown = sorted(tuple(re.split(r"  +", line)[:3]) for line in lines[1:])
     first, later = format_night(1), format_night(3)
-    assert shown == [(first, "back up", "interrupted"), (first, "invoice", "failure"), (later, "invoice", "failure")]
+    assert shown == [(first, "back up", "interrupted"), (first, "invoice", "failed"), (later, "invoice", "failed")]
     assert {each["job"] for each in json.loads(send("runs '*c*e' --json URL")[1])["runs"]} == {"invoice", "charge"}
-    assert "due " in send(f"why invoice {first} URL")[1]
+    assert "invoice failed at " in send(f"why invoice {first} URL")[1]
 
     assert send("run long URL")[0] == 0
     wait_until(lambda: "running" in send("runs long URL")[1], 90, "the run")

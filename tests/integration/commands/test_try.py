@@ -117,7 +117,8 @@ def test_a_daemon_gives_each_job_the_same_verdict_and_variables(tmp_path, monkey
     for name, (_, _, outcome) in TABLE.items():
         reason = f": {explain_failure(rows[name]['fail_reason'])}" if rows[name]["fail_reason"] else ""
         assert rows[name]["outcome"] == outcome, name
-        assert re.search(rf"^{name}: {outcome}( in [^:]+)?{re.escape(reason)}$", output, re.MULTILINE), output
+        word = {"success": "ok", "failure": "failed"}[outcome]
+        assert re.search(rf"^{name}: {word}( in [^:]+)?{re.escape(reason)}$", output, re.MULTILINE), output
         assert f"\n{name} exits with {int(outcome != 'success')}\n" in output
         found = take_variables(out / name)
         if name != "no-directory":
@@ -160,7 +161,7 @@ def test_it_masks_secrets_and_neither_records_nor_reports_nor_retries(tmp_path, 
         [
             f"This really runs job as {ME}, for 2025-03-31T01:30:00+02:00. The run is not recorded.",
             "[redacted] [redacted], ",
-            "job: failure: exit 1",
+            "job: failed: exit 1",
         ],
     )
     assert (sorted(os.listdir(tmp_path)), receiver.bodies) == (["cronstable.yaml", "key"], [])

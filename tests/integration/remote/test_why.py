@@ -21,7 +21,6 @@ from cronstable.model.clock import Instant
 from cronstable.model.decision import REASON_TEXTS, Reason
 from cronstable_builtin.remote.client import create_client
 from cronstable_builtin.remote.why import why_command
-from tests.terminal import shorten
 
 NEW_YEAR = 1_767_225_600  # 2026-01-01T00:00:00Z
 
@@ -152,7 +151,7 @@ def test_every_reason_has_an_explanation() -> None:
     assert sorted(REASON_TEXTS) == sorted(reason.value for reason in Reason)
 
 
-def test_a_skip_shows_its_reason_evidence_and_the_node_to_ask(served: FakeNode) -> None:
+def test_a_followers_skip_may_have_run_and_names_the_node_to_ask(served: FakeNode) -> None:
     served.decisions = [
         decision("2026-01-01T03:00:00+00:00", "run", "leader", "r2"),
         decision(
@@ -162,11 +161,8 @@ def test_a_skip_shows_its_reason_evidence_and_the_node_to_ask(served: FakeNode) 
     result = why("backup", "2026-01-01T03:30:00+01:00", "--url", served.url)
     assert result.exit_code == 0
     assert result.stdout.splitlines() == [
-        "backup, due 2026-01-01 02:30 UTC",
-        "  skipped on node-a: another node leads (not-leader)",
-        "    leader: node-b, expiry: 2026-01-01 00:00 UTC, quorate: yes",
-        "    decided 2026-01-01 02:30 UTC",
-        "    ask node-b what it did",
+        "backup may have run at 2026-01-01 02:30 UTC: another node leads (not-leader).",
+        "  node-a left it to node-b; ask that node",
     ]
 
 
@@ -175,9 +171,8 @@ def test_a_run_shows_its_outcome(served: FakeNode) -> None:
     served.runs = [ended("r1", "failure", "exit code 3")]
     result = why("backup", "02:30", "--url", served.url)
     assert result.stdout.splitlines() == [
-        "backup, due 2026-01-01 02:30 UTC",
-        "  ran on node-a: failure in 1.5 s: exit code 3",
-        "    run r1",
+        "backup failed at 2026-01-01 02:30 UTC: exit code 3.",
+        "  run r1 on node-a, 1.5 s",
     ]
 
 
@@ -191,28 +186,25 @@ def test_the_retries_of_a_run_are_reported_with_it(served: FakeNode) -> None:
         ended("r1", "failure", "exit code 3", at=due),
     ]
     result = why("backup", "02:30", "--url", served.url)
-    assert [line for line in result.stdout.splitlines() if line.startswith("    run")] == [
-        "    run r1: failure in 1.5 s: exit code 3",
-        "    run r2 (retry 1): success in 1.5 s",
+    assert result.stdout.splitlines() == [
+        "backup ran ok at 2026-01-01 02:30 UTC.",
+        "  run r1 on node-a, failed, 1.5 s, exit code 3",
+        "  run r2 on node-a (retry 1), ok, 1.5 s",
     ]
 
 
 def test_active_and_waiting_runs_are_shown(served: FakeNode) -> None:
     served.decisions = [decision("2026-01-01T02:30:00+00:00", "defer", "queued", "r2", behind="r1")]
     result = why("backup", "--url", served.url)
-    assert (
-        "  waits on node-a: an earlier run is still running, and this one waits for it to end (queued)" in result.stdout
-    )
-    assert "    run r2: still running, or older than the node's history" in result.stdout
-    assert "    behind: r1" in result.stdout
+    assert result.stdout.startswith("backup is waiting, and was due at 2026-01-01 02:30 UTC: an earlier run is still")
 
 
 def test_without_a_time_the_newest_decision_is_shown(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual"), decision("2026-01-01T02:30:00+00:00", "run", "leader")]
     result = why("backup", "--url", served.url)
     assert result.stdout.splitlines()[:2] == [
-        "backup, started by hand at 2026-01-01 11:00 UTC",
-        "  ran on node-a",
+        "backup started at 2026-01-01 11:00 UTC: its result is not known here.",
+        "  on node-a",
     ]
 
 
@@ -220,7 +212,7 @@ def test_a_manual_run_for_a_scheduled_time_names_that_time(served: FakeNode) -> 
     served.decisions = [decision(None, "run", "manual", "r1")]
     served.runs = [ended("r1", "success", at="2026-01-01T02:30:00+00:00")]
     heading = why("backup", "--url", served.url).stdout.splitlines()[0]
-    assert heading == "backup, started by hand at 2026-01-01 11:00 UTC for 2026-01-01 02:30 UTC"
+    assert heading == "backup ran ok at 2026-01-01 02:30 UTC."
 
 
 def test_a_time_of_day_means_today_in_the_zone_of_the_job(served: FakeNode) -> None:
@@ -231,7 +223,7 @@ def test_a_time_of_day_means_today_in_the_zone_of_the_job(served: FakeNode) -> N
     ]
     result = why("backup", "10:30", "--url", served.url)
     assert result.exit_code == 0
-    assert "due 2026-01-01 01:30 UTC" in result.stdout
+    assert "at 2026-01-01 01:30 UTC" in result.stdout
     assert "paused" not in result.stdout
 
 
@@ -250,10 +242,10 @@ def test_a_minute_holds_all_its_seconds_and_text_shows_ten_of_them(served: FakeN
     text = why("backup", "02:30", "--url", served.url).stdout
     listed = json.loads(why("backup", "02:30", "--url", served.url, "--json").stdout)
     one = why("backup", "02:30:07", "--url", served.url).stdout
-    assert text.count("backup, due") == 10
+    assert text.count("backup started at") == 10
     assert text.splitlines()[-1] == "and 50 earlier ones; --json shows all"
     assert len(listed["decisions"]) == 60
-    assert one.splitlines()[0] == "backup, due 2026-01-01 02:30:07 UTC"
+    assert one.startswith("backup started at 2026-01-01 02:30:07 UTC")
 
 
 def test_a_missed_occurrence_matches_the_decision_that_covers_it(served: FakeNode) -> None:
@@ -261,7 +253,7 @@ def test_a_missed_occurrence_matches_the_decision_that_covers_it(served: FakeNod
     served.decisions = [decision("2026-01-01T02:00:00+00:00", "skip", "late-resync", first=first, last=last)]
     result = why("backup", "01:30", "--url", served.url)
     assert "it was noticed too late" in result.stdout
-    assert "first: 2026-01-01 01:00 UTC, last: 2026-01-01 02:00 UTC" in result.stdout
+    assert "from 2026-01-01 01:00 UTC to 2026-01-01 02:00 UTC" in result.stdout
     assert why("backup", "00:30", "--url", served.url).exit_code == 1
 
 
@@ -280,26 +272,41 @@ def test_a_reason_of_a_newer_node_is_shown_as_it_is(served: FakeNode) -> None:
         decision("2026-01-01T02:30:00+00:00", "vetoed", "moon-phase", expiry=1e300, depth=0.25, why=None)
     ]
     result = why("backup", "--url", served.url)
-    assert "vetoed on node-a: for a reason that this version of cronstable does not know (moon-phase)" in result.stdout
-    assert "expiry: 1e+300, depth: 0.250, why: none" in result.stdout
+    assert "UTC: for a reason that this version of cronstable does not know (moon-phase)" in result.stdout
 
 
-def test_a_missing_decision_shows_how_far_back_the_history_goes(served: FakeNode) -> None:
-    served.decisions = [decision("2026-01-01T02:30:00+00:00", "run", "leader")]
+BEGINS = "2026-01-01T05:07:00+00:00"
+
+
+@pytest.mark.parametrize(
+    ("account", "answer"),
+    [
+        ({}, "may have run at 2026-01-01 02:00 UTC: no run or skip is recorded."),
+        (
+            {"history": {"reason": "trimmed", "begins": BEGINS, "text": "no older rows are kept"}},
+            "may have run at 2026-01-01 02:00 UTC: its history begins at 2026-01-01 05:07 UTC; no older rows are kept.",
+        ),
+        (
+            {"history": {"reason": "new", "begins": BEGINS, "text": "the job is new"}},
+            "was not due at 2026-01-01 02:00 UTC: it was added later, at 2026-01-01 05:07 UTC.",
+        ),
+    ],
+)
+def test_only_the_account_rules_out_a_time_without_a_record(served: FakeNode, account, answer) -> None:
+    served.job["jobs"] = [{"name": "backup", **account}]  # GET /audit gets the same answer.
     result = why("backup", "02:00", "--url", served.url)
-    assert (result.exit_code, result.stdout) == (1, "")
-    assert result.stderr == (
-        f"Error: {served.url} remembers no decision about 'backup' at 2026-01-01 02:00 UTC (it remembers 1, back to "
-        "2026-01-01 02:30 UTC); it is due next at 2026-01-01 12:01 UTC\n"
-    )
+    assert (result.exit_code, result.stderr) == (1, "")
+    assert result.stdout == f"backup {answer}\nbackup is due next at 2026-01-01 12:01 UTC.\n"
+    as_json = why("backup", "02:00", "--url", served.url, "--json")
+    assert (as_json.exit_code, as_json.stdout, as_json.stderr) == (1, "", result.stdout)
 
 
 def test_a_future_time_and_a_disabled_job_are_explained(served: FakeNode) -> None:
     ahead = why("backup", "13:00", "--url", served.url)
-    assert "'backup' at 2026-01-01 13:00 UTC: that time is in the future; it is due next at" in ahead.stderr
+    assert ahead.stdout.startswith("2026-01-01 13:00 UTC is in the future.\nbackup is due next at")
     served.job = {"enabled": False, "timezone": None, "scheduled_in": None}
     disabled = why("backup", "--url", served.url)
-    assert disabled.stderr == f"Error: {served.url} has not decided about 'backup' yet; the job is disabled\n"
+    assert disabled.output == "backup is disabled.\n"
     assert (ahead.exit_code, disabled.exit_code) == (1, 1)
 
 
@@ -448,7 +455,7 @@ def test_a_missing_node_address_lists_the_options(monkeypatch: pytest.MonkeyPatc
 def test_why_is_a_registered_command(capsys: pytest.CaptureFixture[str], served: FakeNode) -> None:
     served.decisions = [decision("2026-01-01T02:30:00+00:00", "run", "leader")]
     assert run_cli(["why", "backup", "2026-01-01T02:30:00Z", "--url", served.url]) == 0
-    assert "ran on node-a" in capsys.readouterr().out
+    assert "on node-a" in capsys.readouterr().out
 
 
 # -- the whole fleet --------------------------------------------------------------------------------------------------
@@ -484,32 +491,26 @@ def test_decisions_are_grouped_by_time_and_unresponsive_nodes_listed(served: Fak
     served.runs = [ended("r1", "success", at=due)]
     for arguments in (("backup", "02:30"), ("backup",)):
         assert why(*arguments, "--url", served.url).stdout.splitlines() == [
-            "backup, due 2026-01-01 02:30 UTC",
-            "  ran on node-b: success in 1.5 s",
-            "    run r1",
-            "  no decision of node-d (it reports 1, back to 2026-01-01 01:00 UTC)",
-            "no answer from node-c: no answer in time",
-            "no answer from e:1: not in contact",
+            "backup ran ok at 2026-01-01 02:30 UTC.",
+            "  run r1 on node-b, 1.5 s",
+            "No answer from node-c: no answer in time",
+            "No answer from e:1: not in contact",
         ]
-    assert "    ask node-z what it did" in why("backup", "02:00", "--url", served.url).stdout.splitlines()
+    assert (
+        "  node-a left it to node-z; ask that node" in why("backup", "02:00", "--url", served.url).stdout.splitlines()
+    )
     printed = json.loads(why("backup", "02:30", "--url", served.url, "--json").stdout)
     assert [(row["node"], len(row["runs"])) for row in printed["decisions"]] == [("node-b", 0), ("node-a", 1)]
     assert (printed["channel"], printed["nodes"]) == ("gossip", served.nodes)
-
-
-def test_the_history_size_counts_only_the_contacted_node(served: FakeNode) -> None:
-    served.nodes = [asked("node-a", this=True), asked("node-b")]
-    served.decisions = [{**decision("2026-01-01T02:30:00+00:00", "run", "leader"), "node": "node-b"}]
-    assert "(it remembers none)" in why("backup", "02:00", "--url", served.url).stderr
 
 
 def test_the_full_run_history_is_fetched_only_if_needed(served: FakeNode) -> None:
     times = [f"2026-01-01T{11 - n // 60:02}:{59 - n % 60:02}:00+00:00" for n in range(300)]
     served.decisions = [decision(at, "run", "leader", f"r{n}") for n, at in enumerate(times)]
     served.runs = [ended(f"r{n}", "success", at=at) for n, at in enumerate(times)]
-    assert "success in 1.5 s\n    run r7\n" in why("backup", "11:52", "--url", served.url).stdout
+    assert "  run r7 on node-a, 1.5 s\n" in why("backup", "11:52", "--url", served.url).stdout
     assert [path for path in served.asked if "/runs" in path] == ["/jobs/backup/runs?limit=100"]
-    assert "success in 1.5 s\n    run r299\n" in why("backup", "07:00", "--url", served.url).stdout
+    assert "  run r299 on node-a, 1.5 s\n" in why("backup", "07:00", "--url", served.url).stdout
     assert [path for path in served.asked if "/runs" in path][-1] == "/jobs/backup/runs?limit=10000"
 
 
@@ -533,16 +534,13 @@ def scheduled(**changes: Any) -> dict[str, Any]:
     }
 
 
-def test_a_time_not_due_shows_mismatches_and_adjacent_occurrences(served: FakeNode) -> None:
+def test_a_time_not_due_shows_the_schedule_and_adjacent_occurrences(served: FakeNode) -> None:
     served.schedule = scheduled()
     result = why("a&b", "02:00", "--url", served.url)
     assert (result.exit_code, result.stderr) == (0, "")
     assert result.stdout.splitlines() == [
-        "a&b, 2026-01-01 02:00 UTC",
-        "  was not due, by the schedule it has now: 30 2 * * 1 (at 02:30 on Mondays)",
-        "  that is 2026-01-01T02:00:00+00:00 in its time zone, UTC",
-        "  does not match: minute, day of the month or week",
-        "  due before: 2025-12-29 02:30 UTC (2025-12-29T02:30:00+00:00)",
+        "a&b was not due at 2026-01-01 02:00 UTC, by its present schedule: at 02:30 on Mondays, UTC.",
+        "  due before: 2025-12-29 02:30 UTC",
         "  due after: never",
     ]
     assert served.asked[-1] == "/schedule/why?job=a%26b&at=2026-01-01T02:00:00Z"
@@ -563,12 +561,12 @@ def test_a_forgotten_occurrence_is_not_reported_as_not_due(served: FakeNode, cha
     served.schedule = scheduled(**changes)
     result = why("backup", "02:00", "--url", served.url)
     assert result.exit_code == 1
-    assert "remembers no decision about 'backup' at 2026-01-01 02:00 UTC" in result.stderr
+    assert result.stdout.startswith("backup may have run at 2026-01-01 02:00 UTC")
 
 
 def test_the_schedule_is_not_queried_for_a_future_time(served: FakeNode) -> None:
     served.schedule = scheduled()
-    assert "that time is in the future" in why("backup", "13:00", "--url", served.url).stderr
+    assert "is in the future" in why("backup", "13:00", "--url", served.url).stdout
 
 
 def test_a_time_in_a_dst_gap_is_explained(served: FakeNode) -> None:
@@ -578,17 +576,13 @@ def test_a_time_in_a_dst_gap_is_explained(served: FakeNode) -> None:
     served.decisions = [decision("2026-03-29T00:30:00+00:00", "run", "leader")]  # 01:30: not what is asked about
     noon = 1_774_778_400
     result = why("backup", "02:30", "--url", served.url, wall=noon)
-    assert result.stdout.splitlines()[:3] == [
-        "backup, 02:30",
-        "  was not due, by the schedule it has now: 30 2 * * 1 (at 02:30 on Mondays)",
-        "  clocks go forward on that day and skip this time",
-    ]
-    assert result.stdout.splitlines()[4:] == [
-        "  due after: 2026-03-29 01:00 UTC (2026-03-29T03:00:00+02:00, clocks go forward: moved to the end of the gap)"
+    assert result.stdout.splitlines()[::2] == [
+        "backup was not due at 02:30: clocks go forward on that day and skip this time.",
+        "  due after: 2026-03-29 01:00 UTC (clocks go forward: moved to the end of the gap)",
     ]
     served.schedule = scheduled()
     with_offset = why("backup", "2026-03-29T02:30:00+01:00", "--url", served.url, wall=noon)
-    assert "  clocks go forward on that day and skip this time" in with_offset.stdout.splitlines()
+    assert "clocks go forward on that day and skip this time" in with_offset.stdout
     elsewhere = why("backup", "2026-03-29T02:30:00Z", "--url", served.url, wall=noon)
     assert "skip this time" not in elsewhere.stdout
 
@@ -613,10 +607,8 @@ def test_the_history_answers_for_a_time_in_a_gap(served: FakeNode, hour: int, fo
     result = why("job", f"{at}Z", "--url", served.url)
     assert result.exit_code == 0
     assert result.output.splitlines() == [
-        f"job, due {shorten(at)}",
-        f"  missed on node-b: {Reason.OUTSIDE_WINDOW.clause} (outside-window)",
-        "    count: 4, first: 2026-01-01 02:00 UTC, last: 2026-01-01 05:00 UTC",
-        "    decided 2026-01-01 06:10 UTC",
+        f"job was missed at 2026-01-01 0{hour}:00 UTC: {Reason.OUTSIDE_WINDOW.clause} (outside-window).",
+        "  one of the 4 occurrences from 2026-01-01 02:00 UTC to 2026-01-01 05:00 UTC",
     ]
     *own, row = json.loads(why("job", f"{at}Z", "--url", served.url, "--json").output)["decisions"]
     assert [row["reason"] for row in own] == ["not-leader"] * follower
@@ -641,12 +633,12 @@ def test_the_node_that_recorded_a_gap_shows_it_once(served: FakeNode) -> None:
     own = decision(GAP["skipped_until"], "skip", "outside-window", first=NEW_YEAR + 7200, count=4)
     served.decisions, served.runs = [{**own, "node": "node-b"}], [GAP]
     output = why("job", "03:00", "--url", served.url).output
-    assert (output.splitlines()[0], output.count("missed on")) == ("job, due 2026-01-01 03:00 UTC", 1)
+    assert (output.startswith("job was missed at 2026-01-01 03:00 UTC"), output.count("missed")) == (True, 1)
 
 
 def test_a_time_after_a_gap_is_not_explained_by_it(served: FakeNode) -> None:
     served.runs = [GAP]
-    assert "remembers no decision" in why("job", "2026-01-01T05:00:01Z", "--url", served.url).output
+    assert "no run or skip is recorded" in why("job", "2026-01-01T05:00:01Z", "--url", served.url).output
 
 
 @pytest.mark.parametrize(("policy", "skips"), [("Leader", 0), ("EveryNode", 1)])
@@ -655,15 +647,15 @@ def test_a_run_outranks_the_gap_around_it(served: FakeNode, policy: str, skips: 
     run = {**ended("r1", "success", at="2026-01-01T03:00:00+00:00"), "node": "node-c"}
     served.runs = [GAP, {**run, "started_at": "2026-01-01T03:00:01+00:00"}]
     output = why("job", "03:00", "--url", served.url).output
-    assert "  ran on node-c: success in 1.5 s\n    run r1\n" in output
-    assert output.count("missed on node-b") == skips
+    assert "  run r1 on node-c, 1.5 s\n" in output
+    assert output.count("missed") == skips
 
 
 def test_a_time_between_the_occurrences_of_a_gap_shows_the_schedule_and_the_gap(served: FakeNode) -> None:
     served.runs, served.schedule = [GAP], {"fires": False, "schedule": "0 * * * *"}
     output = why("job", "03:30", "--url", served.url).output
     assert "was not due" in output
-    assert "the occurrences around that time:\n  missed on node-b" in output
+    assert "around that time: missed: " in output
 
 
 # -- the cluster's verdict --------------------------------------------------------------------------------------------
@@ -683,12 +675,10 @@ def test_the_stored_run_and_its_retries_come_first(served, follower, when):
     served.runs = [stored("r2", "failure", "node-c", began="02:31:00", attempt=1), stored("r1", "failure")]
     served.job["running_on"] = [{"node": "node-b", "run_id": "r3", "scheduled_at": DUE, "attempt": 2}]
     assert why("backup", *when, "--url", served.url).output.splitlines() == [
-        "backup, due 2026-01-01 02:30 UTC",
-        "  ran on node-b",
-        "    run r1: failure in 1.5 s",
-        "    run r2 (retry 1, on node-c): failure in 1.5 s",
-        "    run r3 (retry 2): still running",
-        "    decided 2026-01-01 02:30:01 UTC",
+        "backup is running, and was due at 2026-01-01 02:30 UTC.",
+        "  run r1 on node-b, failed, 1.5 s",
+        "  run r2 on node-c (retry 1) at 2026-01-01 02:31 UTC, failed, 1.5 s",
+        "  run r3 on node-b (retry 2), running",
     ]
     rows = json.loads(why("backup", *when, "--url", served.url, "--json").output)["decisions"]
     assert [(row["verdict"], row["node"]) for row in rows] == [*[("skip", "node-a")] * follower, ("run", "node-b")]
@@ -697,9 +687,9 @@ def test_the_stored_run_and_its_retries_come_first(served, follower, when):
 def test_the_latest_run_may_be_a_manual_one_on_another_node(served):
     served.decisions = [decision(DUE, "skip", "not-leader")]
     served.runs = [stored("m1", "success", "node-c", at=None, began="04:00:00", trigger="manual", started_by="ops")]
-    assert why("backup", "--url", served.url).output.splitlines()[1:3] == [
-        "  ran on node-c: success in 1.5 s",
-        "    run m1 (started by ops)",
+    assert why("backup", "--url", served.url).output.splitlines() == [
+        "backup ran ok at 2026-01-01 04:00 UTC.",
+        "  run m1 on node-c (by ops), 1.5 s",
     ]
 
 
@@ -713,24 +703,24 @@ def test_a_provisional_skip_is_not_missed_if_another_node_ran_the_occurrence(ser
     served.runs = [stored("r1", "success")]
     served.decisions = [{**decision(served.runs[0]["scheduled_at"], "skip", "late-resync"), "provisional": True}]
     output = why("job", "--url", served.url).output
-    assert "  ran on node-b" in output
-    assert "  skipped on node-a" in output
+    assert output == "job ran ok at 2026-01-01 02:30 UTC.\n  run r1 on node-b, 1.5 s\n"
 
 
 def test_a_repeat_does_not_hide_why_the_occurrence_was_skipped(served):
     repeat = stored("m1", "success", began="09:00:00", trigger="manual")
     served.runs = [repeat, stored(None, "skipped", skip_reason="paused")]
     lines = why("backup", "02:30", "--url", served.url).output.splitlines()
-    assert [line for line in lines if " on node-b" in line] == [
-        "  ran on node-b: success in 1.5 s",
-        "  skipped on node-b: the job is paused (paused)",
+    assert lines == [
+        "backup ran ok at 2026-01-01 02:30 UTC.",
+        "  at first skipped: the job is paused (paused)",
+        "  run m1 on node-b (by hand) at 2026-01-01 09:00 UTC, 1.5 s",
     ]
 
 
 def test_a_repeat_on_the_first_page_does_not_end_the_search(served):
     later = [stored(f"m{n}", "success", at="2026-01-01T01:00:00+00:00", began="09:00:00") for n in range(100)]
     served.runs = [*later, stored("r1", "failure")]
-    assert "failure in 1.5 s\n    run r1\n" in why("backup", "02:30", "--url", served.url).output
+    assert "failed at 2026-01-01 02:30 UTC.\n  run r1 " in why("backup", "02:30", "--url", served.url).output
 
 
 def test_each_node_has_its_own_runs_of_an_every_node_job(served):
@@ -738,19 +728,45 @@ def test_each_node_has_its_own_runs_of_an_every_node_job(served):
     served.decisions = [decision(DUE, "run", "every-node", "a1")]
     served.runs = [stored("b2", "success", attempt=1), stored("b1", "failure"), stored("a1", "success", "node-a")]
     lines = why("backup", "--url", served.url).output.splitlines()
-    assert [line.split(":")[0].strip() for line in lines[1:] if "decided" not in line] == [
-        "ran on node-a",
-        "run a1",
-        "ran on node-b",
-        "run b1",
-        "run b2 (retry 1)",
+    assert lines == [
+        "backup ran ok at 2026-01-01 02:30 UTC on node-a.",
+        "  run a1 on node-a, 1.5 s",
+        "backup ran ok at 2026-01-01 02:30 UTC on node-b.",
+        "  run b1 on node-b, failed, 1.5 s",
+        "  run b2 on node-b (retry 1), ok, 1.5 s",
     ]
+
+
+DOUBT = {"skip_reason": "fate-unknown", "skip_detail": "the store went back in time"}
+DISMISSAL = {"skip_reason": "dismissed", "skip_detail": "not installed yet", "started_by": "admin", "began": "05:00:00"}
+FAILED = stored("r1", "failure", fail_reason="exit 127")
+DISMISSED = "failed at 2026-01-01 02:30 UTC: exit 127. It was dismissed by admin: not installed yet."
+
+
+@pytest.mark.parametrize("when", [(), ("02:30",)])
+@pytest.mark.parametrize(
+    ("rows", "answer"),
+    [
+        ([stored(None, "skipped", **DOUBT)], "may have run at 2026-01-01 02:30 UTC: the store went back"),
+        ([stored(None, "skipped", attempt=1, **DOUBT), FAILED], "may have run at"),
+        ([stored(None, "skipped", skip_reason="downtime"), stored(None, "skipped", **DOUBT)], "may have run at"),
+        ([stored(None, "skipped", skip_reason="no-quorum")], "may have run at"),
+        ([stored("r1", "unknown", fail_reason="interrupted")], "was interrupted in its run of 2026-01-01 02:30 UTC."),
+        ([stored(None, "skipped", skip_reason="not-admitted", skip_detail="export failed")], "was blocked at"),
+        ([stored(None, "skipped", **DISMISSAL), FAILED], DISMISSED),
+        ([stored(None, "skipped", at=None, **DISMISSAL), FAILED], DISMISSED),
+        ([stored("m1", "success", params={"REGION": "us"}), FAILED], "failed at"),
+    ],
+)
+def test_the_first_line_says_what_became_of_the_night(served, rows, answer, when):
+    served.runs = rows
+    assert why("backup", *when, "--url", served.url).stdout.startswith(f"backup {answer}")
 
 
 def test_a_node_that_sees_only_its_own_runs_says_so(served):
     served.job["runs_source"] = "none"
     served.decisions = [decision(DUE, "skip", "not-leader", leader="node-b")]
-    assert "the nodes share no history" in why("backup", "--url", served.url).output
+    assert "The nodes share no history" in why("backup", "--url", served.url).output
 
 
 def exclude(served: FakeNode, at: str) -> None:
@@ -773,11 +789,10 @@ def test_an_excluded_time_names_the_calendar_and_the_holiday(served: FakeNode, w
     exclude(served, at)
     result = why("a", *when, "--url", served.url)
     assert (result.exit_code, "\x1b" in result.stdout) == (0, False)
-    assert f"{shorten(at)} is excluded by the calendar bank: New Year" in result.stdout
-    assert ("will not be due" in result.stdout) == at.startswith("2027")
+    assert result.stdout.startswith(f"a is not due at {at[:10]} 09:00 UTC: the calendar bank excludes New Year")
 
 
 def test_an_exclusion_before_the_last_decision_is_not_the_latest(served: FakeNode) -> None:
     exclude(served, "2026-01-01T09:00:00Z")
     served.decisions = [decision("2026-01-01T10:00:00+00:00", "skip", "paused")]
-    assert "excluded" not in why("a", "--url", served.url).stdout
+    assert "excludes" not in why("a", "--url", served.url).stdout

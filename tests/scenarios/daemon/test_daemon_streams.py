@@ -75,7 +75,7 @@ class Site(Fleet):
 
 
 def show_status(node):
-    return "\n".join(cell.text for cell in _format_summary(summarize_cluster(node.snapshot(), DUE, None)))
+    return "\n".join(cell.text for cell in _format_summary(summarize_cluster(node.snapshot(), DUE, None), []))
 
 
 @pytest.mark.rotate("setup")

@@ -190,7 +190,10 @@ async def test_the_commands_say_that_jobs_are_left_out_and_keep_their_work_to_re
         assert (await type_in(node, "audit --since 30s")).code == 1, "its older work is still owed"
         assert (await type_in(node, "audit --since 30s 'o*'")).code == 3
         assert (await type_in(node, "audit --since 30s other")).code == 0
-        for command in ("why bill", "runs bill", "run bill", "pause bill --for 1h"):
+        code, answer = await type_in(node, "why bill")
+        assert (code, answer.splitlines()[0]) == (1, "bill is not loaded, because its file has errors.")
+        assert "a.yaml:1:1" in answer
+        for command in ("runs bill", "run bill", "pause bill --for 1h"):
             assert notice in str(await type_in(node, command)), command
 
         site.write("a.yaml", text)

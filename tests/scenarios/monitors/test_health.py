@@ -127,7 +127,7 @@ async def test_a_dead_node_is_missing_and_a_replaced_one_is_not():
         b.kill()
         await anyio.sleep(65)
         assert [await describe_nodes(each) for each in (a, d)] == [
-            "2 of 3 nodes up; b silent since 08:02 UTC; d drained"
+            "2 of 3 nodes up; b silent since 2027-01-15 08:02 UTC; d drained"
         ] * 2
 
 

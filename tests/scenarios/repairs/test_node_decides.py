@@ -39,7 +39,7 @@ async def test_a_chain_is_shown_and_repaired_in_order():
     jobs = job("charge", THRICE, onMissed="run-all"), job("mail", after="charge")
     async with running("alone", *jobs, failures={("charge", 0), ("charge", 1)}) as (fleet, node):
         await fleet.wait_until(135)
-        assert (await type_in(node, "status")).text.count("\nnot done ") == 2
+        assert (await type_in(node, "status")).text.count("\nto repair ") == 2
         fleet.lasts = 10
         assert (await type_in(node, "rerun charge --scheduled-at 2027-01-15T08:00:00Z")).code == 0
         code, text = await type_in(node, "rerun --to-repair")

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from cronstable_builtin.answers.job_state import add_states
-from cronstable_builtin.remote.history.runs import format_run
+from cronstable_builtin.remote.history.runs import _is_wanted, _summarise, format_run
 from cronstable_builtin.remote.list_status import _build_status_table, _format_status, _join_store_errors
 
 SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
@@ -25,7 +25,7 @@ SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
     ],
 )
 def test_next_is_the_next_real_start(keys, text):
-    assert _format_status({"name": "a", "state": "ok", "scheduled_in": 600, **keys}, 0)[5].text == text
+    assert _format_status({"name": "a", "state": "ok", "scheduled_in": 600, **keys}, 0, {})[5].text == text
 
 
 @pytest.mark.parametrize(
@@ -40,11 +40,6 @@ def test_next_is_the_next_real_start(keys, text):
 )
 def test_a_later_attempt_is_called_a_retry_a_rerun_or_a_repeat(keys, by):
     assert format_run({"outcome": "success", **keys}, UTC)[4].text == by
-
-
-def test_a_pipe_keeps_the_released_word_for_a_repeat():
-    row = {"outcome": "success", "trigger": "catchup", "attempt": 1}
-    assert format_run(row, UTC, keeps_unknown=True)[4].text == "rerun"
 
 
 @pytest.mark.parametrize(
@@ -82,13 +77,13 @@ def test_an_interrupted_run_has_one_word_and_the_time_of_its_job():
     ],
 )
 def test_the_note_has_active_and_undone_work(keys, note):
-    assert _format_status({"name": "a", "state": "ok", **keys}, 150)[-1].text == note
+    assert _format_status({"name": "a", "state": "ok", **keys}, 150, {})[-1].text == note
 
 
 @pytest.mark.parametrize(("health", "code"), [("undone", "0"), ("failing", "3")])
 def test_a_job_that_runs_again_shows_its_last_run(health, code):
     entry = {"name": "a", "state": "ok", "health": health, "incident": {"exit_code": 3}, "last_run": {"exit_code": 0}}
-    assert _format_status(entry, 0)[3].text == code
+    assert _format_status(entry, 0, {})[3].text == code
 
 
 @pytest.mark.parametrize(("error", "lines"), [("refused", 1), ("read-only", 2)])
@@ -98,6 +93,51 @@ def test_an_error_of_both_stores_is_named_once(error, lines):
         "state-store": f"the state store fails: {error}",
     }
     assert len(_join_store_errors(conditions)) == lines
+
+
+def skipped(reason, detail):
+    return {"outcome": "skipped", "skip_reason": reason, "skip_detail": detail}
+
+
+FAILURE = {"outcome": "failure", "run_id": "r1", "exit_code": 2, "fail_reason": "exit 2"}
+
+
+@pytest.mark.parametrize(
+    ("state", "row", "word", "note"),
+    [
+        ("failed", FAILURE, "failed", "Connection refused"),
+        ("failed", {**FAILURE, "run_id": "gone"}, "failed", "exit 2"),
+        ("failed", {**FAILURE, "fail_reason": "wrote to stderr"}, "failed", "Connection refused (wrote to stderr)"),
+        ("missed", skipped("fate-unknown", "after a restore"), "may have run", "after a restore"),
+        ("skipped", skipped("not-admitted", "export failed"), "blocked", "export failed"),
+        ("skipped", {**skipped("dismissed", "by design"), "started_by": "ops"}, "dismissed", "by ops: by design"),
+    ],
+)
+def test_a_row_has_its_word_and_its_cause(state, row, word, note):
+    cells = _format_status({"name": "a", "state": state, "last_run": row}, 0, {"r1": "Connection refused"})
+    assert (cells[0].text, cells[-1].text) == (word, note)
+
+
+def test_the_sums_of_runs_keep_apart_what_may_have_run():
+    rows = [
+        {**skipped("fate-unknown", None), "scheduled_at": SOON},
+        {**skipped("downtime", None), "scheduled_at": LATER, "skipped_count": 3},
+    ]
+    assert _summarise(rows, {"total": 0}) == "1 may have run, 3 missed"
+
+
+@pytest.mark.parametrize(
+    ("words", "reasons"),
+    [
+        (["may have run"], ["fate-unknown", "no-quorum"]),
+        (["blocked", "missed"], ["fate-unknown", "downtime", "not-admitted"]),
+        (["dismissed"], []),
+    ],
+)
+def test_outcome_selects_by_the_shown_word(words, reasons):
+    rows = [{**skipped(reason, None), "missed": True} for reason in ("fate-unknown", "downtime")]
+    rows += [skipped(reason, "export failed") for reason in ("no-quorum", "not-admitted", "paused")]
+    assert [row["skip_reason"] for row in rows if _is_wanted(row, words)] == reasons
 
 
 def test_no_node_with_work_to_repair_is_shown_as_ok():
@@ -110,5 +150,5 @@ def test_no_node_with_work_to_repair_is_shown_as_ok():
         "nodes": [{"node": node, "last_run": {"outcome": outcome}} for node, outcome in outcomes.items()],
     }
     add_states(entry)
-    _, rows = _build_status_table([entry], 0)
-    assert [row[0].text for row in rows] == ["failed", "not done", "not done", "ok"]
+    _, rows = _build_status_table([entry], 0, {})
+    assert [row[0].text for row in rows] == ["failed", "to repair", "to repair", "ok"]

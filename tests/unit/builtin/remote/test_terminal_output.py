@@ -109,9 +109,9 @@ def test_a_period_is_typed_in_the_zone_of_the_jobs(send, line, query):
 @pytest.mark.parametrize(("columns", "time"), [(200, SHOWN), (None, "2026-11-30T01:30:00Z")])
 def test_a_terminal_gets_the_zone_in_which_times_are_typed(send, columns, time):
     documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": [RUN]}, "/jobs/a/decisions": {"decisions": []}}
-    assert send(runs.runs_command, "a", documents, columns)[1].count(time) == 2
+    assert send(runs.runs_command, "a", documents, columns)[1].count(time) == (1 if columns else 2)
     time = time if columns else "2026-11-30 01:30 UTC"  # A sentence has the short form in a pipe too.
-    assert send(why_command, "a", documents | {"/cluster": {}}, columns)[1].startswith(f"a, due {time}\n")
+    assert send(why_command, "a", documents | {"/cluster": {}}, columns)[1].startswith(f"a ran ok at {time}.")
     documents["/jobs/a/rerun"] = {"occurrences": [{"job": "a", "scheduled_at": AT, "status": "failure"}]}
     assert f"a for {time} (failed)" in send(rerun.rerun_command, "a --dry-run", documents, columns)[1]
 
@@ -122,14 +122,15 @@ def test_why_says_who_has_dismissed_a_failure(send, line):
     rows = [RUN | skip | {"started_by": "ops", "skip_detail": "billed by hand"}, RUN | {"outcome": "failure"}]
     documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": rows}, "/jobs/a/decisions": {"decisions": []}}
     said = send(why_command, line, documents | {"/cluster": {}})[1]
-    assert said.index("ran on node-a: failure") < said.index("(dismissed)\n    by: ops, detail: billed by hand\n")
+    assert said.startswith("a failed at ")
+    assert said.splitlines()[0].endswith("It was dismissed by ops: billed by hand.")
 
 
 def test_the_usual_duration_is_a_median_and_a_refused_start_is_no_occurrence(send):
     rows = [RUN | {"duration": each} for each in (2, 3, 50)] + [RUN | {"outcome": "failure", "duration": 900}]
     rows += [{"outcome": "skipped", "skip_reason": "concurrency-forbid", "scheduled_at": at} for at in (AT, None)]
     documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": rows, "stats": {"total": 4}}}
-    assert send(runs.runs_command, "a", documents, 200)[1].startswith("4 runs, usually 3.0 s; 1 occurrence below did")
+    assert send(runs.runs_command, "a", documents, 200)[1].startswith("4 runs, usually 3.0 s; below: 1 skipped\n")
 
 
 def test_status_and_list_have_one_line_for_each_job(send):

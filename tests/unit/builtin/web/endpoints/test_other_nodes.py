@@ -120,5 +120,5 @@ async def test_the_run_of_a_removed_job_is_listed(host, serve, make_job, invoke)
         assert (await call("GET", "/jobs/a")).status == 404
         assert (await call("GET", "/jobs/a?removed=true")).json == entries[1] | {"schedule_words": "removed"}
         assert [(await call("GET", f"/jobs/{name}/runs")).status for name in "ab"] == [200, 404]
-    assert lines[1].endswith("1 job, 1 running, 1 blocked")
+    assert lines[1].endswith("1 job, 1 blocked, 1 running")
     assert lines[-1].split()[:4] == ["running", "a", "removed", "node-b"]

@@ -104,10 +104,9 @@ async def test_a_follower_says_what_waits_on_the_leader(serve, invoke):
         f"waiting users in 1 min 30 s node-b {FULL} (for 2 min, missed in 8 min, 1 more waiting)",
     ]
     assert why == [
-        "users, due 2027-01-15 07:59 UTC",
-        f"held back on node-b: {FULL} (waiting)",
-        "since 2027-01-15 07:59 UTC; missed if it still waits at 2027-01-15 08:09 UTC",
-        f"waiting now: the attempt due 2027-01-15 07:58 UTC: {FULL}",
+        f"users is waiting, and was due at 2027-01-15 07:59 UTC: {FULL} (waiting).",
+        "on node-b since 2027-01-15 07:59 UTC, and missed if it still waits at 2027-01-15 08:09 UTC",
+        f"The run of 2027-01-15 07:58 UTC is waiting: {FULL}.",
     ]
 
 
@@ -154,7 +153,7 @@ async def test_a_node_s_own_waits_are_in_its_status_and_metrics(host, serve, lea
 @pytest.mark.parametrize(
     ("reason", "detail", "state", "words"),
     [
-        ("not-admitted", "orders failed", "skipped", "orders failed"),
+        ("not-admitted", "orders failed", "blocked", "orders failed"),
         ("wait-expired", FULL, "missed", f"it waited for longer than allowed: {FULL}"),
         ("starting-deadline", "waits", "missed", "it was later than startingDeadlineSeconds allows: waits"),
         ("downtime", None, "missed", "no daemon was running when it was due, or its file had errors"),
@@ -176,10 +175,8 @@ async def test_commands_tell_a_skip_from_a_miss_and_explain_it(
         assert (await invoke(runs_command, "job"))[-1].split()[
             1:
         ] == f"{state} 2027-01-15T08:00:00Z {words} ({reason})".split()
-        assert (await invoke(why_command, "job", "08:00"))[1:] == [
-            f"{state} on node-b: {words} ({reason})",
-            "decided 2027-01-15 08:00 UTC",
-        ]
+        answer = await invoke(why_command, "job", "08:00")
+        assert answer[0] == f"job was {state} at 2027-01-15 08:00 UTC: {words} ({reason})."
 
 
 @pytest.mark.parametrize("is_remote", [False, True])
