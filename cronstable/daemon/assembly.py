@@ -93,7 +93,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.metrics_collector.load,
             parts.report_sender.load,
             parts.alert_grouper.load,
-            parts.alert_sender.edits.load,
+            parts.alert_sender.keeper.edits.load,
             parts.reboot_jobs.wake,
         ],
         restore_steps=[
@@ -121,7 +121,7 @@ def list_phases(parts: Components, added: Phases) -> Phases:
             parts.retry_scan.wake,
             parts.run_list_watch.wake,
             parts.lost_group_finder.note_new_leader,
-            parts.alert_sender.edits.wake,
+            parts.alert_sender.keeper.edits.wake,
             *added.on_leadership_change,
         ],
         on_stop=[
@@ -176,8 +176,8 @@ def _list_scheduling_loops(parts: Components, added: Phases) -> list[Step]:
         parts.reboot_jobs.run,
         parts.retry_timer.run,
         parts.retry_scan.run,
-        parts.alert_sender.run,
-        parts.alert_sender.edits.run,
+        parts.alert_sender.keeper.run,
+        parts.alert_sender.keeper.edits.run,
         parts.lost_group_finder.run,
         parts.cluster_events.watch_leader,
         parts.counter_store.end_restore,

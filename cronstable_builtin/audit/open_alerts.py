@@ -30,7 +30,7 @@ class AlertSharer:
 
     def collect(self) -> SeriesByJob:
         """Return the value of ``HostSnapshot.alerts``."""
-        found = dict(self._alerts.open)
+        found = dict(self._alerts.keeper.open)
         for status in self._statuses.list_statuses():
             for alert in status.alerts:
                 if (row := decode_run(alert.job, alert.run)) is not None:
@@ -41,12 +41,12 @@ class AlertSharer:
 
     def share(self) -> None:
         """Bring the alerts in this node's status up to date."""
-        if not self._alerts.open:
+        if not self._alerts.keeper.open:
             self._inputs = None
             self._statuses.share_alerts(())
             return
         snapshot = self._host.snapshot()
-        own = dict(self._alerts.open)
+        own = dict(self._alerts.keeper.open)
         inputs = own, snapshot.jobs, snapshot.undone, snapshot.cluster_runs and snapshot.cluster_runs.version
         if inputs == self._inputs:
             return

@@ -35,7 +35,7 @@ class MonitorsFeature:
         self._build_io_monitors(core, deps, view)
 
     def _build_job_monitors(self, core: Components, view: ClusterViewFeature) -> None:
-        hooks = core.alert_sender.hooks
+        hooks = core.alert_sender.keeper.hooks
         facts = SlaFactReader(
             loaded=core.loaded_config,
             state=core.state_client,

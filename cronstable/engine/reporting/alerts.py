@@ -1,16 +1,13 @@
 """Implements ``alert``: one message when a job fails, reminders, and one message when it recovers.
 
-A node stores a message before it sends it, so that no other node sends it too. It then stores each delivery, so that a
-message which was lost with its node or refused by its receiver is sent again.
+This file says how each result changes a job's incident. ``incident_keeper.py`` stores the change and sends the message.
 """
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
-from itertools import count
-from typing import Final, NamedTuple
+from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
@@ -24,66 +21,45 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.alert_output import READ_TIMEOUT
-from cronstable.engine.reporting.alert_reports import PARENT_TIMEOUT, AlertComposer
-from cronstable.engine.reporting.destinations import Destinations
-from cronstable.engine.reporting.edited_jobs import EditFollower
+from cronstable.engine.reporting.alert_reports import PARENT_TIMEOUT
 from cronstable.engine.reporting.groups import AlertGrouper
-from cronstable.engine.reporting.hook_incidents import HookIncidents
+from cronstable.engine.reporting.incident_keeper import IncidentKeeper
 from cronstable.engine.reporting.incident_queue import (
     QUEUE_LIMIT,
     UPDATE_TIMEOUT,
-    IncidentQueue,
     find_only_node,
-    if_present,
 )
-from cronstable.engine.reporting.incidents import Change, IncidentStore, is_for_hooks, is_of_a_node
+from cronstable.engine.reporting.incidents import Change, IncidentStore, is_for_hooks
 from cronstable.engine.reporting.inherited_pages import InheritedPageCloser
 from cronstable.engine.reporting.job_runs import select_runs
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.alerts import (
-    ALERT,
     Incident,
     MissedRow,
     add_failure,
     add_missed,
     add_recovery,
-    confirm,
     note_failed_time,
-    note_waits,
     recount,
-    resend_if_lost,
-    send_if_due,
 )
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.records import decode_run, encode_run
-from cronstable.model.account import Series, judge_row
-from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import ROLLED_BACK, Reason
 from cronstable.model.hooks import FAILURE_EVENTS
-from cronstable.model.job import Job, get_alert_policy
+from cronstable.model.job import Job
 from cronstable.model.job_state import CLOSING, count_failed, covers, judge_job, list_failed, select_deciding
 from cronstable.model.output import shorten_output
 from cronstable.model.policies import AlertPolicy
 from cronstable.model.results import LastRun
-from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome, RowKind, RunRecord, merge_rows
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.delivery_queue import DeliveryQueue
 
-CHECK_INTERVAL: Final[Seconds] = 60.0
-"""How often a node looks for due reminders and for the incidents of other nodes."""
-CHECKS_PER_READ: Final = 5
-"""Every so many checks, a node reads all incidents again, because other nodes change them too."""
 SEARCHED_ROWS: Final = (20, 1000)
 """How many history rows are searched for the last success, first and at most."""
-
-
-class _Place(NamedTuple):
-    job: str
-    node: str | None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -116,43 +92,23 @@ class AlertSender(RunObserver):
         self._pages = InheritedPageCloser(
             loaded=self._loaded, state=self._state, reports=self._reports, queue=self._queue, host=self._host
         )
-        self._composer = AlertComposer(loaded=self._loaded, gate=self._gate, advisers=self._advisers, host=self._host)
         self._missed: dict[str, list[MissedRow]] = {}  # by incident: the rows of a queued update that has not begun
         self._dismissals: dict[str, Sequence[RunRecord]] = {}  # by job: those that were read, and still count
-        self.open: dict[str, Mapping[str | None, Sequence[Series]]] = {}
-        """This node's part of ``HostSnapshot.alerts``."""
-        self._listed: dict[str, _Place] = {}  # by incident: its keys in ``open``
-        self._grouped: dict[str, tuple[float, int, int]] = {}  # by incident: the transmission that has waited here
-        self._destinations = Destinations(self._loaded)
-        self._updates = IncidentQueue(
+        self.keeper = IncidentKeeper(
             loaded=self._loaded,
-            gate=self._gate,
-            incidents=self._incidents,
-            queue=self._queue,
-            on_updated=self._update_open,
-        )
-        self._name_incident = self._updates.name_incident
-        self.hooks = HookIncidents(
-            loaded=self._loaded,
-            incidents=self._incidents,
-            queue=self._updates,
-            destinations=self._destinations,
-            reports=self._reports,
-            advisers=self._advisers,
             host=self._host,
-        )
-        self.edits = EditFollower(
-            loaded=self._loaded,
-            gate=self._gate,
             state=self._state,
+            gate=self._gate,
             scopes=self._scopes,
             versions=self._versions,
             incidents=self._incidents,
-            queue=self._updates,
-            destinations=self._destinations,
-            read_new=self._read_new,
-            end=self._end,
-            host=self._host,
+            queue=self._queue,
+            reports=self._reports,
+            grouper=self._grouper,
+            advisers=self._advisers,
+            dismissals=self._dismissals,
+            add_late_success=self._add_success_since_rename,
+            close_if_settled=self._close_if_settled,
         )
 
     async def finish(self) -> None:
@@ -168,7 +124,7 @@ class AlertSender(RunObserver):
         name = self._name_incident(job)
         done = anyio.Event()
         if name in self._incidents.unsaved and self._state.is_open:
-            self._reread(name)
+            self.keeper.reread(name)
 
         async def mark() -> None:
             done.set()
@@ -189,7 +145,7 @@ class AlertSender(RunObserver):
         """Count the success or failure that a report is about."""
         job = self._gate.jobs.get(report.job.name, report.job)
         event = report.event
-        self.hooks.on_report(job, report)
+        self.keeper.hooks.on_report(job, report)
         if event == "onSuccess":
             self._pages.note_success(report)
         policy = self._find_policy(job)
@@ -428,192 +384,10 @@ class AlertSender(RunObserver):
         uncounted = [row for row in later if row.former_name != last.former_name]
         return await self._add_success(job, incident, uncounted[-1], policy) if uncounted else incident
 
-    async def run(self) -> None:
-        """Send reminders, resend undelivered messages and close pages, until cancelled."""
-        jobs: Mapping[str, Job] = {}
-        wanted = False
-        for check in count():
-            await self._host.clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._host.clock.now()))
-            if jobs is not self._gate.jobs:
-                jobs = self._gate.jobs
-                wanted = any(map(self._may_have_incident, jobs.values()))
-            if wanted or self._incidents.known:
-                names = await self._incidents.list_outdated()
-                for name, known in self._incidents.known.items():
-                    if (job := jobs.get(known.job)) is not None:
-                        self._settle(name, known, job)
-                    if check % CHECKS_PER_READ == 0 or self._review(name, known) != known:
-                        names.add(name)
-                for name in sorted(names):
-                    self._submit_upkeep(name, partial(self._review, name))
-                await self._queue.finish(UPDATE_TIMEOUT)
-
-    def _may_have_incident(self, job: Job) -> bool:
-        return job.options.has_alert or "sla" in job.options.raw or self._reports.has_pager(job)
-
-    def _settle(self, name: str, incident: Incident, job: Job) -> None:
-        """Close what a success on another node or a repair has ended."""
-        if incident.waits_for_repair:
-            self._close_if_settled(job)
-        elif is_for_hooks(name) and self.edits.is_responsible(name, incident, job):
-            self.hooks.review(job)
-
-    async def read_incidents(self) -> None:
-        """Queue a read of all incidents."""
-        for name in sorted(await self._incidents.list_outdated() | self._incidents.known.keys()):
-            self._reread(name)
-
-    async def _read_new(self) -> None:
-        """Read the incidents that other daemons have opened or closed."""
-        for name in sorted(await self._incidents.list_outdated()):
-            self._reread(name)
-        await self._queue.finish(UPDATE_TIMEOUT)
-
-    async def resend_lost(self, may_resend: Callable[[Job], bool]) -> None:
-        """Resend the messages of these jobs that have waited for a group on another daemon, and are overdue."""
-        now = self._now()
-        known = self._incidents.known
-        grouped = {self._follow_move(name): sent for name, sent in self._grouped.items()}
-        self._grouped = {name: sent for name, sent in grouped.items() if name in known}
-        for name, incident in known.items():
-            job = self._gate.jobs.get(incident.job)
-            if job is None or self._grouped.get(name) == incident.transmission:
-                continue
-            if resend_if_lost(incident, now) is not incident and may_resend(job):
-                self._submit_upkeep(name, partial(resend_if_lost, now=now))
-        await self._queue.finish(UPDATE_TIMEOUT)
-
-    def _follow_move(self, name: str) -> str:
-        """Return the name of an incident that a rename may have moved."""
-        return name if name in self._incidents.known else self._updates.moved.get(name, name)
-
-    def _review(self, name: str, incident: Incident) -> Incident | None:
-        """Apply the passage of time. Return None for an incident that no node has touched within the grace period."""
-        job = self._gate.jobs.get(incident.job)
-        if is_for_hooks(name):
-            return self._expire(incident) if job is None else incident
-        if (ended := self._find_ended_job(incident)) and (policy := self._find_policy(ended)):
-            is_own = self.edits.is_responsible(name, incident, ended)
-            return send_if_due(incident, policy, self._now()) if is_own else incident
-        policy = self._find_policy(job)
-        if job is None or policy is None or self._updates.find_owner(incident) != job.name:
-            return self._expire(incident)
-        runs_here = name == self._name_incident(job) and self._gate.may_start(job)
-        return send_if_due(incident, policy, self._now()) if runs_here else incident
-
-    def _expire(self, incident: Incident) -> Incident | None:
-        grace = self._state.policy.gc_grace if self._state.policy is not None else 0.0
-        is_expired = grace is not None and abs(self._now() - incident.changed_at) > grace
-        return None if is_expired else incident
-
-    def _find_ended_job(self, incident: Incident) -> Job | None:
-        """Return the job of an incident that an edit has ended, and whose last message may be undelivered."""
-        row = None if incident.is_open else decode_run(incident.job, incident.run)
-        return self.edits.find_ended_job(incident) if row is not None and is_edit_row(row) else None
-
-    def _end(self, name: str, job: Job, edit: RunRecord) -> None:
-        """End an incident of a job that the row ``edit`` shows as disabled or removed."""
-        if is_for_hooks(name):
-            self.hooks.end(name, job, edit)
-            return
-
-        def end(incident: Incident) -> Incident | None:
-            if not incident.is_open:
-                return incident
-            if (policy := self._find_policy(job)) is None:
-                return None
-            # The line key keeps the incident apart from a crontab's line that has taken the name.
-            row = {**encode_run(edit, self._loaded.node), "lineKey": self._find_line_key(incident)}
-            return add_recovery(incident, row, policy, self._now(), has_undone=False)
-
-        self._updates.submit_for_any_job(name, if_present(end), partial(self._send_if_new, name, edit, job))
-
-    def _find_line_key(self, incident: Incident) -> str | None:
-        row = decode_run(incident.job, incident.run)
-        return None if row is None else self._loaded.names.lines.stamp(row).line_key
-
-    def _reread(self, name: str) -> None:
-        """Queue an update without a change. It reads the incident, and stores it if it is unsaved."""
-        self._submit_upkeep(name, lambda incident: incident)
-
     def _submit(self, job: Job, change: Change, record: RunRecord | None = None) -> None:
-        """Queue a change of the job's incident, and send the message that the change causes, if any."""
-
-        async def change_and_note(incident: Incident | None) -> Incident | None:
-            changed = await change(incident)
-            return changed and self._destinations.note(changed, job, [ALERT])
-
-        name = self._name_incident(job)
         # A later row of missed runs must not overtake this update.
-        self._missed.pop(name, None)
-        self._updates.submit(name, change_and_note, partial(self._send_if_new, name, record, job))
-
-    def _submit_upkeep(self, name: str, rule: Callable[[Incident], Incident | None]) -> None:
-        """Queue a change that no result has caused. It applies only if the incident ``name`` exists."""
-
-        async def change(incident: Incident | None) -> Incident | None:
-            if incident is not None and not is_for_hooks(name):
-                incident = await self._add_success_since_rename(incident)
-            return incident and rule(incident)
-
-        self._missed.pop(name, None)
-        self._updates.submit_for_any_job(name, change, partial(self._send_if_new, name, None, None))
-
-    async def _send_if_new(
-        self, name: str, record: RunRecord | None, job: Job | None, before: Incident | None, after: Incident | None
-    ) -> None:
-        """Send the message that a change has caused. ``job`` is used if a reload has removed it meanwhile."""
-        if after is None or not after.messages:
-            return
-        if before is None or before.transmission != after.transmission:
-            present = self._find_ended_job(after) or self._gate.jobs.get(after.job, job)
-            await self._send(name, after, record, present)
-
-    def _update_open(self, name: str, incident: Incident | None) -> None:
-        """Keep ``open`` in step with an incident. Snapshots share its values, so those are replaced."""
-        if place := self._listed.pop(name, None):
-            others = {node: each for node, each in self.open.pop(place.job, {}).items() if node != place.node}
-            if others:
-                self.open[place.job] = others
-        if incident is None or incident.kind is None or not incident.is_failing:
-            return
-        job = self._gate.configured.get(incident.job)
-        row = decode_run(incident.job, incident.run)
-        if job is None or row is None or self._updates.find_owner(incident) != job.name:
-            return
-        node = (find_only_node(job) or row.node) if is_of_a_node(name) else None
-        at = incident.failed_time or 0
-        series = dataclasses.replace(judge_row(row), first=at, last=at, count=1)
-        self._listed[name] = _Place(job.name, node)
-        self.open[job.name] = {**self.open.get(job.name, {}), node: (series,)}
-
-    async def _send(self, name: str, incident: Incident, latest: RunRecord | None, job: Job | None) -> None:
-        """Send the incident's present message. ``latest`` is the run that has just caused it, with its output."""
-        policy = self._find_policy(job)
-        record = latest or decode_run(incident.job, incident.run)
-        if job is None or policy is None or record is None:
-            return
-        report = await self._composer.compose(job, incident, record, latest, self._dismissals)
-        if report is None:
-            return
-        self._pass_on(name, incident, report, policy)
-        if not incident.is_open:
-            former_pages = [page for page in incident.pages if page.job != job.name]
-            self.hooks.close_pages(dataclasses.replace(report, host=self._loaded.hostname), former_pages)
-
-    def _pass_on(self, name: str, sent: Incident, report: Report, policy: AlertPolicy) -> None:
-        """Give a message to its reporters, and store its waits and its deliveries."""
-
-        def on_delivered(reporter: str) -> None:
-            for each in dict.fromkeys((name, self._updates.moved.get(name, name))):
-                self._submit_upkeep(each, lambda latest: confirm(latest, sent, reporter))
-
-        waits = self._grouper.send(
-            name, report, policy, sent.undelivered, on_delivered=on_delivered, is_resent=sent.resends > 0
-        )
-        if waits:
-            self._grouped[name] = sent.transmission
-            self._submit_upkeep(name, lambda latest: note_waits(latest, sent, waits))
+        self._missed.pop(self._name_incident(job), None)
+        self.keeper.submit(job, change, record)
 
     async def _read_to_success(self, job: Job, before: float) -> list[RunRecord]:
         """Return the latest rows that count on this node, oldest first. They reach a success, if there is one."""
@@ -626,11 +400,11 @@ class AlertSender(RunObserver):
                 break
         return rows
 
-    def _find_policy(self, job: Job | None) -> AlertPolicy | None:
-        """Return the job's ``alert``. In a chain with ``run-all``, it alerts at once, whatever ``afterFailures`` is."""
-        if job is None or (policy := get_alert_policy(job.options)) is None:
-            return None
-        return dataclasses.replace(policy, after_failures=1) if self._advisers.undone.is_tracked(job.name) else policy
+    def _find_policy(self, job: Job) -> AlertPolicy | None:
+        return self.keeper.find_policy(job)
+
+    def _name_incident(self, job: Job) -> str:
+        return self.keeper.updates.name_incident(job)
 
     def _now(self) -> float:
         return self._host.clock.now().wall

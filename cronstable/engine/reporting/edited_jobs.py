@@ -18,6 +18,7 @@ from cronstable.engine.reporting.rules.alerts import ALERT, Incident
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
+from cronstable.engine.state.rules.rollouts import ROLLOUT_TIME
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
@@ -61,6 +62,11 @@ class EditFollower:
         """Follow a new configuration."""
         self._loaded_at = self._host.clock.now().boot
         self.wake()
+
+    @property
+    def may_be_pending(self) -> bool:
+        """True while the incident of a missing job may still be moved or ended, or the job may come back."""
+        return self._loaded.config.lacks_jobs or self._host.clock.now().boot < self._loaded_at + ROLLOUT_TIME
 
     def wake(self) -> None:
         """Check now, because the incidents of another node may have passed to this one."""

@@ -55,8 +55,8 @@ class LostGroupFinder:
     async def _check(self) -> None:
         if self._has_new_leader:
             self._has_new_leader = False
-            await self._alerts.read_incidents()
-        await self._alerts.resend_lost(self._may_resend)
+            await self._alerts.keeper.read_incidents()
+        await self._alerts.keeper.resend_lost(self._may_resend)
         if self._cluster.has_peers and not self._state.shared:
             self._check_peers()
 

@@ -1,6 +1,6 @@
 """Chooses the reporters for each message about a run or a node. ``delivery.py`` then delivers the message.
 
-``result_reporter.py`` resends the reports of a lost daemon, and ``alerts.py`` resends alerts.
+``result_reporter.py`` resends the reports of a lost daemon, and ``incident_keeper.py`` resends alerts.
 """
 
 from __future__ import annotations
