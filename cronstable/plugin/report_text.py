@@ -296,7 +296,7 @@ def _format_end(report: Report, alert: Alert) -> str:
     record = report.record
     zone = report.job.schedule.zone
     if is_edit_row(record):
-        since = format_time(alert.since, zone)
+        since = format_short_time(alert.since, zone)
         return f"{name} was {record.skip_detail} with an alert open since {since}. No further message follows."
     if record.kind is RowKind.DISMISSAL:
         ends = dict.fromkeys([record.key.scheduled_at, record.skipped_until])

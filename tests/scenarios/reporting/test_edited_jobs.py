@@ -3,10 +3,12 @@
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from cronstable.api import template_variables
 from cronstable.engine.state.rules.records import decode, encode
 from tests.daemons import REPORT, Fleet, virtual
+from tests.scenarios.crontabs import COPY, PURGE, Crontabs
 from tests.scenarios.paging_site import PAGER, edit_all, list_subjects, run_with_pager
 from tests.setups import Containers, GossipCluster, Guide, OneMachine
 
@@ -134,3 +136,23 @@ async def test_a_daemon_without_a_store_ends_the_alert_at_a_reload():
         await node.reload({**PAY, "name": "other", "command": "other"})
         await site.wait_until(130)
     assert list_subjects(site) == ["'pay' has failed", "'pay' was removed, so its alert ends"]
+
+
+class AlertingCrontabs(Crontabs):
+    def load(self, hostname):
+        result = super().load(hostname)
+        jobs = [replace(job, options=replace(job.options, raw={"alert": REPORT})) for job in result.config.jobs]
+        result.config = structs.replace(result.config, jobs=tuple(jobs))
+        return result
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+@virtual
+async def test_the_alert_of_a_crontabs_line_follows_its_command(how):
+    async with AlertingCrontabs([COPY, PURGE], state="local").running() as site:
+        node = await site.start()
+        for second, lines in ((10, [PURGE, COPY]), (70, [COPY])):
+            await site.wait_until(second)
+            node = await site.edit(node, lines, how)
+        await site.wait_until(130)
+    assert list_subjects(site) == ["'crontab:2' has failed", "'crontab:1' was removed, so its alert ends"]
