@@ -6,6 +6,7 @@ A built-in plugin replaces this command with one that can also ask a node. Both 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable
 from datetime import UTC, tzinfo
 from functools import partial
@@ -55,7 +56,7 @@ class OccurrenceQuery(Struct, frozen=True):
 
 
 JobLookup: TypeAlias = Callable[[str, OccurrenceQuery, str], Preview]
-"""Previews the job with the given name. The last argument says why that name is not a schedule."""
+"""Previews the job with the given name. The last argument ends the message if no job has a similar name."""
 
 count_option: Final = click.option(
     "-n", "count", type=click.IntRange(1, 10_000), default=10, show_default=True, help="Times to list."
@@ -121,7 +122,8 @@ def show_next(
     except ScheduleError as error:
         if look_up is None:
             raise click.ClickException(format_error(error)) from None
-        preview = look_up(text, query, format_error(error))
+        is_a_word = re.fullmatch(r"[\w-]+", text) is not None and error.hint is None
+        preview = look_up(text, query, "" if is_a_word else f", and as an expression: {format_error(error)}")
     else:
         warn_of_unnamed_hash(schedule, "")
         preview = _preview_schedule(context, schedule, f"{schedule.text}: {describe(schedule)}", query)
@@ -148,7 +150,7 @@ def preview_from_config(
     refuse_gaps(path, list_time_gaps(config, [name]))
     job = next((job for job in config.jobs if job.name == name), None)
     if job is None:
-        hint = suggest_job(name, (job.name for job in config.jobs)) or f", and as an expression: {parse_error}"
+        hint = suggest_job(name, (job.name for job in config.jobs)) or parse_error
         raise click.ClickException(f"{path} has no job {name!r}{hint}")
     title = f"{name}: {job.schedule.text}: {describe_job_schedule(config, job)}"
     preview = _preview_schedule(context, job.schedule, title, query)

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from cronstable.cli.job_names import suggest_job
 from cronstable.cli.required_config import list_time_gaps, refuse_gaps, require_config
-from cronstable.cli.terminal import sanitize, show_json
+from cronstable.cli.terminal import format_iso_time, format_time, is_terminal, sanitize, show_json
 from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.cron.describe import describe
@@ -278,7 +278,7 @@ def localize_times(schedule: Schedule, zone: tzinfo, times: Iterable[int]) -> li
 
 
 def print_fires(fires: Sequence[Fire], resolved: str) -> None:
-    """Print each occurrence of the schedule ``resolved`` in UTC and local time, with the effect of a clock change."""
+    """Print each occurrence of the schedule ``resolved`` with the effect of a clock change."""
     if resolved == "@manual":
         click.echo("  never due; `cronstable run` starts it")
     elif "@reboot" in resolved and not fires:
@@ -286,9 +286,17 @@ def print_fires(fires: Sequence[Fire], resolved: str) -> None:
     elif not fires:
         click.echo("  no occurrence")
     for fire in fires:
-        local = [] if fire.local is None else [fire.local.strftime("%a %Y-%m-%d %H:%M:%S %Z")]
-        click.echo("  " + "  ".join([format_rfc3339(fire.t), *local, _MARKS[fire.mark]]).rstrip())
+        click.echo("  " + "  ".join([*_format_fire(fire), _MARKS[fire.mark]]).rstrip())
+
+
+def _format_fire(fire: Fire) -> list[str]:
+    """Return the columns of an occurrence. A terminal gets its time once. A pipe gets UTC, and then the local time."""
+    if is_terminal():
+        moment = fire.local or datetime.fromtimestamp(fire.t, UTC)
+        return [f"{moment:%a} {format_time(moment, moment.tzinfo)}"]
+    local = [] if fire.local is None else [fire.local.strftime("%a %Y-%m-%d %H:%M:%S %Z")]
+    return [format_rfc3339(fire.t), *local]
 
 
 def format_rfc3339(t: int) -> str:
-    return datetime.fromtimestamp(t, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return format_iso_time(t)

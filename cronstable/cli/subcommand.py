@@ -46,6 +46,8 @@ def _find_and_run(name: str, arguments: Sequence[str]) -> int:
         return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
     if name not in plugins.cli_commands:
         hint = plugins.explain_missing("command", name)
+        if hint is None and name == "validate":
+            hint = "use `cronstable --validate-config -c PATH`"
         if hint is None:
             near = difflib.get_close_matches(name, [*builtin, *plugins.cli_commands], n=1)
             hint = f"did you mean {near[0]!r}?" if near else "'cronstable --help' lists the commands"

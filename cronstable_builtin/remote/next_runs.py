@@ -96,7 +96,7 @@ def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, pars
         except ErrorResponse as refused:
             if refused.status != HTTPStatus.NOT_FOUND:
                 raise
-            hint = fetch_suggestion(node, [name]) or f", and as an expression: {parse_error}"
+            hint = fetch_suggestion(node, [name]) or parse_error
             raise NodeError(f"there is no job {name!r}{hint}") from None
 
     after = None

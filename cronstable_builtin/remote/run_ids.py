@@ -29,7 +29,7 @@ def expand_run_id(node: NodeClient, job: str, prefix: str) -> str:
 def require_run(node: NodeClient, job: str, run_id: str) -> None:
     """Raise ``NodeError`` unless the node knows the run."""
     if run_id not in _fetch_run_ids(node, job):
-        raise NodeError(f"unknown run {run_id!r} of {job!r} on {node.label}; 'cronstable runs' lists a job's runs")
+        raise NodeError(f"unknown run {run_id!r} of {sanitize(job)}; `cronstable runs` lists a job's runs")
 
 
 def _fetch_run_ids(node: NodeClient, job: str) -> set[str]:

@@ -71,7 +71,7 @@ def _find_blocked(
             continue
         root = keys[number][0]
         if root in blocking_jobs and plan.reruns[0].status is OccurrenceStatus.SKIPPED:
-            reasons[number] = f"it comes after {blocking_jobs[root]}, which is left out"
+            reasons[number] = f"it needs {blocking_jobs[root]}, which is not rerun"
     return reasons
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from msgspec import Struct
@@ -21,6 +21,7 @@ from cronstable.model.account import (
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.repairs import advise_alone
 from cronstable.model.runs import INTERRUPTED, Outcome
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.repairs.rules.reruns import explain_pending
@@ -168,7 +169,7 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
         return None
     if root.series is not None and root.is_dismissed:
         dismissal = (root.series.left_out_with or root.series).text
-        return f"{root.label} was given up ({dismissal}); force the rerun (--force) to do it after all"
+        return f"{root.label} was {dismissal}; force the rerun (--force) to do it after all"
     if status is OccurrenceStatus.SUCCESS:
         left = [each for each in planned[1:] if each.rerun.status is not OccurrenceStatus.SUCCESS]
         if left:
@@ -183,17 +184,22 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
         remedy = f"`cronstable audit --to-repair` may have a safe repair; otherwise {remedy}"
         return f"{root.label} has failed, but a later attempt may have succeeded; {remedy}"
     if root.rerun.standing is Standing.NOT_DONE:
-        return f"{root.label} was missed, but it may have succeeded; {remedy}"
-    remedy = (
-        "name a job and a time that failed, or force the rerun; if the run that failed was manual, use `cronstable run`"
-    )
-    return f"{root.label} has no known result, so it may have succeeded; {remedy}"
+        return f"{root.label} may have run; {remedy}"
+    remedy = "check its work before you force the rerun (--force); to repeat a manual run, use `cronstable run`"
+    return f"{root.label} may have run, and has no known result; {remedy}"
 
 
-def explain_blocked(root: PlannedRerun, rules: JobRules) -> str | None:
+def explain_blocked(root: PlannedRerun, rules: JobRules, jobs: Iterable[Job]) -> str | None:
     """Return the refusal for a child that would only be skipped again, because an ancestor is not done."""
     cause = root.series.blocked_by if root.series and root.rerun.status is OccurrenceStatus.SKIPPED else None
     if cause is None or not is_repairable(cause) or cause.job not in rules.list_required([root.job.name]):
         return None
-    ancestor = f"{cause.job} for {format_scheduled_at(cause.first)}"
-    return f"{root.label} comes after {ancestor}, which is not done; `cronstable audit --to-repair` has the repair"
+    fact = f"{root.label} needs {cause.job}"
+    if cause.first != root.rerun.scheduled_at:
+        fact += f" for {format_scheduled_at(cause.first)}"
+    ancestor = next((job for job in jobs if job.name == cause.job), None)
+    if ancestor is not None and cause.cause == Outcome.FAILURE:
+        repair = advise_alone(ancestor, None, cause)
+        if repair.action == "rerun" and not repair.force:
+            return f"{fact}, which failed; to repair: {repair.command}"
+    return f"{fact}, which is not done; `cronstable audit --to-repair` has the repair"

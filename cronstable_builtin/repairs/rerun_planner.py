@@ -217,11 +217,11 @@ class RerunPlanner:
             edited = min(until, int(former.in_force_until))
             at = _find_newest(history.get_version(edited).job, edited) or at
         if at is None:
-            return RerunPlan(refusal="the job has no such past occurrence; start it as a manual run")
+            return RerunPlan(refusal=f"{job.name} has no such past occurrence; `cronstable run` starts it now")
         if wanted is None:
             return at
-        hint = f"the last one before it is {format_scheduled_at(at)}"
-        return RerunPlan(refusal=f"that time is no past occurrence of the job; {hint}")
+        hint = f"for the last one before it, use --scheduled-at {format_scheduled_at(at)}"
+        return RerunPlan(refusal=f"{job.name} has no past occurrence at {format_scheduled_at(wanted)}; {hint}")
 
     async def _was_due(self, job: Job, history: JobHistory, at: EpochSeconds) -> bool:
         """Return True if the history or the claim log knows a time, which may be one of an earlier schedule."""
@@ -253,7 +253,8 @@ class RerunPlanner:
         """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
         reruns, spared = tuple(each.rerun for each in planned), tuple(each.rerun for each in left)
         if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(planned, force=force)) is None:
-            blocked = None if force else explain_blocked(planned[0], self._loaded.config.rules)
+            config = self._loaded.config
+            blocked = None if force else explain_blocked(planned[0], config.rules, config.jobs)
             return RerunPlan(reruns, self._check_gate(planned[0].job) or blocked, spared=spared)
         if self._claims.needs_claim(planned[0].job) and self._claims.is_in_open_gap(*planned[0].key):
             return RerunPlan(reruns, _TOO_EARLY, is_temporary=True, spared=spared)

@@ -9,7 +9,6 @@ import sys
 from collections.abc import Callable, Mapping, Set
 from contextlib import redirect_stderr, suppress
 from dataclasses import replace
-from datetime import datetime
 from typing import Final
 
 import anyio
@@ -21,7 +20,7 @@ from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.service_user import explain_refused_users, find_service_user
 from cronstable.cli.subcommand import INTERRUPTED
-from cronstable.cli.terminal import format_duration, sanitize
+from cronstable.cli.terminal import format_duration, format_time, sanitize
 from cronstable.config.validation.accounts import find_account
 from cronstable.model.definition import definitions
 from cronstable.model.job import Job
@@ -148,7 +147,7 @@ def try_command(
     has_default_path = "PATH" not in {*own, *service.values}
     if has_default_path:
         _warn_of_programs(job, callers, environ)
-    time = None if at is None else datetime.fromtimestamp(at, job.schedule.zone).isoformat()
+    time = None if at is None else format_time(at, job.schedule.zone)
     if dry_run:
         for remark in _list_remarks(job, trial.node):
             click.echo(sanitize(remark), err=True)

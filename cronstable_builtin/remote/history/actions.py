@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+from datetime import UTC
 from http import HTTPStatus
 from typing import Final
 
 import click
 
-from cronstable.cli.terminal import WARNING, Cell, format_table_time, sanitize, show_json, show_table
+from cronstable.cli.terminal import (
+    WARNING,
+    Cell,
+    convert_times,
+    format_table_time,
+    is_terminal,
+    sanitize,
+    show_json,
+    show_table,
+)
 from cronstable.model.printable import format_names
 from cronstable_builtin.answers.actions import ActionJson, ActionsJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
@@ -78,6 +88,9 @@ def _format_action(row: ActionJson) -> list[Cell]:
     caller, alias, outcome = row.get("caller") or "-", row.get("by"), row.get("outcome")
     names = [*row.get("jobs", ()), *row.get("patterns", ()), *(f"token {label}" for label in row.get("tokens", ()))]
     what = " ".join(filter(None, ("forced" if row.get("forced") else "", row.get("action"), row.get("detail"))))
+    result = ": ".join(filter(None, (outcome, row.get("result"))))
+    if is_terminal():
+        what, result = convert_times(what, UTC), convert_times(result, UTC)
     return [
         Cell(format_table_time(row.get("at"))),
         Cell(sanitize(f"{caller} (as {alias})" if alias else caller), "bold"),
@@ -85,5 +98,5 @@ def _format_action(row: ActionJson) -> list[Cell]:
         Cell(sanitize(format_names(names, NAMES_SHOWN))),
         Cell(sanitize(row.get("node"))),
         Cell(sanitize(row.get("reason"))),
-        Cell(sanitize(": ".join(filter(None, (outcome, row.get("result"))))), "" if outcome == "done" else WARNING),
+        Cell(sanitize(result), "" if outcome == "done" else WARNING),
     ]

@@ -27,6 +27,7 @@ from cronstable.cli.terminal import (
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.policies import read_retry_policy
 from cronstable.model.printable import format_count
+from cronstable.model.state_words import name_json_row
 from cronstable.system.clock import SystemClock
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path
@@ -101,7 +102,7 @@ def backfill_command(
     range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
 
     \f
-    The audit says which times were due, and which are done. Without --force, a time is left out if it was dismissed,
+    The audit says which times were due, and which are done. Without --force, a time is not started if it was dismissed,
     may have succeeded, or has a parent that has not succeeded. So is a time before a child joined the chain. No run
     starts on a drained node.
 
@@ -127,13 +128,19 @@ def backfill_command(
     history = planner.read(job, tuple(sorted(params.items())))
     codes = [_fill(node, planner, history, times, options, timer, is_named=True)]
     descendants = planner.list_descendants(job, times, account.added_at) if times and not has_own_params else ()
+    behind: list[str] = []
     for child, due in descendants:
         if INTERRUPTED in codes or (with_children and STOPPED in codes):
             break
         if with_children and len(due) <= MAX_OCCURRENCES:
             codes.append(_fill(node, planner, planner.read(child), due, options, timer, is_named=False))
-        else:
-            codes.append(_report_child(planner, job, child, due, with_children=with_children))
+        elif count := planner.find_left(planner.read(child), due, is_named=False).count:
+            behind.append(f"{child} comes after {job}, and has {_count(count)} left")
+    if behind:
+        _note("\n".join(behind))
+        _note("backfill that in shorter ranges" if with_children else "to run that too, add --with-children")
+        if with_children:
+            codes.append(FAILED)
     if INTERRUPTED in codes:
         return INTERRUPTED
     return OK if set(codes) == {OK} else FAILED
@@ -148,16 +155,6 @@ def _check_hidden_descendants(job: str, entry: JobJson, *, with_children: bool) 
     if with_children:
         raise click.ClickException(text)
     _warn(text)
-
-
-def _report_child(planner: Planner, job: str, child: str, due: Times, *, with_children: bool) -> int:
-    """Say how many occurrences are left of a child that the command does not run. Return an exit code."""
-    left = planner.find_left(planner.read(child), due, is_named=False)
-    if not left.count:
-        return OK
-    remedy = "backfill it in shorter ranges" if with_children else "--with-children runs them"
-    _note(f"{child} comes after {job}, and has {_count(left.count)} left; {remedy}")
-    return FAILED if with_children else OK
 
 
 def _fill(
@@ -181,7 +178,7 @@ def _fill(
     if unknown and not options.force:
         raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None, zone))
     due = len(times) - len(left.covered) - len(left.before_joining)
-    _note(f"{job}: {_count(due)} in the range, {left.succeeded} succeeded, {left.count} left")
+    _note(f"{job}: {_count(due)} in the range, {left.succeeded} ok, {left.count} left")
     _explain_left_out(left, times, zone, can_force=not options.force)
     leaves_work_undone = left.count > len(todo)
     code = FAILED if leaves_work_undone and not options.dry_run else OK
@@ -222,30 +219,30 @@ def _fill(
 def _explain_left_out(left: Left, judged: Times, zone: tzinfo | None, *, can_force: bool) -> None:
     if left.covered:
         _warn(
-            f"{_name_times(left.covered, zone)} left out, because {sanitize(judged[left.covered[0]].text)}; "
+            f"{_name_times(left.covered, zone)} not started, because {sanitize(judged[left.covered[0]].text)}; "
             "`cronstable audit` lists what is not done"
         )
     if left.before_joining:
         _warn(
-            f"{_name_times(left.before_joining, zone)} left out, because the job has joined the chain later, and "
+            f"{_name_times(left.before_joining, zone)} not started, because the job has joined the chain later, and "
             "another may have done its work; to run that, name the job or use --force"
         )
     if left.dismissed:
-        _warn(f"{_name_times(left.dismissed, zone)} left out as dismissed; to run that, name the job and use --force")
+        _warn(f"{_name_times(left.dismissed, zone)} dismissed; to run that, name the job and use --force")
     if left.member_left:
         _warn(
-            f"{_name_times(left.member_left, zone)} left out, because a removed or reinstalled node may have done "
+            f"{_name_times(left.member_left, zone)} not started, because a removed or reinstalled node may have done "
             "the work; check that, and use `cronstable rerun --force JOB --scheduled-at T` for a time that is not done"
         )
     if left.doubtful:
         _warn(
-            f"{_name_times(left.doubtful, zone)} left out, because an interrupted run may have succeeded, as may a "
-            "time that is fate-unknown or has no record; check its work, and use --force if it is not done"
+            f"{_name_times(left.doubtful, zone)} not started, because it was interrupted or may have run; "
+            "check its work, and use --force if it is not done"
         )
     for why in dict.fromkeys(left.blocked.values()):
         times = [at for at, each in left.blocked.items() if each == why]
         remedy = "backfill the parent with --with-children" + (", or use --force" if can_force else "")
-        _warn(f"{_name_times(times, zone)} left out, because {convert_times(sanitize(why), zone)}; {remedy}")
+        _warn(f"{_name_times(times, zone)} not started, because {convert_times(sanitize(why), zone)}; {remedy}")
 
 
 def _name_times(times: Sequence[EpochSeconds], zone: tzinfo | None) -> str:
@@ -277,7 +274,7 @@ def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None, zone: tz
     limit = "" if kept is None else f" (it keeps {kept} rows)"
     return (
         f"{_count(len(unknown))} from {format_time(unknown[0], zone)} to {format_time(unknown[-1], zone)} may have "
-        f"succeeded, but the history does not reach back that far{limit}; "
+        f"run, but the history does not reach back that far{limit}; "
         "choose a later --from, or --force to run them"
     )
 
@@ -288,7 +285,7 @@ def _describe_state(tracker: RunTracker, at: EpochSeconds, judged: Judged, now: 
     if judged.standing is not None and not tracker.params:
         return f"would run: {sanitize(judged.text)}"
     latest = tracker.get_latest(at)
-    return f"would run: {'no run yet' if latest is None else sanitize(latest.row.get('outcome'))}"
+    return f"would run: {'no run yet' if latest is None else sanitize(name_json_row(latest.row))}"
 
 
 def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds], zone: tzinfo | None) -> int:
@@ -301,17 +298,18 @@ def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds], zone: t
                     ends[event.at] = event.step
                 show(event, len(ends))
     except KeyboardInterrupt:
-        _note("interrupted; runs that have started go on")
+        _note("stopped; runs that have started go on")
         return INTERRUPTED
     finally:
         steps = list(ends.values())
-        counts = [f"{steps.count(Step.SUCCEEDED)} succeeded", f"{steps.count(Step.FAILED)} failed"]
+        counts = [f"{steps.count(Step.SUCCEEDED)} ok", f"{steps.count(Step.FAILED)} failed"]
         if Step.FORGOTTEN in steps:
             counts.append(f"{steps.count(Step.FORGOTTEN)} not repeated")
-        _note(f"{job}: {', '.join(counts)}, {len(todo) - len(ends)} left")
+        verdict = f"{job}: {', '.join(counts)}, {len(todo) - len(ends)} left"
         rest = [at for at in todo if ends.get(at) in (None, Step.FAILED)]
         if rest:
-            _note(f"the same command continues at {format_time(rest[0], zone)}")
+            verdict += f"; the same command continues at {format_time(rest[0], zone)}"
+        _note(verdict)
     if backfill.is_stopped:
         return STOPPED
     return FAILED if rest else OK

@@ -119,7 +119,7 @@ class _ConfirmationSender:
         except ErrorResponse as error:
             if error.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
                 raise
-            click.echo(f"cronstable: {error.message}; the rest of that job or chain is left out", err=True)
+            click.echo(f"cronstable: {error.message}; the rest of that job or chain is not confirmed", err=True)
 
     def _confirm(self, occurrence: PlannedConfirmationJson) -> None:
         """Dismiss one occurrence as succeeded. The plan describes it as a span whose only time is ``first``."""

@@ -245,6 +245,6 @@ def _format(document: DismissedJson, zone: tzinfo | None) -> str:
     if started := ", ".join(dict.fromkeys(str(row.get("job")) for row in to_rows(document.get("started")))):
         lines.append(f"starting {started}")
     elif blocks and (is_plan or not is_confirmation):
-        effect = "then start" if is_confirmation else "are given up too"
-        lines.append(f"descendants that were skipped for that time {effect}: {blocks}")
+        effect = "then start" if is_confirmation else "are dismissed too"
+        lines.append(f"its blocked children {effect}: {blocks}")
     return "\n".join(map(sanitize, lines))

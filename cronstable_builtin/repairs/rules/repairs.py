@@ -149,7 +149,7 @@ def explain_dismissed(found: WorkFacts) -> str | None:
     """Return the refusal of a manual run for a time that was given up, or None."""
     if found.dismissal is None:
         return None
-    return f"not started: {_name(found)} was given up ({found.dismissal}); force the start to do it after all"
+    return f"not started: {_name(found)} was {found.dismissal}; force the start to do it after all"
 
 
 def explain_retrying(found: WorkFacts) -> str | None:

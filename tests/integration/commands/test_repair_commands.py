@@ -61,7 +61,7 @@ def test_a_backfill_follows_the_chain(shop):
 
     code, said = shop.send("backfill", "invoice", *RANGE)
     assert (code, shop.list_done("invoice")) == (1, [0, 2])
-    assert f"{shorten(NIGHTS[1])} is left out, because its parent orders has not succeeded" in said
+    assert f"{shorten(NIGHTS[1])} is not started, because its parent orders has not succeeded" in said
 
     shop.breaks("orders", 1).unlink()
     assert shop.send("backfill", "users", *RANGE)[0] == 0
@@ -144,13 +144,13 @@ def test_a_dismissal_covers_what_is_undone_and_can_be_rerun(shop):
     code, said = shop.send("dismiss", "users", "--scheduled-at", NIGHTS[0][:10], *reason)
     assert (code, said) == (
         0,
-        f"dismissed {listed}descendants that were skipped for that time are given up too: report\n",
+        f"dismissed {listed}its blocked children are dismissed too: report\n",
     )
     code, said = shop.send("dismiss", "users", *RANGE, *reason)
     assert (code, "nothing is dismissed" in said) == (1, True)
     assert shop.send("dismiss", "users", *reason)[1].startswith("users has no open failure; closed any alert")
     assert "sent by hand" in shop.send("runs", "users")[1]
     shop.breaks("users", 0).unlink()
-    assert "was given up" in shop.send(*rerun, NIGHTS[0])[1]
+    assert "was dismissed by " in shop.send(*rerun, NIGHTS[0])[1]
     shop.send(*rerun, NIGHTS[0], "--force")
     assert shop.list_done("users") == [1, 0]

@@ -159,7 +159,7 @@ def test_it_masks_secrets_and_neither_records_nor_reports_nor_retries(tmp_path, 
     assert (code, re.sub(r" in [^:]+:", ":", output).splitlines()[1:]) == (
         1,
         [
-            f"This really runs job as {ME}, for 2025-03-31T01:30:00+02:00. The run is not recorded.",
+            f"This really runs job as {ME}, for 2025-03-31 01:30 CEST. The run is not recorded.",
             "[redacted] [redacted], ",
             "job: failed: exit 1",
         ],
@@ -236,7 +236,7 @@ def test_it_keeps_the_zone_takes_a_services_umask_and_names_what_differs(tmp_pat
     with start_try(tmp_path, "job", umask=0o077) as process:
         output = process.communicate(timeout=DEADLINE)[0]
     assert "0022 Pacific/Kiritimati its" in output
-    assert "01:30:00+14:00. The job is for another node (tape-*)" in output
+    assert "01:30 +1400. The job is for another node (tape-*)" in output
     assert re.search("not passed on without -e: .*MINE", output)
 
 

@@ -295,10 +295,10 @@ async def test_a_rerun_is_refused_with_a_remedy():
         await node.do(Pause("orders", math.inf))
         for command, text in [
             (RerunOccurrence("orders"), "the job is paused"),
-            (RerunOccurrence("orders", DUE + 1), "the last one before it is 2027-01-15T08:00:00Z"),
+            (RerunOccurrence("orders", DUE + 1), "the last one before it, use --scheduled-at 2027-01-15T08:00:00Z"),
             (RerunOccurrence("orders", DUE + 3600), "no past occurrence"),
-            (RerunOccurrence("users", DUE - 3600), "may have succeeded"),
-            (RerunOccurrence("boot"), "start it as a manual run"),
+            (RerunOccurrence("users", DUE - 3600), "may have run"),
+            (RerunOccurrence("boot"), "`cronstable run` starts it now"),
         ]:
             assert text in (await node.do(command)).reason
 

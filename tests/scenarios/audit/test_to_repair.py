@@ -156,7 +156,8 @@ async def test_wrong_arguments_are_reported(monkeypatch):
         for line in "audit", "audit --to-repair":
             code, text = await type_in(node, f"{line} --without sync --without 'syn*'")
             assert (code, text.count("--without"), "no job has the exact name 'syn*'" in text) == (0, 1, True)
-        assert await type_in(node, "audit --to-repair snyc") == (1, "Error: no job matches 'snyc'\n")
+        unknown = "Error: no job matches 'snyc'; did you mean 'sync'?\n"
+        assert await type_in(node, "audit --to-repair snyc") == (1, unknown)
         assert (await type_in(node, "audit --to-repair --until 1h")).code == 2
 
 

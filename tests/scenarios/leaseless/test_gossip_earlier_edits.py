@@ -135,7 +135,7 @@ async def test_the_old_times_stay_unknown_when_no_first_member_is_left(kind, cha
         for result in await ask_each(world, "audit charge"):
             assert "4 due, 0 done, 0 left out on purpose, 1 not done, 3 unknown" in result.text, result.text
         result = await type_in(world.nodes[-1], "rerun charge --scheduled-at 2027-01-15T08:00:02Z --dry-run")
-        assert "may have succeeded" in result.text, result.text
+        assert "may have run" in result.text, result.text
 
 
 @virtual

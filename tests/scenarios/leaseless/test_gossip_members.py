@@ -124,7 +124,7 @@ async def test_only_the_failure_of_a_member_that_has_left_is_to_repair(change, v
 
         node = world.up[world.members[-1]]
         for line, refusal in {
-            f"rerun charge --scheduled-at {FINISHED}": "may have succeeded",
+            f"rerun charge --scheduled-at {FINISHED}": "may have run",
             f"run charge --scheduled-at {FINISHED} --repair": "removed or reinstalled",
             f"backfill charge --from {FINISHED} --to {FAILED}": "--force",
         }.items():

@@ -252,9 +252,10 @@ async def test_a_blocked_child_keeps_the_repair_of_its_renamed_parent():
 async def test_the_rerun_of_a_child_is_refused_until_its_ancestor_is_repaired(setup):
     async with running(setup, *make_chain(), failures={("invoice", 0)}) as (fleet, node):
         await fleet.wait_until(20)
+        repair = "cronstable rerun invoice --scheduled-at 2027-01-15T08:00:00+00:00"
         for line in "rerun charge", "rerun mail --dry-run", "rerun charge mail":
             code, text = await type_in(node, line)
-            assert (code, "comes after invoice for 2027-01-15 08:00 UTC, which is not done" in text) == (1, True), text
+            assert (code, f"needs invoice, which failed; to repair: {repair}" in text) == (1, True), text
         fleet.failures = ()
         await succeed(node, "run invoice --scheduled-at 2027-01-15T08:00:00Z --wait")
         await succeed(node, "rerun charge --wait")

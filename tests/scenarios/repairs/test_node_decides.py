@@ -59,7 +59,7 @@ async def test_a_backfill_goes_by_the_parents_newest_time(when, minutes, left):
         _, text = await type_in(node, "backfill mail --from 2027-01-15 --to 2027-01-15 --dry-run")
         planned = [line.split()[0] for line in text.splitlines() if "would run" in line]
         assert planned == [f"2027-01-15T08:0{each}:30Z" for each in minutes]
-        assert f"0 succeeded, {left} left" in text
+        assert f"0 ok, {left} left" in text
 
 
 @virtual

@@ -289,4 +289,4 @@ async def test_a_rerun_tells_the_failure_of_a_manual_run_for_a_time_before_the_h
         await anyio.sleep(5)
         result = await type_in(node, "rerun pay --wait")
         assert "07:00 UTC: only a manual run is on record, which failed: exit 1" in result.text
-        assert "may have succeeded" in (await type_in(node, "rerun pay")).text
+        assert "may have run" in (await type_in(node, "rerun pay")).text

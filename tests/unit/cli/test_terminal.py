@@ -2,9 +2,22 @@
 
 from __future__ import annotations
 
+from datetime import UTC
+from zoneinfo import ZoneInfo
+
 import pytest
 
-from cronstable.cli.terminal import Cell, format_duration, format_span, sanitize, sanitize_output, show_table
+from cronstable.cli.terminal import (
+    Cell,
+    convert_times,
+    format_duration,
+    format_iso_time,
+    format_span,
+    format_time,
+    sanitize,
+    sanitize_output,
+    show_table,
+)
 
 
 @pytest.mark.parametrize(
@@ -81,3 +94,28 @@ def test_terminal_tables_have_colours_unless_disabled(
     monkeypatch.setenv("NO_COLOR", "1")
     show_table(["A"], [[Cell("failed", "bold red")]])
     assert "31m" not in capsys.readouterr().out
+
+
+AT = "2027-01-04T05:09:00Z"
+
+
+@pytest.mark.parametrize(
+    ("time", "zone", "short", "iso"),
+    [
+        (AT, "UTC", "2027-01-04 05:09 UTC", AT),
+        (1_799_039_347.9, "Etc/UTC", "2027-01-04 05:09:07 UTC", "2027-01-04T05:09:07Z"),
+        (AT, "Europe/Berlin", "2027-01-04 06:09 CET", "2027-01-04T06:09:00+01:00"),
+        (AT, "Asia/Kathmandu", "2027-01-04 10:54 +0545", "2027-01-04T10:54:00+05:45"),
+        ("soon", "UTC", "", ""),
+        (None, "UTC", "", ""),
+    ],
+)
+def test_a_time_has_a_short_form_and_one_for_scripts(time, zone, short, iso):
+    assert (format_time(time, ZoneInfo(zone)), format_iso_time(time, ZoneInfo(zone))) == (short, iso)
+
+
+@pytest.mark.parametrize(
+    "command", [f"use `cronstable why a {AT}`", f"to repair: cronstable why a {AT}", f"use --scheduled-at {AT}"]
+)
+def test_a_command_in_a_message_keeps_its_time(command):
+    assert convert_times(f"a failed at {AT}; {command}", UTC) == f"a failed at 2027-01-04 05:09 UTC; {command}"

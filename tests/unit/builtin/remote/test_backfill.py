@@ -66,7 +66,7 @@ def test_an_interrupted_time_needs_force_unless_the_job_is_safe_to_repeat(node, 
     node.add_row(1, "unknown", fail_reason="interrupted")
     result = fill(last="01:00")
     assert (result.return_value, node.starts) == ((0, [0, 1]) if is_safe else (1, [0]))
-    assert ("an interrupted run may have succeeded" in result.stderr) != is_safe
+    assert ("it was interrupted or may have run" in result.stderr) != is_safe
     assert (fill("--force", last="01:00").return_value, node.starts) == (0, [0, 1])
     assert node.forced == ([] if is_safe else ["2027-01-15T01:00:00Z"])
 
@@ -79,7 +79,7 @@ def test_an_unknown_fate_needs_force_even_after_a_manual_run_has_failed(node, is
     node.add_row(2, "failure", trigger=Trigger.MANUAL)
     result = fill(last="04:00")
     assert (result.return_value, node.starts) == ((0, [0, 1, 2, 3, 4]) if is_safe else (1, [0, 4]))
-    assert ("fate-unknown" in result.stderr) != is_safe
+    assert ("may have run" in result.stderr) != is_safe
     assert (fill("--force", last="04:00").return_value, sorted(node.starts), node.forced) == (0, [0, 1, 2, 3, 4], [])
 
 

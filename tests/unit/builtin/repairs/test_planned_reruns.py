@@ -90,11 +90,11 @@ def test_which_descendants_follow(states, always, repeated, forced):
         ("failed running", "b for T still waits", False),
         ("done done", "a for T has succeeded; ", True),
         ("done done failed", "a for T has succeeded, but c for T has not", True),
-        ("dismissed", "a for T was given up", True),
+        ("dismissed", "a for T was dismissed", True),
         ("interrupted", "a for T was interrupted", True),
-        ("missed", "a for T was missed, but it may have succeeded", True),
+        ("missed", "a for T may have run; check", True),
         ("unconfirmed", "a for T has failed, but a later attempt may have succeeded", True),
-        ("unknown", "a for T has no known result", True),
+        ("unknown", "a for T may have run, and has no known result", True),
     ],
 )
 def test_what_is_refused(states, refusal, can_force):
