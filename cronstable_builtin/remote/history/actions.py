@@ -74,8 +74,10 @@ def actions_command(
         show_table(_HEADINGS, [*map(_format_action, actions)], stack=("REASON", "RESULT", "NODE"), optional=("REASON",))
     else:
         click.echo("no actions")
-        if patterns:
-            warn_of_typos(node, patterns)
+    # A removed job still has its actions, and a pause of all jobs is listed under any name.
+    named = {job for action in to_rows(document.get("actions")) for job in action.get("jobs", ())}
+    if without_actions := [each for each in patterns if each not in named]:
+        warn_of_typos(node, without_actions)
     if document.get("truncated") and not as_json:
         click.echo("cronstable: there are older actions; -n shows more", err=True)
     for problem in document.get("problems") or ():
