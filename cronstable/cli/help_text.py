@@ -16,7 +16,7 @@ import click
 
 _EXAMPLES: Final = re.compile(r"\x08\n *(?:sudo )?cronstable ")
 _END_OF_SENTENCE: Final = re.compile(r"(?<=\.)\s+(?=[A-Z])")
-_MORE: Final = "The manual has the details, in reference/commands.md."
+_MORE: Final = "The details are in docs/reference/commands.md."
 
 
 def put_examples_first(command: click.Command) -> click.Command:

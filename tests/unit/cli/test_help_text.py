@@ -69,8 +69,7 @@ def test_each_help_begins_with_one_sentence_and_examples_that_parse(commands, mo
         ("Do it. Twice.\n\nMore.\n\n\b\ncronstable a", "Do it.\n\n\b\nExamples:\ncronstable a\n\nTwice.\n\nMore."),
         (
             "Do it.\n\n\f\nDetails.\n\n\b\ncronstable a\n\nExit code: 0.",
-            "Do it.\n\n\b\nExamples:\ncronstable a\n\nExit code: 0.\n\n"
-            "The manual has the details, in reference/commands.md.",
+            "Do it.\n\n\b\nExamples:\ncronstable a\n\nExit code: 0.\n\nThe details are in docs/reference/commands.md.",
         ),
     ],
 )
