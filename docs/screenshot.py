@@ -22,7 +22,7 @@ from tests.daemons import Fleet
 
 NODES = ("node-a", "node-b", "node-c")
 NOW = datetime(2026, 11, 30, 8, 12, tzinfo=UTC)
-WIDTH = 1240
+WIDTH = 1400
 BAD_NIGHT = "2026-11-28"
 JOBS = (
     {"name": "backup", "schedule": "0 1 * * *", "command": "dump-database"},
@@ -34,7 +34,15 @@ JOBS = (
     {"name": "send-reminders", "schedule": "0 8 * * 1-5", "command": "send-reminders"},
 )
 TAGS = {"backup": "ops", "backup-verify": "ops", "invoice": "billing", "charge": "billing", "receipts": "billing"}
-DESCRIPTIONS = {"invoice": "Bills the usage of the last day. Runbook: https://wiki.example.org/invoice"}
+DESCRIPTIONS = {
+    "backup": "Dumps the database.",
+    "backup-verify": "Restores the dump.",
+    "invoice": "Bills the usage of the last day. Runbook: https://wiki.example.org/invoice",
+    "charge": "Charges the cards.",
+    "receipts": "Mails the receipts.",
+    "export-orders": "Fills the warehouse.",
+    "send-reminders": "Asks for late payments.",
+}
 SECONDS = {"backup": 754, "backup-verify": 412, "invoice": 96, "charge": 238, "receipts": 51}
 """How long a job usually runs."""
 OUTPUT = f"""billing the night of {BAD_NIGHT}
@@ -46,7 +54,7 @@ ERROR = "tax.example.org: 503 Service Unavailable\n"
 
 def describe(job: dict) -> dict:
     """Return the job with its tag and its description."""
-    return job | {"tags": [TAGS.get(job["name"], "shop")], "description": DESCRIPTIONS.get(job["name"], "")}
+    return job | {"tags": [TAGS.get(job["name"], "shop")], "description": DESCRIPTIONS[job["name"]]}
 
 
 class Shop(Fleet):
@@ -93,8 +101,7 @@ def take_pictures(url: str, folder: Path) -> None:
         page = browser.new_page(viewport={"width": WIDTH, "height": 800}, locale="en-GB", reduced_motion="reduce")
         page.route("**/members", name_addresses)
         page.goto(url)
-        expect(page.locator(".undone")).to_contain_text("Blocks charge, receipts")
-        expect(page.locator(".undone .error-line")).to_have_text(ERROR)
+        expect(page.locator(".causes li")).to_have_text(f"invoice failed: exit 1 ({BAD_NIGHT} 03:00 UTC) {ERROR}")
         save(page, folder / "pictures/jobs.png", ".rows .row")
 
         page.get_by_role("link", name="Cluster").click()
@@ -102,7 +109,7 @@ def take_pictures(url: str, folder: Path) -> None:
         save(page, folder / "pictures/cluster.png", ".card:has([aria-label=Members])")
 
         page.get_by_role("link", name="Timeline").click()
-        expect(page.locator("#main")).to_contain_text("66 due: 63 done, 3 not done")
+        expect(page.locator("#main")).to_contain_text("66 due: 63 ok, 3 not done")
         expect(page.locator(".grid .f-done").first).to_be_visible()
         expect(page.locator(".grid .f-repaired")).to_have_count(0)
         save(page, folder / "dashboard.png", ".grid")

@@ -19,6 +19,7 @@ JOBS = (
     {"name": "missing", "command": ["/no/such/program"]},
     {"name": "off", "enabled": False},
 )
+TAB_TEXTS = {"Log": "disk full", "History": "exit 3", "Why": "Decisions", "Details": "Actions"}
 
 
 @pytest.fixture(scope="module")
@@ -51,14 +52,16 @@ def visit_sign_in(page):
     page.get_by_label("Token for").fill("sesame")
     page.keyboard.press("Enter")
     page.get_by_label("Select held").check()
-    expect(page.locator(".undone .error-line")).to_have_text("disk full")
+    expect(page.locator(".causes code").filter(has_text="disk full")).to_be_visible()
     # axe finds any control too small that happens to have scrolled half under the tabs.
     page.evaluate("scrollTo(0, 0)")
     yield "jobs"
 
 
 def visit_dialogs(page):
-    for name in ("Run held", "Cancel long", "Pause late", "Rerun", "Dismiss…", "Done by hand…", "ops", None):
+    for name in ("Run held", "Cancel long", "Pause late", "ops", None, "Rerun…", "Dismiss…", "Done by hand…"):
+        if name == "Rerun…":
+            page.locator('[data-job="bad"] .name').click()
         if name:
             page.get_by_role("button", name=name, exact=True).first.click()
         else:
@@ -70,11 +73,10 @@ def visit_dialogs(page):
 
 
 def visit_tabs(page):
-    page.locator('[data-job="bad"] .name').click()
     expect(page.locator("#panel")).to_contain_text("disk full")
     for tab in page.get_by_role("tab").all():
         tab.click()
-        expect(page.locator("#panel")).not_to_be_empty()
+        expect(page.locator("#panel")).to_contain_text(TAB_TEXTS[tab.inner_text()])
         yield f"tab {tab.inner_text()}"
     page.keyboard.press("Escape")
 

@@ -1,5 +1,6 @@
 """The dashboard with waiting jobs, a pool, and a job's parents and children."""
 
+import re
 from pathlib import Path
 
 from playwright.sync_api import expect
@@ -37,6 +38,6 @@ def test_a_wait_leads_from_the_table_along_the_chain_to_its_pool(daemons, open_p
     assert page.locator("#panel").evaluate("panel => panel.scrollWidth <= panel.clientWidth")
     expect(page.locator("img")).to_have_count(0)
     page.goto(f"{node.url}#/jobs/job/mail/history")
-    expect(page.locator("#panel tbody tr").first).to_contain_text("p0 is disabled (not-admitted)")
+    expect(page.locator("#panel tbody tr").first).to_contain_text(re.compile("blocked.*p0 is disabled$"))
     page.close()  # An open page would log the loss of its event stream.
     node.process.kill()

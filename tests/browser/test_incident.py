@@ -63,6 +63,7 @@ def test_urgent_jobs_come_first_with_their_reasons_in_words(troubled, open_page)
     expect(row(page, "c-slow").locator(".tag")).to_have_text("slow")
     expect(row(page, "b-late").locator(".chip, .tag")).to_have_text(["ok", "late"])
     assert 'cronstable_job_slow{job_name="c-slow"} 1.0' in page.request.get(f"{troubled.url}metrics").text()
+    expect(page.get_by_role("list", name="Causes").get_by_role("listitem").last).to_have_text("and 1 more job")
     page.locator("#views a").nth(1).click()
     incident = page.locator('[data-name="x-exit"]')
     expect(incident.locator(".error-line")).to_have_text("disk full")
@@ -122,7 +123,7 @@ def test_the_address_keeps_zone_filter_search_and_order(troubled, open_page):
     for _ in ("ascending", "descending"):
         page.locator("[data-by=name]").click()
     page.locator("#zone").click()
-    for view in ("Cluster", "Jobs"):
+    for view in ("Runs", "Jobs"):
         page.get_by_role("link", name=view).click()
     page.reload()
     expect(page.locator(".rows .name")).to_have_text([LONG_NAME, "x-exit"])
@@ -151,7 +152,8 @@ def test_an_interrupted_occurrence_is_repeated_only_by_force(daemons, open_page,
     node.start()
     node.wait_for("jobs/charge", lambda found: found and "undone" in found)
     page = open_page(node.url)
-    undone, dialog = page.get_by_role("group", name="To repair"), page.get_by_role("dialog")
+    page.get_by_role("list", name="Causes").get_by_role("button", name="charge interrupted").click()
+    undone, dialog = page.get_by_role("group", name="This occurrence"), page.get_by_role("dialog")
     expect(undone).to_contain_text("It may have succeeded")
     undone.get_by_role("button", name="Rerun").click()
     expect(dialog).to_contain_text("It may already have succeeded.")
@@ -174,12 +176,14 @@ def test_a_person_can_close_each_kind_of_incident(daemons, open_page, page_error
     node.run("manual")
     for name in list(jobs)[1:]:
         node.request("POST", f"jobs/{name}/rerun", {"force": True})
+    node.wait_for("summary", lambda summary: summary["jobs"]["failing"] == 4)
     page = open_page(f"{node.url}#/incidents")
-    expect(page.locator(".group h2")).to_have_text("4 jobs: exit 3")
+    expect(page.locator(".group h2")).to_have_text("4 jobs failed: exit 3")
     page.get_by_role("button", name="Rerun all").click()
-    expect(page.get_by_role("dialog")).to_contain_text(re.compile("Rerun 3 occurrences.*Left out:manual"))
+    expect(page.get_by_role("dialog")).to_contain_text(re.compile("Rerun 3 occurrences.*Not included:manual"))
     confirm(page, "Cancel")
-    page.get_by_role("button", name="Details of held").click()
+    for name in jobs:
+        page.get_by_role("button", name=f"Details of {name}").click()
     expect(page.locator("[data-name=held]")).to_contain_text("onlyIfLastSucceeded")
     for name, button, title, left in [
         ("held", "Release the job", "Dismiss the failure", 3),
@@ -246,12 +250,12 @@ def test_every_node_explains_the_failure_of_a_dead_leader(daemons, open_page, pa
         page = open_page(node.url)
         page.get_by_role("link", name="To repair").click()  # click 1
         incident = page.locator('[data-name="ledger"]')
-        expect(incident).to_contain_text(re.compile("ledger failed exit 3ORA-01653Once, at .* on node-a"))
+        expect(incident).to_contain_text(re.compile("ledger failed: exit 3 .* on node-aORA-01653"))
         expect(page.locator("#lead")).to_have_text(
             "this node leads" if view["is_leader"] else f"{view['leader']} leads"
         )
         if node is survivors[0]:
-            expect(incident).to_contain_text("Not running")
+            expect(incident).to_contain_text("Next run: in ")
             incident.get_by_role("button", name="Run now").click()  # click 2
             confirm(page)
         expect(incident).to_contain_text(re.compile("running again for .* on node-b"))

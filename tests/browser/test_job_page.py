@@ -48,14 +48,17 @@ def site(daemons, tmp_path_factory):
 def test_a_job_that_is_not_done_opens_the_night_to_repair(site, open_page):
     page = open_page(site.url, size=(390, 740))
     row, drawer = page.locator('[data-job="billing-invoice"]'), page.locator("#drawer")
-    expect(page.locator(".undone .error-line")).to_have_text("no tax rates")
+    expect(page.locator(".causes li", has_text="billing-invoice").locator("code")).to_have_text("no tax rates")
+    expect(row.locator(".below")).to_have_text(f"money{DESCRIPTION}")
     expect(row.locator(".c-last")).to_contain_text("ok in")
     row.locator(".name").click()
     expect(drawer.locator(".description")).to_have_text(DESCRIPTION)
     expect(drawer.locator(".description *")).to_have_attribute("href", RUNBOOK)
-    expect(drawer.locator(".subject")).to_contain_text(f"{BAD_NIGHT:%a %F %R} UTC")
+    expect(drawer.locator(".subject")).to_contain_text(f"{BAD_NIGHT:%F %R} UTC")
     expect(drawer.locator(".error-line")).to_be_in_viewport(ratio=1)
     expect(drawer.locator(".lines")).to_contain_text("no tax rates")
+    expect(drawer.get_by_role("button", name="Rerun")).to_have_count(1)
+    assert drawer.inner_text().count(f"{BAD_NIGHT:%F %R}") == 1
     assert page.evaluate(OVERFLOWING) == []
     drawer.get_by_role("button", name="Latest log").click()
     expect(drawer.locator(".lines")).to_contain_text("billed")
@@ -80,10 +83,10 @@ def test_the_night_has_its_date_in_the_zone_of_the_job(daemons, open_page):
     node.wait_for("jobs/export/runs", lambda got: got["runs"])
     (run,) = node.get("jobs/export/runs")["runs"]
     page = open_page(f"{node.url}#/jobs/job/export/log/{run['run_id']}", size=(390, 740))
-    expect(page.locator("#drawer .subject")).to_contain_text(f"{due:%F %R} UTC ({local:%a %F %R}")
+    expect(page.locator("#drawer .subject")).to_contain_text(f"{due:%F %R} UTC ({local:%F %R}")
     assert page.evaluate(OVERFLOWING) == []
     page.locator(".occurrence").get_by_role("button", name="Rerun").click()
-    expect(page.get_by_role("dialog", name="Rerun export?")).to_contain_text(f"({local:%a %F %R}")
+    expect(page.get_by_role("dialog", name="Rerun export?")).to_contain_text(f"({local:%F %R}")
 
 
 def test_a_blocked_job_shows_no_other_log_and_a_failed_job_its_error(site, open_page):
@@ -96,14 +99,33 @@ def test_a_blocked_job_shows_no_other_log_and_a_failed_job_its_error(site, open_
     expect(drawer.locator(".lines")).to_contain_text("no tax rates")
     page.locator('[data-job="old-billing-files"] .name').click()
     expect(drawer.locator("header .error-line")).to_contain_text("disk full")
-    expect(drawer.locator(".summary")).to_contain_text(f"exit 1, {GOOD_NIGHT:%a %F}")
+    expect(drawer.locator(".summary")).to_contain_text(f"exit 1, {GOOD_NIGHT:%F}")
+
+
+def test_the_address_of_each_former_tab_opens_its_section(site, open_page):
+    page = open_page(site.url, size=(390, 740))
+    places = {
+        "flow": ("Why", "Parents"),
+        "why": ("Why", "Decisions"),
+        "schedule": ("Details", "Next run: in"),
+        "resources": ("Details", "Nothing is measured"),
+        "actions": ("Details", "Pause by"),
+        "details": ("Details", "Command"),
+        "history": ("History", "Duration of each run"),
+    }
+    for section, (tab, text) in places.items():
+        page.goto(f"{site.url}#/jobs/job/billing-mail/{section}")
+        expect(page.get_by_role("tab")).to_have_text(["Log", "History", "Why", "Details"])
+        expect(page.get_by_role("tab", selected=True)).to_have_text(tab)
+        expect(page.locator(f"[data-section={section}]").get_by_text(text)).to_be_in_viewport()
+        expect(page.locator("#drawer header").get_by_role("button", name="Rerun")).to_have_count(1)
 
 
 def test_a_tag_limits_each_view_and_is_in_the_address(site, open_page):
     page = open_page(site.url)
     page.locator(".row .job-tag", has_text="mail").click()
     expect(page.locator(".rows .name")).to_have_text(["billing-mail"])
-    expect(page.locator(".undone .series .name")).to_have_text(["billing-mail"])  # Its parent is hidden.
+    expect(page.locator(".causes b")).to_have_text(["billing-mail"])  # Its parent is hidden.
     page.get_by_label("Filter by tag").select_option("money")
     expect(page).to_have_url(f"{site.url}#/jobs?tag=money")
     page.reload()

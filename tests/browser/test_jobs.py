@@ -21,10 +21,10 @@ MANY = """(entry, count) => {
     window.fetch = (url, options) =>
         new URL(url).pathname === "/jobs" ? Promise.resolve(new Response(JSON.stringify(list))) : ask(url, options);
 }"""
-HOLD_LOGS = """() => {
+HOLD_LOGS = """(path) => {
     const [ask, released] = [window.fetch, new Promise((resolve) => (window.releaseLogs = resolve))];
     window.fetch = (url, options) =>
-        new URL(url).pathname.endsWith("/logs") ? released.then(() => ask(url, options)) : ask(url, options);
+        new URL(url).pathname.includes(path) ? released.then(() => ask(url, options)) : ask(url, options);
 }"""
 
 
@@ -42,7 +42,23 @@ def test_a_node_without_jobs_shows_an_empty_state(node: Any, open_page: Any, moc
     page.goto(node.url)
     expect(page.get_by_text("This node has no jobs yet.")).to_be_visible()
     expect(page.locator("#link")).to_have_text("live")
-    expect(page.locator("#lead")).to_have_text("single node")
+    expect(page.locator("#lead")).to_be_hidden()
+
+
+def test_tabs_and_filters_with_nothing_in_them_are_hidden(node: Any, open_page: Any, mock_response: Any) -> None:
+    page = open_page("about:blank")
+    mock_response(page, "jobs", [node.get("jobs/idle")])
+    mock_response(page, "actions", {"actions": [], "problems": []})
+    page.goto(node.url)
+    expect(page.locator(".pill:visible")).to_have_text(["all1", "disabled1"])
+    expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["Jobs", "Timeline", "Runs", "Schedule"])
+    row(page, "idle").locator(".name").click()
+    expect(page.get_by_role("tab")).to_have_text(["Details"])
+    expect(page.locator("#panel h3")).to_have_text(["Schedule"])
+    # What the address names is shown, even if it is empty.
+    page.goto(f"{node.url}#/jobs/job/idle/log?filter=running")
+    expect(page.locator(".pill:visible")).to_have_text(["all1", "running0", "disabled1"])
+    expect(page.get_by_role("tab")).to_have_text(["Log", "Details"])
 
 
 def test_the_empty_state_is_not_shown_while_jobs_load(node: Any, open_page: Any) -> None:
@@ -116,7 +132,7 @@ def test_the_log_follows_the_next_scheduled_run(node: Any, open_page: Any) -> No
     expect(page.locator(".lines")).to_contain_text("tick")
     expect(page.locator(".s-note").first).to_contain_text("run ")
     page.get_by_role("tab", name="History").click()
-    expect(page.locator("#panel .windows")).to_contain_text("1 h")
+    expect(page.locator("#panel .figures")).to_contain_text("Success100 %")
     newest = page.locator("#panel .scroll tbody tr").first
     expect(newest).to_contain_text("schedule")
     # New runs shift the rows, so click the run by its id.
@@ -136,19 +152,20 @@ def test_the_drawer_shows_history_schedule_and_decisions(
     confirm(page)
     page.get_by_role("tab", name="History").click()
     expect(panel.locator(".scroll tbody tr")).to_contain_text("manual")
-    page.keyboard.press("ArrowRight")
-    expect(page.get_by_role("tab", name="Schedule")).to_be_focused()
+    for tab in ("Why", "Details"):
+        page.keyboard.press("ArrowRight")
+        expect(page.get_by_role("tab", name=tab)).to_be_focused()
     expect(panel).to_contain_text("at 02:30 on day 28 of the month in March")
     expect(panel.locator("tbody tr")).to_have_count(10)
     # In this year it is the last Sunday of March, and there is no 02:30. Until 2038 one of the next ten is such a year.
     gap = next(due for due in spring_occurrences if due.strftime("%H:%M") == "01:00")
-    moved = panel.locator("tbody tr").filter(has_text=f"{gap:%Y}-03-28 01:00:00 UTC")
-    expect(moved).to_contain_text(f"{gap:%Y}-03-28 03:00:00 CEST")
+    moved = panel.locator("tbody tr").filter(has_text=f"{gap:%Y}-03-28 01:00 UTC")
+    expect(moved).to_contain_text(f"{gap:%Y}-03-28 03:00 CEST")
     expect(moved).to_contain_text("DST clocks go forward")
     page.get_by_role("tab", name="Why").click()
-    expect(panel).to_contain_text("it was started manually (manual)")
+    expect(panel).to_contain_text("it was started manually")
     page.go_back()
-    expect(page.get_by_role("tab", name="Schedule")).to_have_attribute("aria-selected", "true")
+    expect(page.get_by_role("tab", name="Details")).to_have_attribute("aria-selected", "true")
     page.keyboard.press("Escape")
     expect(page.locator("#drawer")).to_be_hidden()
 
@@ -163,14 +180,15 @@ def test_the_why_tab_shows_decisions_and_unanswered_nodes(node: Any, open_page: 
     skipped = {**row, "node": "node-a", "verdict": "skip", "reason": "not-leader", "run_id": None, "provisional": True}
     asked = {"host": "node-c:8443", "self": False, "answered": False, "count": 0, "problem": "no answer in time"}
     told = {"job": "spring", "decisions": [ran, skipped], "channel": "gossip", "nodes": [{"node": "node-c", **asked}]}
+    node.run("spring")
     page = open_page(f"{node.url}#/jobs/job/spring/details")
     page.route("**/decisions?limit=50&fleet=true", lambda route: route.fulfill(json=told))
     page.route("**/runs?limit=100", lambda route: route.fulfill(json={"runs": []}))
     page.get_by_role("tab", name="Why").click()
     rows = page.locator("#panel .decisions li")
     expect(rows).to_have_count(1)
-    expect(rows.locator("p").first).to_contain_text("ran on node-b")
-    expect(rows).to_contain_text("node-a: another node leads (not-leader)")
+    expect(rows.locator("p").first).to_contain_text("started on node-b")
+    expect(rows).to_contain_text("node-a: another node leads")
     expect(page.locator("#panel .error")).to_have_text("No answer from node-c: no answer in time")
     told |= {"decisions": []}
     page.get_by_role("tab", name="Details").click()
@@ -266,35 +284,35 @@ def test_a_reload_that_fails_is_a_banner_with_file_and_line_until_one_succeeds(n
 # -- incidents, schedule and resources --
 
 
-def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemons: Any, open_page: Any) -> None:
+def test_a_group_has_its_error_once_and_is_copied_as_markdown(daemons: Any, open_page: Any) -> None:
     bad = {"command": "echo '`tick` | pipe'; exit 3", "captureStdout": True}
     node = daemons({"name": "one|two", **bad}, {"name": "bad", **bad}, {"name": "good"}, name="incident")
     node.wait_until_ready()
     page = open_page(f"{node.url}#/incidents", permissions=["clipboard-read", "clipboard-write"])
     expect(page.get_by_text("Nothing to repair.")).to_be_visible()
+    page.evaluate(HOLD_LOGS, "/logs")
     page.get_by_role("link", name="Jobs").click()
     for name in ("one|two", "bad", "good"):
         row(page, name).get_by_role("button", name="Run").click()
         confirm(page)
         expect(row(page, name)).to_contain_text("ago")
-    page.evaluate(HOLD_LOGS)
     page.get_by_role("link", name="To repair").click()
-    expect(page.locator("#main .big")).to_have_text(re.compile(r"^2 to repair: 2 jobs fail \(exit 3\) since .*UTC$"))
+    expect(page.locator("#main .big")).to_have_text("2 to repair")
     incidents = page.locator("#main .decisions li")
     expect(incidents).to_have_count(2)
-    expect(incidents.first).to_contain_text("bad failed exit 3")  # the newest first
+    expect(incidents.first).to_contain_text("bad failed: exit 3")  # the newest first
     # The output shows that both have one error, so they become a group.
     page.evaluate("releaseLogs()")
-    expect(page.locator("#main .group h2")).to_have_text("2 jobs: exit 3")
+    expect(page.locator("#main .group h2")).to_have_text("2 jobs failed: exit 3")
     expect(page.locator("#main .incidents .name")).to_have_text(["bad", "one|two"])
-    tail = page.locator("#main .lines .line")
-    expect(tail).to_have_count(2)
-    expect(tail.first).to_contain_text("`tick` | pipe")
+    for name in ("bad", "one|two"):
+        page.get_by_role("button", name=f"Details of {name}").click()
+    assert page.locator("#main").inner_text().count("`tick` | pipe") == 1
     page.get_by_role("button", name="Copy as Markdown").click()
     expect(page.get_by_role("button", name="Copied")).to_be_visible()
     text = page.evaluate("navigator.clipboard.readText()")
-    assert text.startswith("**2 to repair: 2 jobs fail (exit 3) since ")
-    assert "| one\\|two | exit 3 | " in text
+    assert text.startswith("**2 to repair**")
+    assert "| one\\|two | failed: exit 3 | " in text
     assert text.count("`tick` | pipe") == 2
     # One job recovers, and the page updates on its own.
     incidents.first.get_by_role("button", name="bad", exact=True).click()
@@ -306,6 +324,35 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     expect(page.get_by_text("Nothing to repair.")).to_be_visible()
 
 
+def test_a_group_is_complete_before_its_button_appears_and_then_stays(daemons: Any, open_page: Any) -> None:
+    names = ("a", "b", "c", "late")
+    node = daemons(*({"name": name, "command": "echo no route >&2; exit 3"} for name in names), name="fixed")
+    node.wait_until_ready()
+    for name in ("c", "b", "a"):  # The newest failure is read first.
+        node.run(name)
+    page = open_page("about:blank")
+    page.add_init_script(f"({HOLD_LOGS})('/c/logs')")
+    page.goto(f"{node.url}#/incidents")
+    heading, rerun = page.locator(".group h2"), page.get_by_role("button", name="Rerun these")
+    expect(heading).to_have_text("2 jobs failed: exit 3")
+    expect(rerun).to_have_count(0)
+    page.evaluate("releaseLogs()")
+    expect(rerun).to_be_visible()
+    expect(heading).to_have_text("3 jobs failed: exit 3")
+
+    node.run("late")
+    expect(page.locator(".group")).to_contain_text("Since then also late.")
+    expect(heading).to_have_text("3 jobs failed: exit 3")
+    with page.expect_request("**/repair-plan?*") as sent:
+        rerun.click()
+    assert sent.value.url.endswith("?job=a&job=b&job=c")
+    confirm(page, "Close")
+    page.get_by_role("button", name="Add to the group").click()
+    expect(heading).to_have_text("4 jobs failed: exit 3")
+    page.get_by_role("link", name="Jobs").click()
+    expect(page.locator(".causes li")).to_have_text(["4 jobs failed: exit 3 no route"])
+
+
 def test_an_incident_is_reported_even_if_its_details_fail_to_load(
     daemons: Any, open_page: Any, page_errors: Any
 ) -> None:
@@ -313,12 +360,12 @@ def test_an_incident_is_reported_even_if_its_details_fail_to_load(
     node = daemons({"name": "bad", "command": "exit 3"}, name="dark")
     node.wait_until_ready()
     page = open_page(node.url)
+    page.route("**/jobs/bad/logs/page*", lambda route: route.fulfill(status=404, json={"error": "no such run"}))
     row(page, "bad").get_by_role("button", name="Run").click()
     confirm(page)
     expect(row(page, "bad")).to_contain_text("ago")
-    page.route("**/jobs/bad/logs*", lambda route: route.fulfill(status=404, json={"error": "no such run"}))
     page.get_by_role("link", name="To repair").click()
-    expect(page.locator("#main .big")).to_have_text(re.compile(r"^1 to repair: bad fails \(exit 3\) since "))
+    expect(page.locator(".incidents")).to_contain_text("bad failed: exit 3")
     expect(page.locator(".incidents")).to_contain_text("Output is missing: no such run.")
 
 
@@ -336,16 +383,15 @@ def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_
     expect(plan.locator(".minute span[title]")).to_have_count(1440)
     expect(plan.locator(".minute .l4")).to_have_count(24)
     # A day that starts on the hour fills 24 rows. Any other has a partial row at each end.
-    rows, blanks = (plan.locator(selector).count() for selector in (".minute", ".minute .none"))
-    assert (rows, blanks) in ((24, 0), (25, 60))
+    hours, blanks = (plan.locator(selector).count() for selector in (".minute", ".minute .none"))
+    assert (hours, blanks) in ((24, 0), (25, 60))
     starts = plan.get_by_label("Jobs of the chosen minute").get_by_role("button")
     plan.locator(".minute .l4").nth(1).click()
     expect(starts).to_have_text([name, "also", "beat"])
     page.keyboard.press("ArrowRight")
     expect(starts).to_have_text(["beat"])
     plan.get_by_label("What runs at").fill(f"02:{minute}")
-    expect(plan.get_by_text(re.compile(f"^3 jobs at .* 02:{minute}:00 UTC"))).to_be_visible()
-    expect(plan.locator("tbody tr").first).to_contain_text("beat")
+    expect(plan.get_by_text(re.compile(f"^3 jobs at .* 02:{minute} UTC"))).to_be_visible()
     expect(plan.locator(".day")).to_have_count(7)
     expect(plan.locator(".day").nth(2)).to_contain_text(f"00:{minute} {name} and 23 more")
     expect(plan.get_by_text("Too frequent to show: beat.")).to_be_visible()
@@ -353,8 +399,10 @@ def test_the_schedule_view_shows_next_runs_load_and_the_week(daemons: Any, open_
     with page.expect_download() as given:
         plan.get_by_role("button", name="Download as a calendar (iCal)").click()
     assert given.value.path().read_text("utf-8").startswith("BEGIN:VCALENDAR")
-    plan.locator("tbody").get_by_role("button", name=name, exact=True).click()
+    starts.first.click()
     expect(page.locator("#drawer h2")).to_have_text(name)
+    plan.get_by_role("button", name="List the jobs by their next run").click()
+    expect(rows(page).first).to_contain_text("beat")
 
 
 WEEK = """async (at) => {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -34,29 +33,15 @@ class HeldRequests:
 # -- the fleet --------------------------------------------------------------------------------------------------------
 
 
-def test_fleet_without_a_channel_shows_the_leader_once_loaded(daemons: Any, open_page: Any, tmp_path: Path) -> None:
-    cluster = {"backend": "filesystem", "filesystem": {"path": str(tmp_path), "ttl": 60}, "nodeName": "lonely"}
-    node = daemons({"name": "a"}, name="lonely", cluster=cluster)
-    node.wait_until_ready()
+def test_the_address_of_the_fleet_says_how_to_share_the_job_status(node: Any, open_page: Any) -> None:
     page = open_page("about:blank")
     held = HeldRequests(page, "cluster")
     page.goto(f"{node.url}#/fleet")
-    card = page.get_by_label("Fleet")
-    expect(card).to_contain_text("The nodes do not share their job status")
-    expect(card.get_by_role("status")).to_have_text("Loading…")
-    expect(card).not_to_contain_text("runs alone")
+    view = page.get_by_role("region", name="Cluster")
+    expect(view).to_contain_text("set cluster.observability")
+    expect(view).not_to_contain_text("runs alone")
     held.let_go()
-    expect(card.get_by_role("status")).to_have_text("Leader: lonely")
-
-
-def test_fleet_shows_a_single_node_once_loaded(node: Any, open_page: Any) -> None:
-    page = open_page("about:blank")
-    held = HeldRequests(page, "cluster")
-    page.goto(f"{node.url}#/fleet")
-    status = page.get_by_label("Fleet").get_by_role("status")
-    expect(status).to_have_text("Loading…")
-    held.let_go()
-    expect(status).to_have_text("This node runs alone.")
+    expect(view).to_contain_text("This node runs alone")
 
 
 def test_the_fleet_matrix_follows_a_leader_change(node: Any, open_page: Any, mock_response: Any) -> None:
@@ -132,6 +117,6 @@ def test_reason_texts_are_retried_until_they_load(
     HeldRequests(page, "jobs").open = jobs_arrive
     page.goto(f"{node.url}#/jobs/job/a/history")
     runs = page.get_by_role("region", name="Runs")
-    expect(runs).to_contain_text("the explanation is still loading (paused)")
+    expect(runs).to_contain_text("the explanation is still loading")
     lost = False
-    expect(runs).to_contain_text("the job is paused (paused)")
+    expect(runs).to_contain_text("the job is paused")

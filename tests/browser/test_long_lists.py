@@ -63,7 +63,7 @@ def test_the_address_of_the_oldest_run_shows_it(busy, open_page):
     page = open_page(f"{busy.url}#/jobs/job/often/log/{oldest['run_id']}")
     card = page.get_by_role("group", name="This occurrence")
     expect(card).to_contain_text("Without a scheduled time ok")
-    expect(card.locator("time")).to_contain_text(oldest["started_at"][11:19])
+    expect(card.locator("time")).to_contain_text(oldest["started_at"][11:16])
     page.goto(f"{busy.url}#/jobs/job/often/log/gone")
     expect(card).to_have_text("The history has no run gone. It may have been trimmed.")
 

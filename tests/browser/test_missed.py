@@ -39,7 +39,7 @@ def test_downtime_is_shown_as_missed_in_the_history_and_the_decisions(restarted,
     expect(page.locator("#panel tbody tr", has_text=CLAUSE).first.locator(".chip.bad")).to_have_text("missed")
     expect(page.locator("#panel .bars .o-missed").first).to_be_visible()
     page.goto(f"{restarted.url}#/jobs/job/tick/why")
-    expect(page.locator("#panel .decisions li", has_text=CLAUSE).first.locator(".chip.warn")).to_have_text("missed")
+    expect(page.locator("#panel .decisions li", has_text=CLAUSE).first.locator(".chip.bad")).to_have_text("missed")
 
 
 def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted, open_page, mock_response):
@@ -63,7 +63,7 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     page.goto(f"{restarted.url}#/jobs")
     expect(page.locator('[data-job="lost"] .chip.bad')).to_have_text("missed")
     expect(page.locator('[data-job="spared"] .chip.dim')).to_have_text("skipped")
-    expect(page.locator('[data-job="lost"] .c-last')).to_contain_text(f"missed: {CLAUSE}")
+    expect(page.locator('[data-job="lost"] .c-last')).to_contain_text(CLAUSE)
     expect(page.locator('[data-job="lost"] .spark')).to_have_attribute("aria-label", "last 1: 1 missed")
     assert page.evaluate(CHECKS) == []
     page.goto(f"{restarted.url}#/cluster")

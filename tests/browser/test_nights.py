@@ -51,7 +51,7 @@ class Nights:
 
     @property
     def label(self):
-        return f"{self.friday:%a %Y-%m-%d %H:%M} UTC"
+        return f"{self.friday:%Y-%m-%d %H:%M} UTC"
 
 
 def make_chain(chain, folder, friday):
@@ -89,11 +89,14 @@ def nights(tmp_path_factory, free_ports):
 
 
 @pytest.mark.parametrize(("chain", "size"), [("wide", WIDE), ("phone", PHONE)])
-def test_the_first_screen_shows_friday_and_two_clicks_repair_it(nights, open_page, chain, size):
+def test_the_first_screen_shows_friday_and_three_clicks_repair_it(nights, open_page, chain, size):
     nights.play(chain)
     page = open_page(nights.follower.url, size=size)
-    friday = page.get_by_role("group", name="To repair").locator(".series", has_text=f"{chain}-invoice")
-    expect(friday).to_contain_text(f"{nights.label}Failed: exit 3. Blocks {chain}-charge, {chain}-mail.")
+    expect(page.locator(".causes li")).to_have_text([f"2 jobs failed: exit 3 {HOSTILE}"])
+    expect(page.locator(f'[data-job="{chain}-invoice"] .chip')).to_have_text("to repair")
+    page.locator(f'[data-job="{chain}-invoice"] .name').click()
+    friday = page.get_by_role("group", name="This occurrence")
+    expect(friday).to_contain_text(re.compile(f"{nights.label} failed exit 3.*Blocks {chain}-charge, {chain}-mail."))
     expect(friday).to_be_in_viewport(ratio=1)
     friday.get_by_role("button", name="Rerun").click()
     expect(page.get_by_role("dialog").get_by_role("listitem")).to_contain_text([f"{chain}-charge", f"{chain}-mail"])
@@ -102,9 +105,10 @@ def test_the_first_screen_shows_friday_and_two_clicks_repair_it(nights, open_pag
     nights.follower.wait_for(f"audit?job={chain}-*&since=604800", lambda audit: audit["done"] == 9)
     assert nights.list_steps(chain) == [*STEPS]
     expect(friday).to_have_count(0)
+    page.keyboard.press("Escape")
     expect(page.locator("#incident-count")).to_have_text("3")
     expect(page.locator("[data-filter=undone]")).to_have_text(re.compile(r"to repair\s*3"))
-    expect(page.get_by_role("group", name="To repair").get_by_role("heading")).to_have_text("3 to repair")
+    expect(page.locator(".causes li")).to_have_text([f"seen-invoice failed: exit 3 ({nights.label}) {HOSTILE}"])
     expect(page.locator('[data-filter="undone"] b')).to_have_text("3")
     page.goto(f"{nights.follower.url}#/timeline")
     expect(nights.find_cell(page, f"{chain}-mail")).to_have_class("fate f-repaired")
@@ -136,8 +140,8 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
         (tmp_path / "end").touch()
         node.start()
         node.wait_for("jobs/a-mail", lambda job: job and job.get("undone"))
-        page = open_page(node.url)
-        series = page.get_by_role("group", name="To repair").locator(".series")
+        page = open_page(f"{node.url}#/jobs/job/z-charge")
+        series = page.locator(".occurrence .series")
         expect(series.get_by_role("button")).to_contain_text(["It succeeded…", "Rerun", "Dismiss…"])
         expect(series.locator(".primary")).to_have_count(0)
         series.get_by_role("button", name="It succeeded").click()
@@ -200,7 +204,7 @@ def test_done_by_hand_confirms_the_child_and_never_its_parent(tmp_path_factory, 
         series = page.get_by_role("group", name="This occurrence").locator(".series")
         page.locator('[data-job="mail"] .f-blocked').click()
         expect(series).to_contain_text("It needs a rerun of charge.")
-        expect(series.get_by_role("button")).to_have_text(["Rerun", "Dismiss…"])
+        expect(series.get_by_role("button")).to_have_text(["Rerun…", "Dismiss…"])
         page.keyboard.press("Escape")
         page.locator('[data-job="charge"] .f-failed').click()
         series.get_by_role("button", name="Done by hand").click()
@@ -215,8 +219,9 @@ def test_an_incident_is_dismissed_with_a_reason(nights, open_page):
     nights.play("lost")
     page = open_page(f"{nights.follower.url}#/incidents")
     card = page.locator('[data-name="lost-invoice"]')
-    expect(card.locator(".error-line")).to_have_text(HOSTILE)
+    expect(page.locator(".group .error-line")).to_have_text(HOSTILE)
     expect(card).to_contain_text("Blocks lost-charge, lost-mail.")
+    card.get_by_role("button", name="Details").click()
     expect(page.locator('[data-name="lost-charge"]')).to_have_count(0)
     card.get_by_role("button", name="Dismiss").click()
     confirm(page, "Dismiss")  # It needs a reason.
@@ -236,7 +241,7 @@ def test_run_now_offers_the_rerun_first(nights, open_page, job):
     page = open_page(nights.follower.url)
     page.get_by_role("button", name=f"Run {job}").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text(f"{nights.label} is not done")
+    expect(dialog).to_contain_text(nights.label)
     expect(dialog.get_by_role("button")).to_have_text(["Cancel", "Rerun…", "Start a new run"])
     dialog.locator(".primary").click()
     expect(dialog).to_contain_text(f"This runs again: seen-invoice for {nights.friday:%Y-%m-%d %H:%M}")
@@ -245,7 +250,7 @@ def test_run_now_offers_the_rerun_first(nights, open_page, job):
 def test_the_grid_shows_a_chain_in_its_order_and_a_cell_opens_its_run(nights, open_page):
     page = open_page(f"{nights.follower.url}#/timeline?job=seen")
     expect(page.get_by_role("rowheader")).to_have_text([f"seen-{step}" for step in STEPS])
-    expect(page.locator(".totals")).to_have_text("9 due: 6 done, 3 not done")
+    expect(page.locator(".totals")).to_have_text("9 due: 6 ok, 3 not done")
     fates = {"seen-invoice": "failed", "seen-charge": "blocked", "seen-mail": "blocked"}
     for job, fate in fates.items():
         expect(nights.find_cell(page, job)).to_have_class(f"fate f-{fate}")
@@ -256,7 +261,7 @@ def test_the_grid_shows_a_chain_in_its_order_and_a_cell_opens_its_run(nights, op
     assert f"/job/seen-invoice/log/{failure['run_id']}" in page.url
     page.reload()
     occurrence = page.get_by_role("group", name="This occurrence")
-    facts = f"{nights.label} failedExit 3.*on {failure['node']}.*Not done.*Rerun"
+    facts = f"{nights.label} failed exit 3.*on {failure['node']}.*Rerun"
     expect(occurrence).to_contain_text(re.compile(facts))
     expect(page.locator(".lines .content")).to_have_text([HOSTILE])
     page.keyboard.press("Escape")
@@ -264,7 +269,7 @@ def test_the_grid_shows_a_chain_in_its_order_and_a_cell_opens_its_run(nights, op
     expect(page.locator(".totals")).to_have_text("3 due: 3 not done")
     expect(page.locator('[data-job="seen-mail"] .fate').nth(nights.friday.hour)).to_have_class("fate f-blocked")
     page.get_by_role("button", name="Later").click()
-    expect(page.locator(".totals")).to_have_text("3 due: 3 done")
+    expect(page.locator(".totals")).to_have_text("3 due: 3 ok")
 
 
 def test_the_list_of_runs_is_filtered_by_pattern_outcome_and_time(nights, open_page):
@@ -319,7 +324,7 @@ def test_a_rerun_is_no_late_start_and_the_details_name_the_policy(nights, open_p
 def test_undone_work_is_accessible_and_fits_the_screen(nights, open_page, scheme, size):
     [failure] = nights.follower.get("runs?job=seen-invoice&outcome=failure")["runs"]
     views = {
-        "jobs": ".undone",
+        "jobs": ".causes code",
         "incidents": ".series",
         "timeline": ".grid .f-failed",
         "timeline?period=month": ".grid:not(.roomy) .f-failed",
@@ -377,9 +382,9 @@ def test_a_long_grid_reads_only_its_visible_rows_and_works_by_keyboard(nights, o
     assert page.locator("[data-job]").count() < 60
     assert page.evaluate("window.asked.size") < 150
     page.get_by_role("button", name="Only not done").click()
-    expect(page.locator(".totals")).to_have_text("2,001 due: 2,000 done, 1 not done")
+    expect(page.locator(".totals")).to_have_text("2,001 due: 2,000 ok, 1 not done")
     expect(page.get_by_role("rowheader")).to_have_text(["job-1999"])
-    expect(page.locator(".grid .f-missed")).to_have_attribute("title", re.compile("on b: downtime\n1 done, 1 not done"))
+    expect(page.locator(".grid .f-missed")).to_have_attribute("title", re.compile("on b: downtime\n1 ok, 1 not done"))
 
 
 EDGES = """async ([kind, end]) => {

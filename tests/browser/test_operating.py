@@ -59,12 +59,11 @@ def test_a_run_on_another_node_is_followed_asked_about_and_cancelled(pair, open_
 def test_a_row_of_the_history_is_explained_and_run_again(pair, open_page):
     a, b = pair
     page = open_page(f"{b.url}#/jobs/job/export/details")
-    expect(page.locator("#panel dd").first).to_have_text("<b>Exports</b> a region.")
+    expect(page.locator("#drawer .description")).to_have_text("<b>Exports</b> a region.")
     expect(page.locator("#panel")).to_contain_text("by the log only; reminds every 1 h")
-    expect(page.get_by_role("link", name="Fleet")).to_be_hidden()
     page.request.post(f"{a.url}jobs/export/start", data={"scheduledAt": DUE, "params": {"REGION": "us"}})
     page.get_by_role("tab", name="Why").click()
-    expect(page.locator("#panel li")).to_contain_text(re.compile("ran on a.*exit 1"))
+    expect(page.locator("#panel li")).to_contain_text(re.compile("failed on a.*exit 1"))
     page.get_by_role("tab", name="History").click()
     rows = page.get_by_role("region", name="Runs").locator("tbody tr")
     for count in (2, 3):
@@ -72,7 +71,7 @@ def test_a_row_of_the_history_is_explained_and_run_again(pair, open_page):
         expect(page.get_by_label("REGION")).to_have_value("us")
         confirm(page, "Run")
         expect(rows).to_have_count(count)
-    expect(rows.first).to_contain_text("exit 1for 2026-01-01 02:30:00 UTCREGION=usstarted by anonymous")
+    expect(rows.first).to_contain_text("exit 1for 2026-01-01 02:30 UTCREGION=usstarted by anonymous")
 
 
 def test_the_run_of_a_removed_job_can_be_cancelled(pair, open_page, page_errors):
@@ -151,7 +150,7 @@ def test_a_start_is_forced_into_a_full_pool_and_an_occurrence_is_rerun(daemons, 
     assert run(rerun) == 0
     expect(drawer.locator(".summary")).to_contain_text("pool db is full: hog (")
     drawer.get_by_role("button", name="Cancel").click()
-    expect(dialog).to_contain_text("waiting attempts are skipped")
+    expect(dialog).to_contain_text("waiting attempts are cancelled")
     confirm(page, "Cancel the run")
     node.wait_for("jobs/report", lambda job: "waiting" not in job)
 

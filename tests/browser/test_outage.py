@@ -108,7 +108,7 @@ def test_signing_out_forgets_the_device_in_every_tab(outage, sign_in):
     tab.get_by_role("button", name="ops").tap()
     confirm(tab, "Sign out")
     for each in (tab, page):
-        expect(each.get_by_role("heading", name="This node requires a token")).to_be_visible()
+        expect(each.get_by_role("heading", name="Sign in")).to_be_visible()
         expect(each.locator("body")).not_to_contain_text("sync-")
         assert TOKEN not in each.evaluate("JSON.stringify([localStorage, sessionStorage, document.cookie])")
 
@@ -118,7 +118,7 @@ def test_a_remembered_user_repairs_ten_failures_in_four_taps_and_then_a_selectio
     page = open_tab(sign_in(follower.url, remember=True), link)  # tap 1
     expect(page.locator("#drawer .content")).to_contain_text("503 Service Unavailable")
     page.get_by_role("button", name="Show all to repair").tap()  # tap 2
-    expect(page.locator(".group h2")).to_have_text(["10 jobs: exit 3"])
+    expect(page.locator(".group h2")).to_have_text(["10 jobs failed: exit 3"])
     expect(page.locator("[data-name=export] .error-line")).to_contain_text("<b>Unauthorized</b>")
     assert page.evaluate(OVERFLOWING) == []
     if AXE.exists():

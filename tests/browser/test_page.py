@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import signal
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -12,6 +12,8 @@ from zoneinfo import ZoneInfo
 import pytest
 from playwright.sync_api import expect
 
+from cronstable.model.decision import REASON_KINDS, STUCK, is_missed
+from cronstable.model.state_words import name_json_row
 from tests.browser.checks import CHECKS, CLUSTER, FLEET, LAST, NODE, PEER, RUN, injected
 from tests.browser.conftest import HOSTILE, confirm
 
@@ -27,6 +29,7 @@ BANNERS_GONE = """() => {
 HIDDEN_AND_HURRIED = """Object.defineProperty(document, 'hidden', { value: true });
     const wait = setTimeout;
     window.setTimeout = (call, delay) => wait(call, delay / 200);"""
+SKIP_REASONS = (*REASON_KINDS, STUCK)
 VIEWS = (
     "jobs",
     "cluster",
@@ -55,7 +58,7 @@ def test_hostile_names_and_output_are_shown_and_do_nothing(node: Any, open_page:
     row.locator(".name").click()
     expect(page.locator("#drawer h2")).to_have_text(f"{HOSTILE} a/b%2F\"'")
     expect(page.locator(".lines")).to_contain_text("<script>window.pwned=1</script>")
-    for tab in ("History", "Schedule", "Why", "Details"):
+    for tab in ("History", "Why", "Details"):
         page.get_by_role("tab", name=tab).click()
         expect(page.get_by_role("tabpanel")).not_to_be_empty()
     page.reload()  # the address names the job
@@ -87,7 +90,6 @@ def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: A
     page.goto(f"{node.url}#/cluster")
     expect(page.get_by_role("region", name="Peers")).to_contain_text(HOSTILE)
     expect(page.locator(".banner")).to_contain_text(f"more than one node is called {HOSTILE}")
-    page.get_by_role("link", name="Fleet").click()
     expect(page.get_by_role("table", name="Jobs by nodes")).to_contain_text(HOSTILE)
     page.get_by_role("link", name="Timeline").click()
     expect(page.get_by_text(f"The timeline is incomplete: {HOSTILE}")).to_be_visible()
@@ -127,7 +129,7 @@ def test_a_token_is_asked_for_kept_in_the_tab_and_its_scopes_are_respected(
     asked = page.get_by_label("Token for")
     expect(asked).to_be_focused()
     page.keyboard.press("Escape")
-    expect(page.get_by_text("This node shows nothing without a token.")).to_be_visible()
+    expect(page.get_by_text("You are not signed in.")).to_be_visible()
     page.get_by_role("button", name="Enter a token").click()
     asked.fill("wrong")
     page.keyboard.press("Enter")
@@ -289,7 +291,7 @@ def test_times_are_shown_in_utc_or_in_the_zone_of_the_reader(
     node: Any, open_page: Any, spring_occurrences: list[datetime]
 ) -> None:
     due = spring_occurrences[0]
-    shown = "%m-%d %H:%M:%S" if due - datetime.now(UTC) > timedelta(hours=20) else "%H:%M:%S"
+    shown = "%Y-%m-%d %H:%M"
     page = open_page(f"{node.url}#/jobs/job/bad/why", zone="Asia/Tokyo")
     expect(page.locator("#zone")).to_contain_text("UTC")
     expect(page.locator('[data-job="spring"] .at')).to_have_text(due.strftime(f"{shown} UTC"))
@@ -347,6 +349,10 @@ def test_nothing_overflows_at_phone_width(node: Any, open_page: Any, mock_respon
         assert page.evaluate(TOO_TALL) == [], view
     page.goto(f"{node.url}#/jobs")
     expect(page.locator('[data-job="bad"]').get_by_role("button", name="Run bad")).to_be_in_viewport()
+    for part in (".mark", "h1", "#theme", "[data-view=schedule]"):
+        expect(page.locator(part)).to_be_in_viewport(ratio=1)
+    assert page.locator("h1").bounding_box()["width"] > 50
+    assert page.locator("#main").bounding_box()["y"] < 90
 
 
 def test_reduced_motion_disables_animations(node: Any, open_page: Any) -> None:
@@ -361,15 +367,35 @@ def test_the_fleet_matrix_shows_runs_and_silent_nodes(node: Any, open_page: Any,
     mock_response(page, "fleet", FLEET)
     page.goto(f"{node.url}#/fleet")
     table = page.get_by_role("table", name="Jobs by nodes")
+    expect(page.locator("#views [aria-current=page]")).to_have_text("Cluster")
+    expect(table).to_be_in_viewport(ratio=1)
     expect(table.get_by_role("columnheader").nth(2)).to_contain_text("node-b")
     expect(table.get_by_role("columnheader").nth(2)).to_contain_text("leads")
     expect(table.get_by_role("columnheader").nth(3)).to_contain_text("unreachable, never seen")
     bad = table.locator('[data-job="bad"] [role=cell]')
-    expect(bad).to_have_text(["no run yetno run yet", re.compile("^failed.* ago$"), "?"])
+    expect(bad).to_have_text(["no run yet", re.compile("^failed.* ago$"), "?"])
     expect(table.locator('[data-job="only-b"] [role=cell]').nth(1)).to_contain_text("running")
-    expect(bad.nth(1)).to_have_attribute("title", re.compile("^2026-01-01 00:00:00 UTC"))
+    expect(bad.nth(1)).to_have_attribute("title", re.compile("^2026-01-01 00:00 UTC"))
     page.locator("#zone").click()
-    expect(bad.nth(1)).to_have_attribute("title", re.compile("^2026-01-01 01:00:00 "))
+    expect(bad.nth(1)).to_have_attribute("title", re.compile("^2026-01-01 01:00 "))
+
+
+def test_the_header_has_no_word_for_a_usual_role(node: Any, open_page: Any, mock_response: Any) -> None:
+    page = open_page("about:blank")
+    mock_response(page, "cluster", {**CLUSTER, "distribution": "spread"})
+    page.goto(f"{node.url}#/cluster")
+    expect(page.locator(".card .big")).to_have_text("each job has its node")
+    expect(page.locator("#lead")).to_be_hidden()
+
+
+def test_the_page_names_each_row_as_the_commands_do(node: Any, open_page: Any) -> None:
+    rows = [{"outcome": outcome} for outcome in ("success", "failure", "cancelled", "unknown")]
+    rows += [{"outcome": "skipped", "skip_reason": reason, "missed": is_missed(reason)} for reason in SKIP_REASONS]
+    for detail in ("a failed", "a was skipped; b is paused", "a is disabled and b failed", "pool db is full"):
+        rows.append({"outcome": "skipped", "skip_reason": "not-admitted", "skip_detail": detail})
+    script = "async (rows) => rows.map((await import('./ui/format.js')).getRunState)"
+    words = open_page(node.url).evaluate(script, rows)
+    assert list(zip(rows, words, strict=True)) == [(row, name_json_row(row)) for row in rows]
 
 
 def test_the_timeline_paints_only_what_is_known(node: Any, open_page: Any) -> None:

@@ -145,9 +145,10 @@ def test_a_refusal_by_the_proxy_keeps_the_remembered_token(sign_in_proxy, open_p
     page.get_by_label("Remember this device").check()
     page.keyboard.press("Enter")
     for refusal in REFUSALS:
-        expect(page.locator("#link")).to_have_text("live")
+        expect(page.locator("#link:visible")).to_have_text("live")
         sign_in_proxy.refusal = refusal
-        expect(page.get_by_role("alert")).to_contain_text("reload the page and sign in")
+        expect(page.get_by_role("alert")).to_contain_text("You are no longer signed in at the proxy.")
+        expect(page.locator("#lead:visible, #link:visible")).to_have_count(0)  # No node is blamed.
         sign_in_proxy.refusal = None
         if refusal is not REFUSALS[-1]:  # After the last one, the page recovers by itself.
             page.reload()

@@ -96,10 +96,8 @@ def test_the_dashboard_shows_runner_handle_and_reason_but_no_process(cluster, op
     url = cluster.owner.url
     page = open_page(f"{url}#/jobs/job/hangs/resources")
     expect(page.locator("#drawer .summary")).to_contain_text(cluster.active)
-    expect(page.get_by_role("tab")).to_have_text(["Log", "History", "Schedule", "Why", "Actions", "Details"])
-    expect(page.get_by_role("tab", selected=True)).to_have_text("Log")
-    page.get_by_role("tab", name="Actions").click()
-    page.keyboard.press("ArrowRight")
+    expect(page.get_by_role("tab", selected=True)).to_have_text("Details")
+    expect(page.locator("#panel h3")).to_have_text(["Schedule", "Actions"])
     expect(page.locator("#panel dt")).to_have_text(
         [
             "Runner",
@@ -120,4 +118,4 @@ def test_the_dashboard_shows_runner_handle_and_reason_but_no_process(cluster, op
     expect(row.locator(".tag")).to_have_text("http")
     expect(row.locator(".exit")).to_have_text("answered 503 Service Unavailable")
     page.goto(f"{url}#/jobs/job/local/resources")
-    expect(page.get_by_role("tab", selected=True)).to_have_text("Resources")
+    expect(page.locator("#panel h3")).to_have_text(["Schedule", "Resources"])

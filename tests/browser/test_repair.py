@@ -10,6 +10,7 @@ from playwright.sync_api import expect
 
 from cronstable.cli.main import run
 from tests.live.backends import create_postgres
+from tests.terminal import shorten
 
 STEPS = ("usage", "invoice", "charge", "receipt")
 RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 600, "maximumDelay": 600, "backoffMultiplier": 1}}
@@ -83,7 +84,7 @@ def test_one_button_on_a_follower_completes_the_chain(billing, open_page, chain,
     else:
         expect(incident).to_contain_text("Blocks plain-charge, plain-receipt.")
     incident.get_by_role("button", name="Rerun").click()
-    expect(dialog).to_contain_text(f"{plan}: {chain}-invoice for {due[:10]} {due[11:19]}")
+    expect(dialog).to_contain_text(f"{plan}: {chain}-invoice for {shorten(due)}")
     expect(dialog.get_by_role("listitem")).to_contain_text([f"{chain}-charge", f"{chain}-receipt"])
     dialog.get_by_role("button", name="Rerun", exact=True).click()
     expect(incident).to_have_count(0)

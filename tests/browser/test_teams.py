@@ -72,7 +72,7 @@ def test_a_team_sees_its_jobs_and_only_the_names_of_others(open_as):
     expect(blocked.get_by_role("button", name=CONTROLS)).to_have_text(["Dismiss…"])
     expect(page.get_by_role("button", name="Rerun all…")).to_be_hidden()
     blocked.get_by_role("button", name="web-report", exact=True).click()
-    page.get_by_role("tab", name="Flow").click()
+    page.get_by_role("tab", name="Why").click()
     drawer = page.locator("#drawer")
     expect(drawer).to_contain_text("db-dump: not among your token's jobs")
     expect(drawer).to_contain_text("In use bydb-hold")
@@ -115,8 +115,7 @@ def test_a_job_lists_who_has_done_what_and_why(teams, open_as):
     teams.request("POST", "jobs/web-sync/pause", {"by": HOSTILE, "note": "migration"})
     who = f"by ops (as “{HOSTILE}”, unverified)"
     page = open_as("web", "#/jobs/job/web-sync/details")
-    expect(page.locator("#panel")).to_contain_text(f"{who}: migration")
-    page.get_by_role("tab", name="Actions").click()
+    expect(page.locator("#drawer .pause")).to_contain_text(f"{who}: migration")
     newest = page.get_by_role("list", name="Actions").get_by_role("listitem").first
     expect(newest).to_contain_text(f"Pause {who}")
     for button, yes, action in (("Run now", "Run", "Start"), ("Cancel", "Cancel the run", "Cancel")):
@@ -135,9 +134,9 @@ def test_a_job_lists_who_has_done_what_and_why(teams, open_as):
 
 
 def test_an_incomplete_list_of_actions_says_so(open_as, mock_response):
-    page = open_as("web", "#/jobs/job/web-sync/details")
+    page = open_as("web", "#/jobs/job/web-sync/log")
     mock_response(page, "actions", {"actions": [], "problems": ["node-b cannot be asked"]})
-    page.get_by_role("tab", name="Actions").click()
+    page.get_by_role("tab", name="Details").click()
     expect(page.locator("#panel")).to_contain_text("The list is incomplete: node-b cannot be asked.")
 
 
@@ -149,7 +148,8 @@ def test_a_revoked_token_is_forgotten_with_all_that_it_has_shown(teams, open_as,
     config["web"]["authTokens"].pop()
     teams.write(**config)
     teams.signal(signal.SIGHUP)
-    expect(page.get_by_role("dialog")).to_contain_text("That token was not accepted.")
+    expect(page.get_by_role("dialog")).to_contain_text("You are signed out, because your token is not accepted.")
+    expect(page.locator(".banner, #lead:visible, #link:visible")).to_have_count(0)  # No node is blamed.
     expect(page.locator("main")).not_to_contain_text("db-dump")
     assert page.evaluate("localStorage.getItem('cronstable-token:/')") is None
     page.get_by_label("Token for").fill("web")

@@ -56,7 +56,7 @@ def follower(daemons, tmp_path_factory):
 def test_the_first_screen_shows_all_trouble(follower, open_page, size):
     page = open_page(follower.url, size=size)
     banner = page.locator('[data-key="nodes"]')
-    expect(banner).to_have_text(re.compile(r"2 of 3 nodes up; node-c silent since \d\d:\d\d"))
+    expect(banner).to_have_text(re.compile(r"2 of 3 nodes up; node-c silent since .* \d\d:\d\d.* UTC"))
     expect(banner).to_be_in_viewport(ratio=1)
     for name, health in HEALTH.items():
         expect(page.locator(f'[data-job="{name}"] .chip')).to_have_text(health)
@@ -64,20 +64,22 @@ def test_the_first_screen_shows_all_trouble(follower, open_page, size):
     expect(page.locator('[data-job="payout"] .c-next')).to_contain_text("retry 1 in")
     expect(page.locator("#incident-count")).to_have_text("2")  # A job that will be retried needs no repair yet.
     if size[0] < size[1]:
-        assert page.locator('[data-job="backup"]').bounding_box()["y"] < size[1] / 3
+        # Two lines of causes are above the jobs, and the trouble still leaves room for a healthy job.
+        expect(page.locator(".causes li")).to_have_count(2)
+        expect(page.locator(".rows .name").nth(4)).to_be_in_viewport(ratio=1)
 
 
 def test_schedules_are_whole_and_times_are_exact(follower, open_page):
     row = open_page(follower.url).locator('[data-job="a-healthy-0"]')
-    expect(row.locator(".c-next .at")).to_contain_text("09:00:00")
+    expect(row.locator(".c-next .at")).to_contain_text(" 09:00 UTC")
     assert row.locator(".words").evaluate("words => words.scrollWidth <= words.clientWidth")
 
 
 def test_each_incident_says_what_to_do(follower, open_page):
     page = open_page(f"{follower.url}#/incidents")
     cards = {name: page.locator(f'[data-name="{name}"]') for name in HEALTH}
-    expect(cards["backup"]).to_contain_text(re.compile("later occurrences cannot start.*copying.*Cancel the run"))
-    expect(cards["export"]).to_contain_text(re.compile("missed.*startingDeadlineSeconds.*Due .*Rerun"))
+    expect(cards["backup"]).to_contain_text(re.compile("copying.*later occurrences cannot start.*Cancel the run"))
+    expect(cards["export"]).to_contain_text(re.compile("missed .* UTC.*startingDeadlineSeconds.*Rerun"))
     expect(cards["payout"]).to_contain_text(re.compile("503.*retry 1 of 2, .* on node-a"))
 
 

@@ -1,14 +1,14 @@
-// The drawer's Actions tab: who has done what to a job, when and why.
+// The actions on a job's page: who has done what to it, when and why.
 
 import { h, renderDim, renderHint, renderMessage } from "./dom.js";
 import { capitalize, formatCaller, renderTime } from "./format.js";
 
 const TONES = { done: "good", refused: "bad" };
 
-/** Render the answer of GET /actions. */
+/** Render the answer of GET /actions, or return null if it is empty. */
 export function renderActionList({ actions, problems }) {
   const warnings = problems.map((text) => h("p", { class: "note" }, renderMessage(`The list is incomplete: ${text}.`)));
-  if (!actions.length) return [warnings, h("p", { class: "empty" }, "No action on this job is recorded.")];
+  if (!actions.length) return warnings.length ? warnings : null;
   return [warnings, h("ol", { class: "decisions", "aria-label": "Actions" }, actions.map(renderAction))];
 }
 

@@ -2,15 +2,13 @@
 
 import { jobPath } from "./api.js";
 import {
+  askAnyway,
   askCancel,
   askConfirm,
   askConfirmations,
   askDismiss,
   askDismissIncident,
-  askForce,
-  askOverlap,
   askPause,
-  askRepeat,
   askRerun,
   askReruns,
   askRun,
@@ -58,16 +56,16 @@ export class JobActions {
       showProgress(`Starting ${name}…`, this.#model.act([name], jobPath(name, `/start?${query}`), body, headers));
     let { response, error } = await start();
     // Each refusal that the user may overrule is asked about once.
-    for (const [field, ask, key, value] of [
-      ["overlaps", askOverlap, "onOverlap", "warn"],
-      ["repeats", askRepeat, "onRepeat", "warn"],
-      ["admission", askForce, "force", "true"],
+    for (const [field, question, key, value] of [
+      ["overlaps", `Start a second run of ${name}?`, "onOverlap", "warn"],
+      ["repeats", `Run ${name} for that time?`, "onRepeat", "warn"],
+      ["admission", `Force a run of ${name}?`, "force", "true"],
     ]) {
       if (!error?.body[field]) continue;
       const isForce = key === "force";
       const refusal = isForce ? error.message.replace(/; [^;]*$/, "") : error.message; // it ends in advice to force
       if (isForce && !this.#model.rights.mayControl) return showToast(`${name}: ${refusal}`, "error");
-      if (!(await ask(name, refusal))) return;
+      if (!(await askAnyway(question, isForce ? refusal : `not started yet: ${refusal}`))) return;
       query.set(key, value);
       ({ response, error } = await start());
     }

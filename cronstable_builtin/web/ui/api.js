@@ -6,7 +6,7 @@ const STREAM_TIMEOUT_MS = 45_000; // the node sends a ping every 15 s
 const RECONNECT_DELAYS_MS = [250, 500, 1000, 2000, 5000];
 const TOKEN_KEY = "cronstable-token";
 const TOKEN_REFUSAL = "a valid token is needed"; // a proxy may send the node's status and headers, but not its words
-const PROXY_REFUSAL = "a proxy has refused the request; reload the page and sign in";
+const PROXY_REFUSAL = "you are no longer signed in at the proxy";
 
 /** A failed request. `body` holds the fields of the response.
  *
@@ -224,17 +224,11 @@ function parseField(message, line) {
   else if (name === "id") message.id = value;
 }
 
-function sleep(delay, signal) {
+/** Resolve after `delay` milliseconds, or when `signal` aborts. */
+export function sleep(delay, signal) {
   return new Promise((resolve) => {
-    const timer = setTimeout(resolve, delay);
-    signal.addEventListener(
-      "abort",
-      () => {
-        clearTimeout(timer);
-        resolve();
-      },
-      { once: true },
-    );
+    setTimeout(resolve, delay);
+    signal?.addEventListener("abort", resolve, { once: true });
   });
 }
 

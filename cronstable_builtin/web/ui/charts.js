@@ -1,8 +1,7 @@
-// Charts: the CPU and memory use in the resources tab, and the sparklines of recent runs.
+// Charts: the CPU and memory use on a job's page, and the sparklines of recent runs.
 
 import { h, renderDim, renderHint, renderScrollRegion, renderTable, svg } from "./dom.js";
-import { formatBytes, formatDuration, formatTime, renderTime } from "./format.js";
-import { getRunState } from "./health.js";
+import { formatBytes, formatDuration, formatTime, getRunState, renderTime } from "./format.js";
 
 const WIDTH = 600;
 const HEIGHT = 80;
@@ -16,25 +15,25 @@ export function renderResources({ monitored, interval, live, runs }) {
   const isEmpty = !live.length && !runs.length;
   if (!monitored && isEmpty) {
     const setting = h("code", {}, "monitorResources: true");
-    return h("p", { class: "empty" }, "Nothing is measured. Add ", setting, " to the job.");
+    return renderHint("Nothing is measured. Add ", setting, " to the job.");
   }
   return [
     renderHint(
       monitored ? `Sampled every ${formatDuration(interval)}.` : "Monitoring is off. These are earlier measurements.",
     ),
     live.map(renderActiveRun),
-    isEmpty ? h("p", { class: "empty" }, "No run was measured yet.") : null,
+    isEmpty ? renderHint("No run was measured yet.") : null,
     runs.slice(0, MAX_CHARTED_RUNS).map(renderFinishedRun),
     runs.length ? renderScrollRegion("Measured runs", renderTable(COLUMNS, runs.map(renderRow))) : null,
   ];
 }
 
 function renderActiveRun(run) {
-  return [h("h3", {}, "Running since ", renderTime(run.started_at), ` (process ${run.pid})`), renderCharts(run.series)];
+  return [h("h4", {}, "Running since ", renderTime(run.started_at), ` (process ${run.pid})`), renderCharts(run.series)];
 }
 
 function renderFinishedRun(run) {
-  return [h("h3", {}, "Run of ", renderTime(run.started_at ?? run.finished_at)), renderCharts(run.resources.series)];
+  return [h("h4", {}, "Run of ", renderTime(run.started_at ?? run.finished_at)), renderCharts(run.resources.series)];
 }
 
 function renderRow(run) {

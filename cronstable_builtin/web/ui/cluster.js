@@ -1,4 +1,4 @@
-// The Cluster view: the members, and this node's role, quorum, lease and peers.
+// The Cluster view: the members, this node's role, quorum, lease and peers, and the jobs on each node.
 
 import {
   h,
@@ -11,7 +11,8 @@ import {
   renderTable,
   updateTree,
 } from "./dom.js";
-import { formatAge, formatCount, formatSpan, formatTime, now, renderTime } from "./format.js";
+import { FleetTable } from "./fleet.js";
+import { formatAge, formatSpan, getRunState, now, renderTime } from "./format.js";
 
 const PEER_STATUSES = {
   self: ["ok", "good", "this node"],
@@ -27,7 +28,6 @@ const MEMBER_STATUSES = { up: ["ok", "good"], silent: ["failed", "bad"], stopped
 const MEMBER_COLUMNS = ["Node", "Status", "Role", "Address", "Version", "Last contact"];
 const PEER_COLUMNS = ["Node", "Status", "Seen", "Job set", "Last error"];
 const MAX_LISTED_EVENTS = 8;
-const DAY_MS = 86_400_000;
 const LEASE_LABELS = {
   holder: "Held by",
   fence: "Fence",
@@ -38,19 +38,20 @@ const LEASE_LABELS = {
   electionName: "Election",
 };
 
-/** Return the label, colour tone and icon for this node's role. */
+/** Return the label, colour tone and icon for this node's role. It is `usual` if it names no leader and no trouble. */
 export function describeRole({ cluster, contact, isBalanced }) {
   if (!cluster) return { text: "", tone: "dim", icon: "waiting" };
   if (!contact.ok && cluster.enabled) return { text: "leader not known", tone: "dim", icon: "unknown" };
   if (cluster.conditions?.some(({ reason }) => reason === "stopping")) {
     return { text: "stopping", tone: "dim", icon: "waiting" };
   }
-  if (!cluster.enabled) return { text: "single node", tone: "dim", icon: "ok" };
+  if (!cluster.enabled) return { text: "single node", tone: "dim", icon: "ok", usual: true };
   if (cluster.error) return { text: "no cluster backend", tone: "bad", icon: "failed" };
   if (cluster.conflict) return { text: "conflict", tone: "bad", icon: "warn" };
-  if (!cluster.elect_leader) return { text: "no election", tone: "dim", icon: "ok" };
+  if (!cluster.elect_leader) return { text: "no election", tone: "dim", icon: "ok", usual: true };
   if (!cluster.quorate) return { text: cluster.lease ? "no store" : "no quorum", tone: "bad", icon: "warn" };
-  if (cluster.distribution === "spread") return { text: "jobs are spread", tone: "good", icon: "ok" };
+  if (cluster.distribution === "spread")
+    return { text: "each job has its node", tone: "good", icon: "ok", usual: true };
   if (cluster.is_leader && cluster.conditions?.some(({ reason }) => reason === "blocked")) {
     return { text: "leads, but is blocked", tone: "bad", icon: "warn" };
   }
@@ -66,31 +67,32 @@ export function describeRole({ cluster, contact, isBalanced }) {
 export class ClusterView {
   title = "Cluster";
   #model;
+  #fleet;
 
-  constructor(model) {
+  constructor(model, api, actions) {
     this.#model = model;
+    this.#fleet = new FleetTable(model, api, actions);
   }
 
   open() {
-    this.view = h("section", { "aria-label": "Cluster", class: "cards" });
-    this.refresh("cluster");
-    return this.view;
+    this.view = h("div", { class: "cards" });
+    return h("section", { "aria-label": "Cluster" }, this.view, this.#fleet.open());
   }
 
   refresh(change) {
-    const changes = ["cluster", "members", "contact", "moved", "handover", "caller", "zone"];
+    const changes = ["address", "cluster", "members", "contact", "moved", "handover", "caller", "zone"];
     const { cluster, members } = this.#model;
-    if (!this.view || !cluster || !changes.includes(change)) return;
-    const cards = cluster.enabled ? renderClusterCards(this.#model) : [renderSingleNode()];
-    updateTree(this.view, [renderMembers(members, this.#model.isBalanced), ...cards.filter(Boolean)]);
+    if (cluster && changes.includes(change)) {
+      const cards = cluster.enabled ? renderClusterCards(this.#model) : [renderSingleNode()];
+      updateTree(this.view, [renderMembers(members, this.#model.isBalanced), ...cards.filter(Boolean)]);
+    }
+    this.#fleet.refresh(change);
   }
 
   /** Update the countdowns and ages. Called once a second. */
   tick() {
-    for (const element of this.view?.querySelectorAll("[data-at]") ?? []) {
-      const at = Number(element.dataset.at);
-      element.textContent = element.dataset.way === "left" ? formatExpiry(at) : formatAge(at);
-    }
+    this.#fleet.tick();
+    this.refresh("cluster");
   }
 }
 
@@ -108,7 +110,6 @@ function renderClusterCards(model) {
   if (cluster.error) return [renderBackendError(cluster.error)];
   return [
     renderRole(model),
-    renderQuorum(cluster),
     cluster.lease ? renderLease(cluster.lease) : null,
     cluster.claims ? renderClaims(cluster) : null,
     renderHistory(model),
@@ -126,77 +127,60 @@ function renderRole(model) {
   const { cluster } = model;
   const { text, tone, icon } = describeRole(model);
   const rows = [
-    [model.isBalanced ? "Answered by" : "This node", cluster.node_name],
-    ["Leader", cluster.distribution === "spread" ? "each job has its owner" : (cluster.leader ?? "none")],
+    ["Answered by", model.isBalanced && cluster.node_name],
     ["Backend", cluster.backend],
     ["Distribution", cluster.distribution],
-    ["Election", cluster.elect_leader ? "on" : "off"],
+    ["Quorum", describeQuorum(cluster)],
+    ["Job set", renderJobSetId(cluster.job_set_id)],
   ];
-  return renderCard("Role", tone, h("p", { class: "big" }, renderIcon(icon), text), renderDetails(rows));
+  const details = renderDetails(rows.filter(([, value]) => value));
+  return renderCard("Role", tone, h("p", { class: "big" }, renderIcon(icon), text), details);
 }
 
-function renderQuorum(cluster) {
-  const agreeing = 1 + cluster.peers.filter((peer) => peer.status === "agreed").length; // with this node
-  const counts = [
-    ["Nodes", cluster.cluster_size],
-    ["Needed", cluster.quorum],
-    ["In agreement", agreeing],
-  ];
-  const rows = [...(cluster.lease ? [] : counts), ["Quorum", cluster.quorate ? "yes" : "no"]];
-  const details = renderDetails([...rows, ["Job set", renderJobSetId(cluster.job_set_id)]]);
-  const [yes, no] = cluster.lease ? ["the store answers", "no contact"] : ["enough nodes agree", "too few nodes agree"];
-  const [text, tone, icon] = cluster.quorate ? [yes, "good", "ok"] : [no, "bad", "warn"];
-  return renderCard("Contact", tone, h("p", { class: "big" }, renderIcon(icon), text), details);
+function describeQuorum({ quorate, lease, peers, quorum, cluster_size: size }) {
+  if (lease) return quorate ? "yes, the store answers" : "no contact with the store";
+  const agreeing = 1 + peers.filter((peer) => peer.status === "agreed").length; // with this node
+  return `${quorate ? "yes" : "no"}: ${agreeing} of ${size} nodes agree, and ${quorum} must`;
 }
 
 function renderLease(lease) {
   const rows = Object.entries(lease)
     .filter(([, value]) => value !== null)
-    .map(([name, value]) => [LEASE_LABELS[name] ?? name, name === "expiry" ? renderExpiry(value) : formatValue(value)]);
-  const text = lease.holder ? `reserved for ${lease.holder}` : "not reserved";
-  return renderCard("Leadership", "", h("p", { class: "big" }, text), renderDetails(rows));
+    .map(([name, value]) => [LEASE_LABELS[name] ?? name, name === "expiry" ? formatExpiry(value) : formatValue(value)]);
+  return renderCard("The leader's lease", "", renderDetails(rows));
 }
 
-function renderClaims({ claims, leader, node_name: node }) {
+function renderClaims({ claims, node_name: node }) {
   const rows = [
     ["Claims won", claims.won],
     ["Claims not won", claims.other],
     ["Late starts, reruns and repeats", claims.catch_ups],
   ];
-  const text = h("p", { class: "big" }, leader ? `start on ${leader}` : "wait for a leader");
-  const hint = renderHint(
-    `The leader claims each occurrence, so that no two nodes start it. These are the claims of ${node}.`,
-  );
-  return renderCard("Leader jobs", "", text, hint, renderDetails(rows));
+  const hint = renderHint("The leader claims each occurrence, so that no two nodes start it.");
+  return renderCard(`Claims of ${node}`, "", hint, renderDetails(rows));
 }
 
 /** List the changes of leadership, and the occurrences that were started late or skipped during a handover. */
-function renderHistory({ transitions, handover, reasons, summary }) {
-  const renderClock = (at) => renderTime(at, formatTime(at).slice(now() - Date.parse(at) < DAY_MS ? 11 : 0));
-  const explain = ({ reason, node, count, missed }) =>
-    reason === "catch-up"
-      ? `started late on ${node}`
-      : [
-          count > 1 ? `${formatCount(count, "occurrence")} ` : "",
-          missed ? h("span", { class: "exit o-missed" }, "missed") : "skipped",
-          `: ${reasons?.[reason] ?? reason}`,
-        ];
-  const renderChange = ({ at, text }) => [renderClock(at), ` ${text}`];
-  const renderOccurrence = (row) => [renderClock(row.scheduled_at), " ", h("b", {}, row.job), ": ", explain(row)];
-  const known = summary?.runs?.note ? "the runs that this node knows" : "the latest runs of all nodes";
-  const nothing = handover ? `No late start or skip is among ${known}.` : "Not known yet.";
+function renderHistory({ transitions, handover, reasons }) {
+  const explain = ({ reason, node, count, missed }) => {
+    if (reason === "catch-up") return `started late on ${node}`;
+    const state = getRunState({ outcome: "skipped", skip_reason: reason, missed });
+    return `${count > 1 ? `${count} occurrences ` : ""}${state}: ${reasons?.[reason] ?? reason}`;
+  };
+  const renderChange = ({ at, text }) => [renderTime(at), ` ${text}`];
+  const renderOccurrence = (row) => [renderTime(row.scheduled_at), " ", h("b", {}, row.job), ": ", explain(row)];
   const columns = [
-    renderEvents("Leadership and quorum", transitions, renderChange, "No change since this page was opened."),
-    renderEvents("Handover", handover ?? [], renderOccurrence, nothing),
+    renderEvents("Leadership and quorum", transitions, renderChange),
+    renderEvents("Handover", handover ?? [], renderOccurrence),
   ];
-  return renderCard("Recent events", "wide", h("div", { class: "columns" }, columns));
+  return columns.some(Boolean) && renderCard("Recent events", "wide", h("div", { class: "columns" }, columns));
 }
 
-function renderEvents(title, events, renderEvent, emptyText) {
+function renderEvents(title, events, renderEvent) {
+  if (!events.length) return null;
   const items = events.slice(0, MAX_LISTED_EVENTS).map((event) => h("li", {}, renderEvent(event)));
-  const list = items.length ? h("ol", { class: "transitions" }, items) : renderHint(emptyText);
   const more = events.length > items.length && renderHint(`and at least ${events.length - items.length} earlier`);
-  return h("div", {}, h("h3", {}, title), list, more);
+  return h("div", {}, h("h3", {}, title), h("ol", { class: "transitions" }, items), more);
 }
 
 function renderPeers(peers) {
@@ -210,8 +194,8 @@ function renderPeer(peer) {
     "tr",
     {},
     h("th", { scope: "row" }, peer.node_name ?? "–", h("div", { class: "dim" }, peer.host)),
-    h("td", {}, h("span", { class: `chip ${tone}` }, renderIcon(icon), peer.status), h("div", { class: "dim" }, text)),
-    h("td", {}, renderAge(peer.last_seen)),
+    h("td", {}, h("span", { class: `chip ${tone}` }, renderIcon(icon), text)),
+    h("td", {}, formatContact(peer.last_seen)),
     h("td", {}, renderJobSetId(peer.job_set_id)),
     h("td", { class: peer.last_error ? "error" : "" }, peer.last_error),
   );
@@ -245,24 +229,20 @@ function renderMembers(members, isBalanced) {
       h("td", {}, member.role ?? "–"),
       h("td", {}, member.address ? renderNodeLink(member, member.address) : "–"),
       h("td", {}, member.version ?? "–"),
-      h("td", {}, renderAge(member.last_contact)),
+      h("td", {}, formatContact(member.last_contact)),
     );
   };
   const props = { class: "plain stacked", "aria-label": "Members" };
   return renderCard("Members", "wide", renderTable(MEMBER_COLUMNS, members.map(renderRow), props));
 }
 
-function renderAge(iso) {
-  return iso ? h("span", { data: { at: Date.parse(iso), way: "ago" } }, formatAge(iso)) : "never";
+function formatContact(iso) {
+  return iso ? formatAge(iso) : "never";
 }
 
-function renderExpiry(iso) {
-  const at = Date.parse(iso);
-  return [h("span", { data: { at, way: "left" } }, formatExpiry(at)), h("div", { class: "dim" }, renderTime(at))];
-}
-
-function formatExpiry(at) {
-  return at > now() ? `in ${formatSpan((at - now()) / 1000)}` : `${formatAge(at)}: expired`;
+function formatExpiry(iso) {
+  const left = (Date.parse(iso) - now()) / 1000;
+  return left > 0 ? `in ${formatSpan(left)}` : `${formatAge(iso)}: expired`;
 }
 
 function formatValue(value) {

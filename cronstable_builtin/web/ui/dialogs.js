@@ -1,15 +1,7 @@
 // Modal dialogs. The native <dialog> element traps the focus and closes on Escape.
 
 import { h, renderButton, renderHint, renderMessage } from "./dom.js";
-import {
-  capitalize,
-  formatCount,
-  formatOccurrence,
-  formatTime,
-  isInterrupted,
-  renderDue,
-  renderTime,
-} from "./format.js";
+import { capitalize, formatCount, formatTime, isInterrupted, renderDue, renderTime } from "./format.js";
 import { listRunningNodes } from "./health.js";
 import { describePause } from "./job/about.js";
 
@@ -108,8 +100,7 @@ function renderRerunOffer({ job, first, timezone, text, repair }) {
   return h(
     "div",
     { class: "note" },
-    h("p", {}, h("b", {}, renderDue(first, timezone), " is not done")),
-    h("p", {}, `${capitalize(text)}.`),
+    h("p", {}, h("b", {}, renderDue(first, timezone)), ` ${text}.`),
     h("p", {}, `Rerun repeats ${subject} for that time. A new run has no scheduled time, and repairs nothing.`),
   );
 }
@@ -134,22 +125,10 @@ function createField({ name, default: usual, choices, description, secret }, giv
   return { name, input, hint, label: h("label", { for: id }, name) };
 }
 
-/** Ask whether to start a job beside its run on another node. `warning` is the node's explanation. */
-export function askOverlap(name, warning) {
-  const body = h("p", {}, `Not started yet: ${warning}.`);
-  return showDialog({ title: `Start a second run of ${name}?`, body, yes: "Run anyway", danger: true, cautious: true });
-}
-
-/** Ask whether to start a job for a time that has succeeded or is in progress. `refusal` is the node's explanation. */
-export function askRepeat(name, refusal) {
-  const body = h("p", {}, `Not started yet: ${refusal}.`);
-  return showDialog({ title: `Run ${name} for that time?`, body, yes: "Run anyway", danger: true, cautious: true });
-}
-
-/** Ask whether to start a job against an admission rule. `refusal` is the node's explanation. */
-export function askForce(name, refusal) {
+/** Ask whether to start a job against the node's `refusal`. */
+export function askAnyway(title, refusal) {
   const body = h("p", {}, `${capitalize(refusal)}.`);
-  return showDialog({ title: `Force a run of ${name}?`, body, yes: "Run anyway", danger: true, cautious: true });
+  return showDialog({ title, body, yes: "Run anyway", danger: true, cautious: true });
 }
 
 /** Ask whether to repeat the occurrences of a dry run. Resolves to {reason}, or to null.
@@ -159,7 +138,7 @@ export function askRerun(name, { node, occurrences, spared = [], warning, repeat
   const [first, ...later] = occurrences;
   const describe = ({ job, scheduled_at: at, status, detail, text }) => [
     `${job} for `,
-    renderDue(at, jobs.get(job)?.timezone, formatTime(at)),
+    renderDue(at, jobs.get(job)?.timezone),
     ` (${text ?? (detail ? `${status}: ${detail}` : status)})`,
   ];
   const doubt = first.standing === "left_out" ? "It was dismissed." : "It may already have succeeded.";
@@ -217,7 +196,7 @@ export function askConfirmations(plan) {
       renderPlan(chosen.map((each) => ({ ...each, reason: each.text }))),
     );
   };
-  const renderOptions = () => times.map((at) => h("option", { value: at }, formatOccurrence(at)));
+  const renderOptions = () => times.map((at) => h("option", { value: at }, formatTime(at)));
   const from = h("select", { id: "confirm-from", on: { change: draw } }, renderOptions());
   const to = h("select", { id: "confirm-to", on: { change: draw } }, renderOptions());
   to.value = times.at(-1);
@@ -251,7 +230,7 @@ function renderPlan(items) {
 
 function renderPlanNotes({ left_out: leftOut, problems }) {
   return [
-    ...(leftOut.length ? [h("p", {}, "Left out:"), renderPlan(leftOut)] : []),
+    ...(leftOut.length ? [h("p", {}, "Not included:"), renderPlan(leftOut)] : []),
     ...problems.map((text) => h("p", { class: "error" }, `The list is incomplete: ${text}.`)),
   ];
 }
@@ -313,9 +292,9 @@ export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning
       h(
         "p",
         {},
-        `Confirm only if you have checked its work. It then counts as done${who ? `, in the name of ${who}` : ""}.`,
+        `Confirm only if you have checked its work. It then counts as ok${who ? `, in the name of ${who}` : ""}.`,
       ),
-      blocks.length ? h("p", {}, `What was skipped for it then starts: ${blocks.join(", ")}.`) : null,
+      blocks.length ? h("p", {}, `What it blocks then starts: ${blocks.join(", ")}.`) : null,
       warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
       h("label", { for: "confirm-reason" }, "What you have checked (optional)"),
       reason,
@@ -340,7 +319,7 @@ export function askCancel(job, node) {
       job.runs_source && nodes.length ? h("p", {}, `It is running on ${nodes.join(", ")}.`) : null,
       nodes.length ? h("p", {}, `${effect} They are neither reported nor retried.`) : null,
       job.retry || job.queued ? h("p", {}, `Its ${job.retry ? "waiting retry" : "queued run"} is dropped.`) : null,
-      job.waiting?.length ? h("p", {}, "Its waiting attempts are skipped.") : null,
+      job.waiting?.length ? h("p", {}, "Its waiting attempts are cancelled.") : null,
       isPerNode ? h("label", {}, everywhere, ` on all nodes, not only on ${node}`) : null,
       reason.elements,
     ],
@@ -435,7 +414,7 @@ const KEYS = [
   ["x", "select it", "mayControl"],
   ["Home End", "go to the start and the end of a log"],
   ["← → ↓ ↑", "move in the timeline"],
-  ["g then j i t r c f s", "go to jobs, to repair, timeline, runs, cluster, fleet, schedule"],
+  ["g then j i t r c s", "go to jobs, to repair, timeline, runs, cluster, schedule"],
   ["Esc", "close the drawer or dialog"],
   ["?", "this list"],
 ];

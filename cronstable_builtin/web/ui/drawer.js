@@ -1,4 +1,4 @@
-// The job drawer: a side panel with a job's log, history, schedule, flow, decisions, actions, resources and settings.
+// The job drawer: a side panel with a job's state and buttons, and tabs for its log, history, decisions and details.
 
 import { renderActionList } from "./action-list.js";
 import { jobPath } from "./api.js";
@@ -7,23 +7,21 @@ import { renderResources } from "./charts.js";
 import { h, renderButton, renderDim, renderHint, renderLink, setChildren, setText, updateTree } from "./dom.js";
 import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize } from "./format.js";
-import { canCancel, findOpenRepair } from "./health.js";
+import { canCancel, findOpenRepair, hasRuns } from "./health.js";
 import { renderAbout } from "./job/about.js";
 import { describeNodes, getFailure, summarizeJob } from "./job/summary.js";
 import { Log } from "./log/view.js";
 import { renderChip } from "./table.js";
 import { renderDecisions, renderHistory, renderJobDetails, renderSchedule } from "./tabs.js";
 
-const TABS = [
-  ["log", "Log"],
-  ["history", "History"],
-  ["schedule", "Schedule"],
-  ["flow", "Flow"],
-  ["why", "Why"],
-  ["actions", "Actions"],
-  ["resources", "Resources"],
-  ["details", "Details"],
-];
+/** The sections of each tab. An address may name a section in place of its tab. */
+const TABS = {
+  log: ["log"],
+  history: ["history"],
+  why: ["flow", "why"],
+  details: ["details", "schedule", "resources", "actions"],
+};
+const HEADINGS = { why: "Decisions", schedule: "Schedule", resources: "Resources", actions: "Actions" };
 const LATEST = "latest"; // in place of a run's id, the log follows the latest run even if an older one is to repair
 const ROWS_PER_PAGE = 100;
 const ACTION_STORED_MS = 2_000; // a balancer may choose a node that does not see the newest action yet
@@ -35,6 +33,7 @@ export class Drawer {
   #actions;
   #name = null;
   #tab = "log";
+  #section = "log"; // the one in the address
   #subject = null; // a run's id in the log tab, or an occurrence's Unix seconds in the "why" tab
   #shown = null; // the result of #chooseShown that is on screen
   #card = null;
@@ -59,19 +58,18 @@ export class Drawer {
     return this.#name;
   }
 
-  /** Show a tab of a job, for one run or occurrence if `subject` is not null, and move the focus into the drawer. */
-  open(name, tab, subject) {
-    const validTab = this.#listTabs(name).includes(tab) ? tab : "log";
+  /** Show a section of a job, for one run or occurrence if `subject` is not null, and move the focus into the drawer. */
+  open(name, section, subject) {
+    const isSame = this.#section === section && this.#subject === subject;
+    this.#section = section;
+    this.#subject = subject;
+    this.#tab = Object.keys(TABS).find((tab) => TABS[tab].includes(section)) ?? "log";
     if (this.#name === name) {
-      if (this.#tab !== validTab || this.#subject !== subject) this.#switchTab(validTab, subject);
+      if (!isSame) this.#openTab();
       return;
     }
     if (this.#element.hidden) this.#previousFocus = document.activeElement;
-    this.#log?.close();
-    this.#log = null;
     this.#name = name;
-    this.#tab = validTab;
-    this.#subject = subject;
     this.#renderedKey = null;
     this.#renderedReasons = this.#model.reasons;
     this.#element.hidden = false;
@@ -85,10 +83,10 @@ export class Drawer {
     this.error = h("div", { class: "last-error" });
     this.summary = h("p", { class: "summary" });
     this.buttons = h("div", { class: "buttons" });
-    const tabButtons = TABS.map(([key, text]) => this.#renderTabButton(key, text));
+    const tabButtons = Object.keys(TABS).map((tab) => this.#renderTabButton(tab));
     this.tabs = h("div", { role: "tablist", "aria-label": "About this job", class: "tablist" }, tabButtons);
     this.slot = h("div", { class: "slot" });
-    this.panel = this.#createPanel();
+    this.panel = h("div");
     const close = renderButton("close", "Close", () => this.#actions.close(), { iconOnly: true, quiet: true });
     const showIncidents = () => this.#actions.navigate("incidents");
     this.others = renderLink("Show all to repair", showIncidents, { class: "name others", hidden: true });
@@ -96,9 +94,7 @@ export class Drawer {
     const controls = h("div", { class: "controls" }, this.buttons, this.others);
     const header = h("header", {}, title, this.about, this.summary, this.error, controls);
     setChildren(this.#element, header, this.tabs, this.slot, this.panel);
-    this.#createCard();
-    this.refresh();
-    this.#loadTab();
+    this.#openTab();
     if (!this.#element.contains(document.activeElement)) this.#element.querySelector("h2").focus();
   }
 
@@ -126,8 +122,10 @@ export class Drawer {
   refresh() {
     if (this.#name === null) return;
     if (this.#tab !== "log" && this.#renderedReasons !== this.#model.reasons) this.#loadTab();
-    if (JSON.stringify(this.#chooseShown()) !== JSON.stringify(this.#shown)) this.#switchTab(this.#tab, this.#subject);
+    if (JSON.stringify(this.#chooseShown()) !== JSON.stringify(this.#shown)) return this.#openTab();
     const job = this.#model.jobs.get(this.#name);
+    const tabs = this.#listTabs();
+    for (const button of this.tabs.children) button.hidden = !tabs.includes(button.dataset.tab);
     if (!job) {
       this.#drawAbout({});
       const absence = this.#model.isForeign(this.#name) ? "not among your token's jobs" : "not configured on this node";
@@ -138,9 +136,6 @@ export class Drawer {
       return;
     }
     this.tick();
-    const tabs = this.#listTabs(job.name);
-    TABS.forEach(([tab], index) => this.tabs.children[index].toggleAttribute("hidden", !tabs.includes(tab)));
-    if (!tabs.includes(this.#tab)) this.#switchTab("log", null);
     const { rights } = this.#model;
     const inputs = [
       job.state,
@@ -150,6 +145,7 @@ export class Drawer {
       job.enabled,
       rights,
       this.#mayRerun(job),
+      Boolean(job.next_repair),
     ];
     const waits = this.#tab === "why" && job.waiting;
     const key = JSON.stringify([inputs, waits, job.description, job.running_on?.flatMap((run) => run.handle ?? [])]);
@@ -162,7 +158,7 @@ export class Drawer {
       rights.mayStart ? this.#renderActions(job) : renderHint(`${capitalize(rights.refusal)}.`),
     );
     // A history that was drawn before the job was known lacks its buttons.
-    if (this.#tab !== "log" && (!first || this.panel.hasChildNodes())) this.#loadTab();
+    if (this.#tab !== "log" && (!first || this.panel.textContent)) this.#loadTab();
   }
 
   /** Update the line below the title, and follow another node's new run. Called once a second. */
@@ -171,10 +167,10 @@ export class Drawer {
     const job = this.#model.jobs.get(this.#name);
     if (!job) return;
     this.#drawAbout(job);
-    setText(this.summary, summarizeJob(job));
+    setText(this.summary, summarizeJob(job, this.#card !== null));
     const incidents = job.incident || job.undone ? this.#model.incidents.length : 0;
     this.others.hidden = incidents < 2;
-    if (this.#tab === "flow") this.#drawFlow(job);
+    if (this.#tab === "why") this.#drawFlow(job);
     const newest = this.#startedRun ?? job.running_on?.at(-1).run_id ?? job.last_run?.run_id;
     if (job.runs_source) this.#log?.followRun(newest);
   }
@@ -194,7 +190,8 @@ export class Drawer {
       this.panel.focus(); // the button is about to be replaced
       this.tick();
     };
-    updateTree(this.panel, renderFlow(job, this.#model, { open, expand: this.#showsAllRelatives ? null : showAll }));
+    const expand = this.#showsAllRelatives ? null : showAll;
+    updateTree(this.panel.firstChild, hasFlow(job, this.#model) ? renderFlow(job, this.#model, { open, expand }) : []);
   }
 
   /** Redraw all times after the time zone has changed. */
@@ -206,7 +203,7 @@ export class Drawer {
 
   /** Update the list of actions, if it is shown, after the user has sent a command. */
   refreshActions() {
-    const load = () => this.#name !== null && this.#tab === "actions" && this.#loadTab();
+    const load = () => this.#name !== null && this.#tab === "details" && this.#loadTab();
     load();
     setTimeout(load, ACTION_STORED_MS);
   }
@@ -216,26 +213,30 @@ export class Drawer {
     if (job !== this.#name) return;
     if (event === "started") this.#log?.followRun(run);
     if (event === "started" || event === "remote") this.#startedRun = event === "started" ? run : null;
-    if (["finished", "remote"].includes(event) && ["history", "resources"].includes(this.#tab)) this.#loadTab();
+    if (["finished", "remote"].includes(event) && ["history", "details"].includes(this.#tab)) this.#loadTab();
     if (["decided", "skipped", "finished", "remote"].includes(event) && this.#tab === "why") this.#loadTab();
   }
 
-  /** Return the keys of the tabs that apply to a job. A job with a runner has no process to measure. */
-  #listTabs(name) {
-    const job = this.#model.jobs.get(name);
-    if (job?.removed) return ["log", "history", "why", "actions"];
-    const absent = [job?.runner && "resources", job && !hasFlow(job, this.#model) && "flow"];
-    return TABS.map(([key]) => key).filter((key) => !absent.includes(key));
+  /** Return the open tab, and the others that have something in them. */
+  #listTabs() {
+    const job = this.#model.jobs.get(this.#name);
+    const hasContent = (tab) => tab === "details" || hasRuns(job) || (tab === "why" && hasFlow(job, this.#model));
+    return Object.keys(TABS).filter((tab) => tab === this.#tab || hasContent(tab));
   }
 
+  /** The page has one button that reruns. If the card of an occurrence has it, the header has none. */
   #mayRerun({ enabled, schedule, undone }) {
+    if (this.#card?.offersRepair) return false;
     if (!enabled || /^@(manual|reboot)$/i.test(schedule)) return false;
     return undone?.series.length ? this.#model.mayRepair(undone.series[0]) : this.#model.rights.mayControl;
   }
 
   #renderActions(job) {
     const { name } = job;
-    const run = job.enabled && !job.removed && renderButton("running", "Run now", () => this.#actions.run(name));
+    const needsRepair = Boolean(job.next_repair);
+    const start = () => this.#actions.run(name);
+    // A new run repairs nothing, so it stands back while there is a repair.
+    const run = job.enabled && !job.removed && renderButton("running", "Run now", start, { quiet: needsRepair });
     if (!this.#model.rights.mayControl) return run;
     const cancel = renderButton("stop", "Cancel", () => this.#actions.cancel(name), { class: "danger" });
     if (job.removed) return cancel;
@@ -244,39 +245,27 @@ export class Drawer {
       return oldest ? this.#actions.repair(oldest) : this.#actions.rerun(name);
     };
     return [
-      run,
-      this.#mayRerun(job) && renderButton("again", "Rerun…", rerun),
+      !needsRepair && run,
+      this.#mayRerun(job) && renderButton("again", "Rerun…", rerun, { class: needsRepair && "primary" }),
       canCancel(job) ? cancel : null,
       job.paused
         ? renderButton("ok", "Resume", () => this.#actions.resume(name))
         : renderButton("paused", "Pause…", () => this.#actions.pause(name)),
+      needsRepair && run,
     ];
   }
 
-  #renderTabButton(key, text) {
-    const chosen = key === this.#tab;
-    return h(
-      "button",
-      {
-        type: "button",
-        role: "tab",
-        id: `tab-${key}`,
-        "aria-selected": String(chosen),
-        "aria-controls": "panel",
-        tabindex: chosen ? "0" : "-1",
-        on: { click: () => this.#actions.show(this.#name, key), keydown: (event) => this.#handleTabKey(event) },
-      },
-      text,
-    );
+  #renderTabButton(tab) {
+    const on = { click: () => this.#actions.show(this.#name, tab), keydown: (event) => this.#handleTabKey(event) };
+    const props = { type: "button", role: "tab", id: `tab-${tab}`, "aria-controls": "panel", data: { tab }, on };
+    return h("button", props, capitalize(tab));
   }
 
-  #switchTab(tab, subject) {
+  async #openTab() {
     this.#log?.close();
     this.#log = null;
-    this.#tab = tab;
-    this.#subject = subject;
     for (const button of this.tabs.children) {
-      const chosen = button.id === `tab-${tab}`;
+      const chosen = button.dataset.tab === this.#tab;
       button.setAttribute("aria-selected", String(chosen));
       button.tabIndex = chosen ? 0 : -1;
     }
@@ -284,8 +273,10 @@ export class Drawer {
     this.panel.replaceWith(panel);
     this.panel = panel;
     this.#createCard();
-    this.#loadTab();
-    this.tick();
+    this.refresh();
+    await this.#loadTab();
+    if (this.#section !== this.#tab)
+      panel.querySelector(`[data-section="${CSS.escape(this.#section)}"]`)?.scrollIntoView();
   }
 
   /** Return the `run`, or the time `at` of the occurrence, that the tab is about. Both are absent for the latest run. */
@@ -327,7 +318,9 @@ export class Drawer {
 
   #createPanel() {
     const props = { role: "tabpanel", id: "panel", class: "panel", "aria-labelledby": `tab-${this.#tab}` };
-    return h("div", { ...props, tabindex: this.#tab === "log" ? null : "0" });
+    if (this.#tab === "log") return h("div", props);
+    const sections = TABS[this.#tab].map((section) => h("div", { data: { section } }));
+    return h("div", { ...props, tabindex: "0" }, sections);
   }
 
   #handleTabKey(event) {
@@ -335,42 +328,53 @@ export class Drawer {
     if (!step) return;
     event.preventDefault();
     event.stopPropagation();
-    const tabs = this.#listTabs(this.#name);
+    const tabs = this.#listTabs();
     this.#actions.show(this.#name, tabs.at((tabs.indexOf(this.#tab) + step) % tabs.length));
     this.tabs.querySelector(`#tab-${this.#tab}`).focus();
   }
 
   async #loadTab() {
-    const [name, tab, panel] = [this.#name, this.#tab, this.panel];
-    if (tab === "log") return setChildren(panel, this.#openLog());
+    const { panel } = this;
+    if (this.#tab === "log") return setChildren(panel, this.#openLog());
     this.#renderedReasons = this.#model.reasons;
-    if (tab === "flow") return this.tick(); // it needs no request
     const load = ++this.#loads.started;
-    const content = await this.#fetchTab(name, tab).catch((error) => h("p", { class: "error" }, error.message));
+    const sections = TABS[this.#tab].filter((section) => section !== "flow"); // `tick` draws that without a request
+    const renderFailure = (error) => h("p", { class: "error" }, error.message);
+    const contents = await Promise.all(sections.map((section) => this.#fetchSection(section).catch(renderFailure)));
     if (this.panel !== panel || load < this.#loads.shown) return; // answers can arrive out of order
     this.#loads.shown = load;
     const focused = panel.contains(document.activeElement) && document.activeElement.dataset.again;
-    setChildren(panel, content);
+    sections.forEach((section, index) => {
+      const heading = contents[index] && HEADINGS[section] && h("h3", {}, HEADINGS[section]);
+      setChildren(panel.querySelector(`[data-section=${section}]`), heading, contents[index]);
+    });
     if (focused) panel.querySelector(`[data-again="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
   }
 
-  /** Fetch a tab's data and return its content. */
-  async #fetchTab(name, tab) {
+  /** Fetch a section's data, and return its content or null. */
+  async #fetchSection(section) {
+    const name = this.#name;
     const get = (path) => this.#api.get(jobPath(name, path));
-    const explain = (reason, detail) => `${this.#model.explainReason(reason, detail)} (${reason})`;
+    const explain = (reason, detail) => this.#model.explainReason(reason, detail);
     const entry = this.#model.jobs.get(name);
-    if (tab === "why") {
+    if (entry?.removed && ["details", "schedule", "resources"].includes(section)) return null;
+    if (section === "why") {
       const [decided, { runs }] = await Promise.all([get("/decisions?limit=50&fleet=true"), get("/runs?limit=100")]);
       return renderDecisions(decided, runs, entry ?? (await get("")), explain);
     }
-    if (tab === "resources") return renderResources(await get("/resources?limit=20"));
+    if (section === "resources") {
+      const found = await get("/resources?limit=20");
+      // Its own address explains how to turn the monitoring on. A job with a runner has no process to measure.
+      const isWanted = this.#section === section && !entry?.runner;
+      return found.monitored || found.runs.length || isWanted ? renderResources(found) : null;
+    }
     const renderOlder = (text) => renderButton(null, text, () => this.#showOlderRows());
-    if (tab === "actions") {
+    if (section === "actions") {
       const list = await this.#api.getOnce(`actions?${new URLSearchParams({ job: name, limit: this.#rowLimit })}`);
       const hasOlder = list.truncated && list.actions.length === this.#rowLimit;
-      return [renderActionList(list), hasOlder && renderOlder("Show older actions")];
+      return hasOlder ? [renderActionList(list), renderOlder("Show older actions")] : renderActionList(list);
     }
-    if (tab === "history") {
+    if (section === "history") {
       const getTrends = () => (entry?.removed ? null : get("/trends"));
       const [history, trends] = await Promise.all([get(`/runs?limit=${this.#rowLimit}`), getTrends()]);
       const { mayStart, mayControl } = this.#model.rights;
@@ -383,7 +387,7 @@ export class Drawer {
       return [renderHistory(history, trends, { explain, showLog, runAgain, mayRunAgain }), older];
     }
     const job = entry ?? (await get(""));
-    if (tab === "details") return renderJobDetails(job, (await get("/definition")).jobs[0].keys);
+    if (section === "details") return renderJobDetails(job, (await get("/definition")).jobs[0].keys);
     const preview = this.#api.get(`schedule/preview?job=${encodeURIComponent(name)}&count=10`);
     return renderSchedule(job, await preview.catch((error) => ({ error })));
   }

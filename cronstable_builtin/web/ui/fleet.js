@@ -1,20 +1,20 @@
-// The Fleet view: a matrix of jobs and nodes, built from the status that the nodes share.
+// The Cluster view's table of jobs by nodes, built from the status that the nodes share.
 
-import { h, renderCard, renderDim, renderHidden, renderIcon, renderLink, setChildren, setText } from "./dom.js";
-import { compareNames, formatAge, formatDuration, formatExit, formatSpan, formatTime } from "./format.js";
-import { getRunState } from "./health.js";
-import { getLook } from "./model.js";
+import { parseAddress } from "./address.js";
+import { h, renderDim, renderHidden, renderHint, renderIcon, renderLink, setChildren } from "./dom.js";
+import { compareNames, formatAge, formatDuration, formatExit, formatSpan, formatTime, getRunState } from "./format.js";
 import { VirtualList } from "./rows.js";
+import { renderChip } from "./table.js";
 
 const POLL_SECONDS = 5;
 
-export class FleetView {
-  title = "Fleet";
+export class FleetTable {
   #api;
   #model;
   #actions;
   #fleet = null;
   #ticks = 0;
+  #wantsScroll = false;
 
   constructor(model, api, actions) {
     this.#model = model;
@@ -23,20 +23,24 @@ export class FleetView {
   }
 
   open() {
-    this.view = h("section", { "aria-label": "Fleet" });
+    this.view = h("div", { class: "by-node" });
     this.#fleet = null;
     this.#ticks = 0;
-    setChildren(this.view, h("p", { class: "empty" }, "Loading…"));
     this.#load();
     return this.view;
   }
 
   /** Redraw the leader and the job owners, which come from the model. */
   refresh(change) {
-    if (!this.#fleet || !this.view?.isConnected) return;
-    if (!this.#fleet.enabled) setText(this.leads, this.#describeLeader());
-    else if (change === "cluster") this.#drawHeader();
+    if (change === "address") this.#wantsScroll = parseAddress().path === "#/fleet";
+    if (!this.#fleet?.enabled || !this.view.isConnected) return;
+    if (change === "cluster") this.#drawHeader();
     else if (change === "jobs" || change === "set" || change === "zone") this.rows.draw();
+    // The cards above must be there first, because they move the table.
+    if (this.#wantsScroll && this.#model.cluster) {
+      this.#wantsScroll = false;
+      this.view.scrollIntoView();
+    }
   }
 
   tick() {
@@ -55,21 +59,15 @@ export class FleetView {
     const getLayoutKey = (data) => data && JSON.stringify([data.enabled, data.nodes.map((node) => node.host)]);
     const same = getLayoutKey(fleet) === getLayoutKey(this.#fleet);
     this.#fleet = fleet;
-    if (!same) setChildren(this.view, fleet.enabled ? this.#renderMatrix() : this.#renderDisabled());
+    if (!same) setChildren(this.view, fleet.enabled ? this.#renderMatrix() : this.#renderHint());
     if (fleet.enabled) this.#arrange();
   }
 
-  #renderDisabled() {
-    this.leads = h("p", { class: "dim", role: "status" }, this.#describeLeader());
-    const cause = "A lease backend does not connect the nodes to each other.";
-    const remedy = "Open the page of each node, or set cluster.observability.";
-    return renderCard("The nodes do not share their job status", "wide", h("p", {}, `${cause} ${remedy}`), this.leads);
-  }
-
-  #describeLeader() {
-    const { cluster } = this.#model;
-    if (cluster === null) return "Loading…";
-    return cluster.enabled ? `Leader: ${cluster.leader ?? "none"}` : "This node runs alone.";
+  #renderHint() {
+    if (parseAddress().path !== "#/fleet") return null;
+    return renderHint(
+      "The nodes do not share their job status. In a cluster, set cluster.observability to see it here.",
+    );
   }
 
   #renderMatrix() {
@@ -94,7 +92,8 @@ export class FleetView {
     );
     table.style.setProperty("--nodes", nodes.length);
     requestAnimationFrame(() => this.#arrange());
-    return h("div", { class: "scroll-x", tabindex: "0", role: "region", "aria-label": "Jobs by nodes" }, table);
+    const props = { class: "scroll-x", tabindex: "0", role: "region", "aria-label": "Jobs by nodes" };
+    return [h("h2", {}, "Jobs by nodes"), h("div", props, table)];
   }
 
   #arrange() {
@@ -112,7 +111,7 @@ export class FleetView {
   }
 
   #createRow(name) {
-    const link = renderLink(name, () => this.#actions.open(name, "log"));
+    const link = renderLink(name, () => this.#actions.show(name, "log"));
     const heading = h("div", { role: "rowheader", class: "c-name" }, link);
     const cells = this.#fleet.nodes.map(() => h("div", { role: "cell" }));
     return h("div", { role: "row", class: "row", data: { job: name } }, heading, cells);
@@ -144,12 +143,11 @@ function renderNodeHeading(node, leads) {
 /** Render the status that `node` shares for one job. `status` is undefined if it shares none. */
 function renderCell(node, status, isOwner) {
   if (!status) return h("div", { role: "cell" }, renderDim(node.jobs === null ? "?" : "–"));
-  const { text, icon, tone } = getLook(getSharedState(status));
   return h(
     "div",
     { role: "cell", class: isCurrent(node) ? null : "old", title: describeLastRun(status) },
-    h("span", { class: `chip ${tone}` }, renderIcon(icon), renderHidden(text)),
-    h("span", { class: "age" }, status.last && !status.running ? formatAge(status.last.finished_at) : text),
+    renderChip(getSharedState(status)),
+    status.last && !status.running && renderDim(" ", formatAge(status.last.finished_at)),
     isOwner ? h("span", { class: "tag" }, "owner") : null,
   );
 }

@@ -13,19 +13,14 @@ const URGENCY = ["bad", "warn", "run", "dim", "good"];
 
 /** Return true if a job has parents, children, a pool or a waiting attempt. */
 export function hasFlow(job, model) {
-  return Boolean(job.pools || job.waiting) || hasRelatives(job, model);
-}
-
-/** Return true if a job has parents or children. */
-function hasRelatives(job, model) {
-  return Boolean(job.parents) || listChildren(job, model).length > 0;
+  return Boolean(job.pools || job.waiting || job.parents) || listChildren(job, model).length > 0;
 }
 
 function listChildren({ name }, model) {
   return [...model.jobs.values()].filter((other) => other.parents?.includes(name)).map((other) => other.name);
 }
 
-/** Return the sections of the drawer's Flow tab. `open` takes a job name. `expand` is null once all jobs are shown. */
+/** Return a job's relatives, waiting attempts and pools. `open` takes a job name. `expand` is null once all jobs are shown. */
 export function renderFlow(job, model, { open, expand }) {
   const pools = (model.summary?.pools ?? []).filter((pool) => job.pools?.includes(pool.name));
   const list = (label, names) => renderRelatives(label, names, model, { open, expand });

@@ -42,14 +42,15 @@ export function getLocalZone() {
   return Intl.DateTimeFormat().resolvedOptions().timeZone;
 }
 
-/** Format a time as "2026-11-30 19:50:00 UTC", by default in the selected zone. */
+/** Format a time as "2026-11-30 19:50 UTC", by default in the selected zone. Seconds are shown unless they are 0. */
 export function formatTime(at, zone = zones.utc ? "UTC" : getLocalZone()) {
   const date = at instanceof Date ? at : new Date(at);
   if (Number.isNaN(date.getTime())) return String(at);
   const parts = getFormatter(zone).formatToParts(date);
   const fields = Object.fromEntries(parts.map(({ type, value }) => [type, value]));
   const { year, month, day, hour, minute, second, timeZoneName } = fields;
-  return `${year}-${month}-${day} ${hour}:${minute}:${second} ${timeZoneName}`;
+  const seconds = second === "00" ? "" : `:${second}`;
+  return `${year}-${month}-${day} ${hour}:${minute}${seconds} ${timeZoneName}`;
 }
 
 function getFormatter(zone) {
@@ -59,30 +60,29 @@ function getFormatter(zone) {
   return formats.get(zone);
 }
 
-/** Format a time as "19:50:00" in the selected zone. */
+/** Format a time as "19:50:00" in the selected zone, for a column of equal width. */
 export function formatClock(at) {
-  return formatTime(at).slice(11, 19);
+  return formatTime(at).split(" ")[1].padEnd(8, ":00");
 }
 
-/** Format a scheduled time as "Fri 2026-11-27 02:30 UTC". Its seconds are left out if they are 0. */
-export function formatOccurrence(at, zone = undefined) {
-  const text = formatTime(at, zone);
-  return `${formatWeekday(text.slice(0, 10))} ${text.replace(/:00 /, " ")}`;
+/** Return the short name that the selected zone has at a time, such as "CET". */
+export function formatZone(at) {
+  return formatTime(at).split(" ")[2];
 }
 
-/** Return a scheduled time as `text`, followed by the time in the job's `zone` if that differs. */
-export function renderDue(at, zone, text = formatOccurrence(at)) {
+/** Return a scheduled time, followed by the time in the job's `zone` if that differs. */
+export function renderDue(at, zone) {
   const own = formatInZone(at, zone);
-  if (!own) return renderTime(at, text);
-  const isSameDay = own.slice(0, 14) === formatOccurrence(at).slice(0, 14);
-  return h("span", {}, renderTime(at, text), renderDim(` (${isSameDay ? own.slice(15) : own})`));
+  if (!own) return renderTime(at);
+  const isSameDay = own.slice(0, 10) === formatTime(at).slice(0, 10);
+  return h("span", {}, renderTime(at), renderDim(` (${isSameDay ? own.slice(11) : own})`));
 }
 
 /** Format a scheduled time in `zone`. Return null if the page's zone has the same time, or the browser lacks `zone`. */
 function formatInZone(at, zone) {
   try {
-    const isSame = !zone || formatTime(at, zone).slice(0, 19) === formatTime(at).slice(0, 19);
-    return isSame ? null : formatOccurrence(at, zone);
+    const isSame = !zone || formatTime(at, zone).slice(0, 16) === formatTime(at).slice(0, 16);
+    return isSame ? null : formatTime(at, zone);
   } catch {
     return null;
   }
@@ -128,10 +128,11 @@ export function formatDuration(seconds) {
   return formatSpan(seconds);
 }
 
-/** Format a past time as "5 s ago". */
+/** Format a past time as "5 s ago" or "3 min ago". After a minute it has no seconds, so that a list holds still. */
 export function formatAge(at) {
   const seconds = (now() - new Date(at).getTime()) / 1000;
-  return seconds < 1 ? "just now" : `${formatSpan(seconds)} ago`;
+  if (seconds < 1) return "just now";
+  return `${formatSpan(seconds < 60 ? seconds : seconds - (seconds % 60))} ago`;
 }
 
 /** Format a size as "12.4 MiB". */
@@ -160,6 +161,23 @@ export function isInterrupted(run) {
   return run.outcome === "unknown" && Boolean(run.fail_reason?.startsWith("interrupted"));
 }
 
+const OUTCOMES = { success: "ok", failure: "failed", unknown: "interrupted" };
+const SKIPS_WITH_OWN_WORD = ["stuck", "dismissed", "cancelled"];
+// After these skips, nobody knows whether another node has started the occurrence.
+const DOUBTFUL_SKIPS = new Set(
+  `fate-unknown claimed-not-started not-leader not-owner no-quorum conflict converging deadline-passed stale-view
+  due-before-term manager-absent gate-error fenced claim-taken started-unclaimed`.split(/\s+/),
+);
+const PARENT_NOT_OK = / (failed|was (cancelled|interrupted|skipped)|is disabled)(,|;| and |$)/;
+
+/** Return the word for a history row, by the rules of cronstable/model/state_words.py. An active run has no outcome. */
+export function getRunState({ outcome, missed, skip_reason: reason, skip_detail: detail }) {
+  if (SKIPS_WITH_OWN_WORD.includes(reason)) return reason;
+  if (DOUBTFUL_SKIPS.has(reason)) return "may have run";
+  if (reason === "not-admitted" && PARENT_NOT_OK.test(detail)) return "blocked";
+  return missed ? "missed" : (OUTCOMES[outcome] ?? outcome ?? "running");
+}
+
 const FAIL_REASONS = [
   [/launch failed: /, "could not start"],
   [/^failsWhen=producesStderr/, "wrote to stderr"],
@@ -175,9 +193,8 @@ function isRunnerFailure({ handle, outcome, fail_reason: reason }) {
 /** Describe how a run ended, such as "ok", "exit 3", "wrote to stderr" or "killed after 30 min". */
 export function formatExit(run) {
   const [code, reason] = [run.exit_code ?? null, run.fail_reason ?? ""];
-  if (isInterrupted(run)) return "interrupted";
-  if (run.missed || run.skip_reason === "stuck") return run.missed ? "missed" : "stuck";
-  if (run.outcome === "cancelled") return "cancelled";
+  const state = getRunState(run);
+  if (state !== "ok" && state !== "failed") return state;
   if (reason.startsWith("used more than")) return "out of memory";
   if (code === -100) {
     const limit = Number(reason.match(/executionTimeout of (\S+) s/)?.[1] ?? run.duration);
@@ -186,7 +203,7 @@ export function formatExit(run) {
   const known = FAIL_REASONS.find(([pattern]) => pattern.test(reason));
   if (known) return known[1];
   if (isRunnerFailure(run)) return reason;
-  if (code === null) return run.outcome;
+  if (code === null) return state;
   if (code < 0) return `killed by signal ${-code}`;
   if (run.outcome === "success") return code === 0 ? "ok" : `ok (exit ${code})`;
   if (code === 0) return "failed";

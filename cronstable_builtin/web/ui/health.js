@@ -1,37 +1,29 @@
 // Says whether a job is slow or late, and how urgent it is. Its state comes from the node.
 
-import { formatDuration, formatSpan, formatTime, isInterrupted, now } from "./format.js";
+import { formatDuration, formatSpan, formatTime, now } from "./format.js";
 
-const OUTCOMES = {
-  success: "ok",
-  failure: "failed",
-  cancelled: "cancelled",
-  unknown: "unknown",
-  skipped: "skipped",
-};
+const JOB_STATES = { failing: "failed", undone: "to repair", "not done": "to repair", unknown: "interrupted" };
 const LIMITS = {
   maxRuntime: "over its limit of",
   maxTimeSinceSuccess: "no success within",
   lateAfter: "not started within",
 };
 
-/** Return the key in STATES for a finished run. */
-export function getRunState(run) {
-  if (run.skip_reason === "stuck") return "stuck";
-  if (run.skip_reason === "dismissed") return "dismissed";
-  if (run.missed) return "missed";
-  return isInterrupted(run) ? "interrupted" : (OUTCOMES[run.outcome] ?? "unknown");
-}
-
 /** Return the node's word for a job. Behind a load balancer, a node before 2.8 may answer with only `health`. */
 export function readState({ state, health }) {
-  return state ?? { failing: "failed", undone: "not done" }[health] ?? health ?? "unknown";
+  const value = state ?? health ?? "not known here";
+  return JOB_STATES[value] ?? value;
 }
 
 /** Return the row to show as a job's last run. A skip does not hide the failure before it. */
 export function getLastRun({ last_run: last, incident, health }) {
   if (last?.skip_reason && health !== "undone") return incident ?? last;
   return last ?? incident;
+}
+
+/** Return false if a job is known to have no run and no skip yet. */
+export function hasRuns(job) {
+  return !job || Boolean(job.last_run || job.history?.length || job.incident || job.running_on || job.runs_note);
 }
 
 /** Return the series to repair whose log a job's page opens, or null if the page follows the latest run. */

@@ -9,8 +9,8 @@ import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./c
 import { showKeys } from "./dialogs.js";
 import { h, renderButton, renderIcon, renderMessage, setChildren, setText, updateChildren } from "./dom.js";
 import { Drawer } from "./drawer.js";
-import { FleetView } from "./fleet.js";
 import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTime, useUtc } from "./format.js";
+import { IncidentReader } from "./incidents/reader.js";
 import { IncidentsView } from "./incidents/view.js";
 import { Model } from "./model.js";
 import { PlanningView } from "./planning.js";
@@ -27,9 +27,9 @@ const getElement = (id) => document.getElementById(id);
 const api = new Api();
 const model = new Model(api);
 const commands = new JobActions(model, api);
+const incidents = new IncidentReader(model, api);
 const tagMenu = new TagMenu(model, chooseTag);
 const actions = {
-  open: (name, tab) => show(name, tab),
   run: (name) => commands.run(name),
   rerun: (name, earlier) => commands.rerun(name, earlier),
   rerunListed: (names) => commands.rerunListed(names),
@@ -51,18 +51,18 @@ const actions = {
   getOpenJob: () => drawer.name,
 };
 const views = {
-  jobs: new JobsView(model, actions),
-  incidents: new IncidentsView(model, api, actions),
+  jobs: new JobsView(model, incidents, actions),
+  incidents: new IncidentsView(model, incidents, actions),
   timeline: new TimelineView(model, api, actions),
   runs: new RunsView(model, api, actions),
-  cluster: new ClusterView(model),
-  fleet: new FleetView(model, api, actions),
+  cluster: new ClusterView(model, api, actions),
   schedule: new PlanningView(model, api, actions),
 };
 const drawer = new Drawer(getElement("drawer"), model, api, { ...actions });
 let current = null;
 let afterGKey = false;
 let asking = false;
+let hasTypedToken = false;
 
 // -- routing: #/jobs, #/cluster, #/jobs/job/NAME/TAB, #/jobs/job/NAME/log/RUN, #/jobs/job/NAME/why/UNIX_SECONDS --
 
@@ -84,7 +84,8 @@ function chooseTag(tag) {
 
 function route() {
   const { path, options } = parseAddress();
-  const [, name, , job, tab, run] = path.split("/");
+  const [, place, , job, tab, run] = path.split("/");
+  const name = place === "fleet" ? "cluster" : place; // the table of jobs by nodes is a part of that view
   applyZone(options.get("zone") !== "local");
   views.jobs.applyOptions(options);
   model.chooseTag(options.get("tag") ?? "");
@@ -110,7 +111,7 @@ function route() {
 function showObstacle() {
   current = null;
   drawer.close();
-  const content = renderObstacle(model, () => promptForToken(false));
+  const content = renderObstacle(model, () => promptForToken());
   updateChildren(getElement("main"), [content]);
 }
 
@@ -134,26 +135,27 @@ function decode(piece) {
 
 // -- header and banners --
 
+/** Name the leader, or the trouble with it. Only the Cluster view names a role that is `usual` for its set-up. */
 function drawRole() {
-  const { text, tone, icon } = describeRole(model);
-  if (getElement("lead").dataset.text === text) return;
-  getElement("lead").dataset.text = text;
+  const { text, tone, icon, usual } = describeRole(model);
+  getElement("lead").hidden = usual || !text || model.isSignedOut;
   getElement("lead").className = `lead ${tone}`;
-  setChildren(getElement("lead"), text ? [renderIcon(icon), h("span", {}, text)] : null);
+  updateChildren(getElement("lead"), [renderIcon(icon), h("span", {}, text)]);
 }
 
-/** Hide the Fleet view unless the nodes share their status. Its address still explains how to turn that on. */
+/** Hide the links to the views that have nothing in them. Their addresses still work. */
 function drawViewLinks() {
-  const { cluster } = model;
-  const isEmpty = !cluster?.enabled || Boolean(cluster.error) || cluster.fleet === false;
-  document.querySelector("[data-view=fleet]").hidden = isEmpty && current !== "fleet";
+  const isEmpty = { incidents: !model.incidents.length, cluster: !model.cluster?.enabled && model.members.length < 2 };
+  for (const link of getElement("views").children) {
+    link.hidden = isEmpty[link.dataset.view] && link.dataset.view !== current;
+  }
 }
 
 function renderLostContact({ summary, contact, members }) {
   const others = members.filter((member) => !member.self && member.address);
   return [
     `No contact with ${summary?.node_name ?? "the node"} since `,
-    renderTime(contact.since, formatClock(contact.since)),
+    renderTime(contact.since),
     `: ${contact.reason}. Retrying. The grey data is from that time.`,
     others.length
       ? h(
@@ -168,9 +170,8 @@ function renderLostContact({ summary, contact, members }) {
 
 function renderDenial({ version, contact: { reason, since } }) {
   return [
-    h("b", {}, "Access is refused: "),
-    `${reason}. `,
-    version > 0 && ["The grey data was fetched at ", renderTime(since, formatClock(since)), ". "],
+    h("b", {}, `${capitalize(reason)}. `),
+    version > 0 && ["The grey data was fetched at ", renderTime(since), ". "],
     renderButton(null, "Reload and sign in", () => location.reload()),
   ];
 }
@@ -184,7 +185,7 @@ function renderReloadError(reload) {
   return [
     h("b", {}, "The configuration could not be reloaded"),
     [" (", renderTime(reload.at, formatAge(reload.at)), "). "],
-    ["The job set of ", renderTime(reload.last_success), " stays active."],
+    ["The configuration of ", renderTime(reload.last_success), " stays active."],
     h("pre", {}, renderMessage(reload.error)),
   ];
 }
@@ -201,7 +202,7 @@ function renderOutage(conditions, hasNoQuorum, { lease, backend }) {
 }
 
 function renderNodes({ up, total, silent }) {
-  const since = (at) => (at ? [" since ", renderTime(at, formatClock(at))] : null);
+  const since = (at) => (at ? [" since ", renderTime(at)] : null);
   const names = silent.map((each) => [`; ${each.node} silent`, since(each.since)]);
   return [h("b", {}, `${up} of ${total} nodes up`), ...names];
 }
@@ -210,8 +211,9 @@ function renderNodes({ up, total, silent }) {
 function collectBanners() {
   const { summary, cluster, contact } = model;
   const banners = new Map();
-  const renderContact = contact.isDenied ? renderDenial : renderLostContact;
-  if (!contact.ok) banners.set("contact", { icon: "failed", body: renderContact(model) });
+  if (contact.isDenied) banners.set("contact", { body: renderDenial(model) });
+  if (model.isSignedOut) return banners; // what the page knows of the nodes is out of date
+  if (!contact.ok) banners.set("contact", { icon: "failed", body: renderLostContact(model) });
   if (summary?.reload && !summary.reload.ok) banners.set("reload", { body: renderReloadError(summary.reload) });
   const more = summary?.conditions?.filter(({ reason }) => /^(behind|peer-untrusted)$/.test(reason)) ?? [];
   const conditions = new Map([...(cluster?.conditions ?? []), ...more].map(({ reason, message }) => [reason, message]));
@@ -259,8 +261,7 @@ function drawBanners() {
   document.body.classList.toggle("lost", !model.contact.ok);
 }
 
-function describeConnection({ ok, streaming, isDenied }) {
-  if (isDenied) return ["refused", "bad", "access is refused"];
+function describeConnection({ ok, streaming }) {
   if (!ok) return ["no contact", "bad", "the node does not answer"];
   if (streaming) return ["live", "good", "changes appear immediately"];
   return ["polling", "warn", "the event stream is unavailable, so the node is polled every few seconds"];
@@ -271,7 +272,7 @@ function drawConnection() {
   const link = getElement("link");
   link.className = `link ${tone}`;
   link.title = title;
-  link.hidden = model.locked || !model.rights.mayView;
+  link.hidden = model.isSignedOut || !model.rights.mayView;
   if (link.textContent !== text) setChildren(link, h("span", { class: "dot", "aria-hidden": "true" }), text);
 }
 
@@ -324,15 +325,23 @@ function drawAccess() {
   getElement("views").hidden = !model.isOpen;
 }
 
-async function promptForToken(refused) {
+/** Say why the node asks for a token, or return null on a first visit. */
+function describeRefusal() {
+  if (hasTypedToken && !model.rights.caller) return "That token was not accepted.";
+  const wasSignedIn = api.token !== null || model.rights.caller?.authenticated;
+  return wasSignedIn ? "You are signed out, because your token is not accepted." : null;
+}
+
+async function promptForToken(refusal = null) {
   if (asking) return;
   const rights = !model.locked && model.rights.caller?.authenticated ? model.rights : null;
   if (rights && api.token === null) return showProxyUser(rights);
   asking = true;
   const kept = { hasToken: api.token !== null, isRemembered: api.isRemembered };
-  const answer = await askToken(location.host, { refused, rights, ...kept });
+  const answer = await askToken(location.host, { refusal, rights, ...kept });
   asking = false;
   if (!answer) return;
+  hasTypedToken = true;
   if (answer === "sign out") api.forgetToken();
   else api.keepToken(answer.token, answer.remember);
   // A reload drops all that the last token has shown.
@@ -344,9 +353,9 @@ async function promptForToken(refused) {
 
 model.addEventListener("change", ({ detail: { change, payload } }) => {
   if (change === "locked") {
-    const refused = api.token !== null;
+    const refusal = describeRefusal();
     api.forgetToken();
-    promptForToken(refused);
+    promptForToken(refusal);
   }
   if (change === "acted") {
     drawer.refreshActions();
@@ -432,7 +441,7 @@ getElement("zone").addEventListener("click", () => {
 getElement("theme").addEventListener("click", () =>
   applyTheme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]),
 );
-getElement("access").addEventListener("click", () => promptForToken(false));
+getElement("access").addEventListener("click", () => promptForToken());
 
 applyTheme();
 drawClock();

@@ -1,6 +1,6 @@
 // The page's data about the node, its jobs and its cluster. Views listen for the `change` event.
 
-import { ApiError, jobPath } from "./api.js";
+import { ApiError, jobPath, sleep } from "./api.js";
 import { now, syncClock } from "./format.js";
 import { assess, readState } from "./health.js";
 import { ErrorLines } from "./log/errors.js";
@@ -27,10 +27,9 @@ const STATES = {
   retrying: { icon: "waiting", tone: "bad" },
   ok: { icon: "ok", tone: "good" },
   cancelled: { icon: "cancelled", tone: "warn" },
-  unknown: { icon: "unknown", tone: "warn" },
   skipped: { icon: "skipped", tone: "dim" },
   missed: { icon: "skipped", tone: "bad" },
-  "not done": { icon: "warn", tone: "bad" },
+  "to repair": { icon: "warn", tone: "bad" },
   "may have run": { icon: "unknown", tone: "bad" },
   dismissed: { icon: "off", tone: "dim" },
   stuck: { icon: "warn", tone: "bad" },
@@ -44,7 +43,7 @@ const STATES = {
 
 /** Return the `text`, `icon` and `tone` of a state. A newer node may send a word that this page does not know. */
 export function getLook(state) {
-  return { text: state, ...(STATES[state] ?? STATES.unknown) };
+  return { text: state, ...(STATES[state] ?? STATES["not known here"]) };
 }
 
 export class Model extends EventTarget {
@@ -123,6 +122,11 @@ export class Model extends EventTarget {
   /** True while the page waits for a token. */
   get locked() {
     return this.#locked;
+  }
+
+  /** True while the node or a proxy refuses the caller. That is no fault of a node. */
+  get isSignedOut() {
+    return this.#locked || this.contact.isDenied;
   }
 
   /** True if the views may fetch and show data. */
@@ -457,8 +461,7 @@ export class Model extends EventTarget {
 async function repeat(delay, act, signal) {
   while (!signal.aborted) {
     await act();
-    const rest = document.hidden ? 10 * delay() : delay();
-    await new Promise((resolve) => setTimeout(resolve, rest));
+    await sleep(document.hidden ? 10 * delay() : delay());
   }
 }
 

@@ -1,5 +1,6 @@
-// The Schedule view: the next runs, starts per minute, free slots and the coming week.
+// The Schedule view: starts per minute, free slots and the coming week.
 
+import { setOptions } from "./address.js";
 import {
   downloadText,
   h,
@@ -8,24 +9,12 @@ import {
   renderDim,
   renderHint,
   renderLink,
-  renderTable,
   setChildren,
   setText,
 } from "./dom.js";
-import {
-  compareNames,
-  formatClock,
-  formatCount,
-  formatSpan,
-  formatTime,
-  getLocalZone,
-  isUtc,
-  now,
-  renderTime,
-} from "./format.js";
+import { formatClock, formatCount, formatTime, getLocalZone, isUtc, now, renderTime } from "./format.js";
 import { MinuteMap, fetchStarts } from "./minutes.js";
 
-const MAX_NEXT_RUNS = 12;
 const POLL_SECONDS = 60;
 const DAY_MS = 86_400_000;
 const DAYS = 7;
@@ -41,7 +30,6 @@ export class PlanningView {
   #actions;
   #ticks = 0;
   #plan = null;
-  #shown = [];
 
   constructor(model, api, actions) {
     this.#model = model;
@@ -52,19 +40,20 @@ export class PlanningView {
   open() {
     this.#ticks = 0;
     this.#plan = null;
-    const nextRuns = renderTable(["Job", "In", "At"], [], { class: "plain stacked", "aria-label": "The next runs" });
-    this.next = nextRuns.tBodies[0];
     this.map = new MinuteMap(this.#api, (name) => this.#renderJobLink(name));
     this.note = h("p", { class: "dim", role: "status" }, "Loading…");
     this.suggestions = h("div", {});
     this.week = h("div", { class: "week" });
     this.weekNote = h("p", { class: "dim" });
-    this.refresh("jobs");
     this.#load();
     const download = renderButton("down", "Download as a calendar (iCal)", () => this.#download(), { quiet: true });
+    const showNext = h(
+      "p",
+      {},
+      renderButton("forward", "List the jobs by their next run", () => this.#showNext(), { quiet: true }),
+    );
     const cards = [
-      renderCard("Starts in each minute of the next day", "wide", this.map.element, this.note),
-      renderCard("Next", "wide", nextRuns),
+      renderCard("Starts in each minute of the next day", "wide", this.map.element, this.note, showNext),
       renderCard("Least busy times", "wide", this.suggestions),
       renderCard("The next seven days", "wide", this.week, this.weekNote, h("p", {}, download)),
     ];
@@ -72,42 +61,21 @@ export class PlanningView {
   }
 
   refresh(change) {
-    if (!this.next) return;
     if (change === "zone" && this.#plan) this.#load();
-    if (change !== "jobs" && change !== "set" && change !== "zone") return;
-    const due = [...this.#model.jobs.values()]
-      .filter((job) => job.due !== null && !job.paused)
-      .sort((a, b) => a.due - b.due || compareNames(a.name, b.name))
-      .slice(0, MAX_NEXT_RUNS);
-    this.#shown = due;
-    const key = JSON.stringify([due.map((job) => [job.name, job.due]), isUtc(), this.#model.version > 0]);
-    if (this.next.dataset.key === key) return;
-    this.next.dataset.key = key;
-    const emptyRow = h("tr", {}, h("td", { class: "dim" }, this.#model.version ? "Nothing is due." : "Loading…"));
-    setChildren(this.next, due.length ? due.map((job) => this.#renderNextRun(job)) : emptyRow);
   }
 
-  #renderNextRun({ name, due }) {
-    return h(
-      "tr",
-      {},
-      h("th", { scope: "row" }, this.#renderJobLink(name)),
-      h("td", { class: "number" }, h("span", { data: { until: due } }, formatCountdown(due))),
-      h("td", {}, renderTime(due)),
-    );
+  #showNext() {
+    setOptions({ sort: "next" });
+    this.#actions.navigate("jobs");
   }
 
   tick() {
-    for (const element of this.next?.querySelectorAll("[data-until]") ?? []) {
-      setText(element, formatCountdown(Number(element.dataset.until)));
-    }
-    for (const { name, due } of this.#shown) if (due <= now() - 1_000) this.#model.invalidate(name);
     this.#ticks += 1;
     if (this.#ticks % POLL_SECONDS === 0) this.#load();
   }
 
   #renderJobLink(name) {
-    return renderLink(name, () => this.#actions.open(name, "schedule"));
+    return renderLink(name, () => this.#actions.show(name, "schedule"));
   }
 
   async #load() {
@@ -192,10 +160,6 @@ function renderSuggestions(title, { suggestions, timezone }) {
     renderDim(` (${load ? formatCount(load, "start") : "free"})`),
   ]);
   return h("p", {}, `${title}: `, items, renderDim(` in ${timezone}`));
-}
-
-function formatCountdown(due) {
-  return due <= now() ? "now" : `in ${formatSpan((due - now()) / 1000)}`;
 }
 
 /** Parse cronstable's own iCalendar output into [job name, time in ms] pairs. */

@@ -11,7 +11,7 @@ const HELP =
 export function renderObstacle({ locked, rights, contact }, signIn) {
   const render = (text, ...more) => h("div", { class: "empty" }, h("p", {}, text), more);
   const button = renderButton(null, "Enter a token", signIn, { class: "primary" });
-  if (locked) return render("This node shows nothing without a token.", button);
+  if (locked) return render("You are not signed in.", button);
   if (rights.mayView) return render(contact.isDenied ? "Nothing can be shown until access is granted." : "Loading…");
   const remedy = renderHint("Start a job with ", h("code", {}, "cronstable run JOB"), ", or use another token.");
   return render(`The dashboard needs a token with the scope view. ${rights.describe()}`, remedy, button);
@@ -25,8 +25,8 @@ export function showProxyUser(rights) {
 
 /** Resolves to {token, remember}, to "sign out", or to null.
  *
- * `refused` is true if the last token was wrong. `rights` are those of the current token, or null. */
-export function askToken(node, { refused, rights, hasToken, isRemembered }) {
+ * `refusal` says what was wrong with the last token. `rights` are those of the current token, or null. */
+export function askToken(node, { refusal, rights, hasToken, isRemembered }) {
   // A password manager saves a password under a user name.
   const user = h("input", { name: "username", autocomplete: "username", value: "cronstable", hidden: true });
   const token = h("input", {
@@ -40,9 +40,9 @@ export function askToken(node, { refused, rights, hasToken, isRemembered }) {
   });
   const remember = h("input", { type: "checkbox", checked: isRemembered });
   return showDialog({
-    title: rights ? `Signed in as ${rights.name}` : "This node requires a token",
+    title: rights ? `Signed in as ${rights.name}` : "Sign in",
     body: [
-      refused ? h("p", { class: "error", role: "alert" }, "That token was not accepted.") : null,
+      refusal && h("p", { class: "error", role: "alert" }, refusal),
       rights && h("p", {}, rights.describe()),
       user,
       h("label", { for: "token" }, `Token for ${node}`),

@@ -2,7 +2,6 @@
 
 import { setOptions } from "./address.js";
 import { listChains } from "./audit/cells.js";
-import { renderUndoneSummary } from "./audit/undone.js";
 import { renderSparkline } from "./charts.js";
 import {
   h,
@@ -23,7 +22,7 @@ import {
   formatDuration,
   formatExit,
   formatSpan,
-  formatTime,
+  getRunState,
   now,
   renderTime,
 } from "./format.js";
@@ -33,10 +32,11 @@ import {
   describeWait,
   getElapsed,
   getLastRun,
-  getRunState,
+  hasRuns,
   listRunningNodes,
   rank,
 } from "./health.js";
+import { renderCauses } from "./incidents/causes.js";
 import { getLook } from "./model.js";
 import { VirtualList } from "./rows.js";
 import { createSearch } from "./search.js";
@@ -49,13 +49,12 @@ const FILTERS = [
   ["running", "running", (job) => Boolean(job.running || job.running_on)],
   ["ok", "ok", (job) => job.state === "ok" && !job.late],
   ["paused", "paused", (job) => Boolean(job.paused)],
-  ["off", "off", (job) => !job.enabled || job.never_fires],
+  ["off", "disabled", (job) => !job.enabled || job.never_fires],
   ["late", "late or slow", (job) => Boolean(job.late) || job.slow],
   ["waiting", "waiting", (job) => Boolean(job.waiting) || job.state === "waiting"],
   ["undone", "to repair", (job) => Boolean(job.to_repair)],
   ["blocked", "blocked", (job) => job.state === "blocked"],
 ];
-const RARE_FILTERS = ["undone", "blocked"]; // shown only while a job matches
 const getLastRunTime = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
 const COLUMNS = [
   ["state", "State", (a, b) => rank(a) - rank(b)],
@@ -68,11 +67,11 @@ const COLUMNS = [
 ];
 const POOL_SEARCH = "pool:"; // followed by a name, it finds the jobs of that pool
 const WIDE_SCREEN = window.matchMedia("(min-width: 62rem)");
-const SHOW_DATE_AFTER_MS = 20 * 3_600_000; // a next run that is further away is shown with its date
 
 export class JobsView {
   title = "Jobs";
   #model;
+  #incidents;
   #actions;
   #filter = "all";
   #query = "";
@@ -82,9 +81,10 @@ export class JobsView {
   #order = [];
   #hovered = false;
 
-  /** `actions` holds open, run, cancel, pause and resume, which take a job name, and getOpenJob. */
-  constructor(model, actions) {
+  /** `actions` holds show, run, cancel, pause and resume, which take a job name, and getOpenJob. */
+  constructor(model, incidents, actions) {
     this.#model = model;
+    this.#incidents = incidents;
     this.#actions = actions;
     const commands = [
       ["paused", "Pause…", actions.pause],
@@ -132,7 +132,7 @@ export class JobsView {
         keydown: (event) => this.#handleSearchKey(event),
       },
     });
-    this.undone = h("div");
+    this.causes = h("ol", { class: "causes", "aria-label": "Causes" });
     this.pools = h("div", { class: "pools", role: "group", "aria-label": "Pools", hidden: true });
     this.count = h("p", { class: "visually-hidden", role: "status" });
     this.head = h("div", { role: "row", class: "row head" });
@@ -152,14 +152,14 @@ export class JobsView {
       this.refresh("jobs");
     });
     this.#rows = new VirtualList(this.body, {
-      height: () => this.#getRowHeight(),
+      height: () => (WIDE_SCREEN.matches ? 52 : 88), // as in the style sheet
       make: (item) => this.#createRow(item.key),
       update: (element, item, index) => this.#update(element, item.key, index),
     });
     this.#drawHeader();
     const search = h("label", { class: "search" }, renderIcon("search"), this.search);
     const bar = h("div", { class: "bar" }, this.pills, search, this.#actions.tagMenu);
-    const parts = [this.undone, bar, this.pools, this.count, this.#selection.bar, this.table, this.empty];
+    const parts = [this.causes, bar, this.pools, this.count, this.#selection.bar, this.table, this.empty];
     const view = h("section", { "aria-label": "Jobs" }, parts);
     this.#hovered = false;
     requestAnimationFrame(() => this.#arrange());
@@ -169,7 +169,6 @@ export class JobsView {
   /** Redraw after a change. Rows keep their order while the pointer or the focus is in the table. */
   refresh(change) {
     if (!this.body?.isConnected) return;
-    if (change === "error line") this.#drawCounts();
     if (change === "summary") this.#drawPools();
     if (change === "set" || (change === "jobs" && !this.#isInUse())) this.#arrange();
     else if (change === "jobs" || change === "zone" || change === "caller") {
@@ -187,6 +186,7 @@ export class JobsView {
       this.#drawTimes(element, job);
       if (job.due !== null && job.due < now() - 1500) this.#model.invalidate(job.name);
     }
+    this.#drawCauses();
   }
 
   /** Handle a keyboard shortcut, and return true if it belongs to this view. */
@@ -203,12 +203,6 @@ export class JobsView {
     else if (/^[1-9]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
     else return name !== null && this.#actions.handleKey(name, event.key);
     return true;
-  }
-
-  /** On a narrow screen, the tags need a line of their own. The style sheet has the same numbers. */
-  #getRowHeight() {
-    if (WIDE_SCREEN.matches) return 52;
-    return this.#actions.tagMenu.hidden ? 136 : 154;
   }
 
   #isInUse() {
@@ -313,18 +307,20 @@ export class JobsView {
     ];
   }
 
+  #drawCauses() {
+    const groups = this.#incidents.listGroups(this.causes, () => this.#drawCauses());
+    updateTree(this.causes, renderCauses(groups, this.#model, this.#actions));
+  }
+
   #drawCounts() {
     const jobs = this.#model.listTagged();
-    updateTree(this.undone, renderUndoneSummary(this.#model, this.#actions));
+    this.#drawCauses();
     if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
-    const hasRules = jobs.some((job) => job.parents || job.pools);
     FILTERS.forEach(([name, , predicate], index) => {
       const count = name === "undone" ? this.#model.countToRepair() : jobs.filter(predicate).length;
       const pill = this.pills.children[index];
       setText(pill.lastChild, this.#model.version ? String(count) : "");
-      pill.classList.toggle("some", count > 0);
-      const isRare = name === "waiting" ? !hasRules : RARE_FILTERS.includes(name);
-      pill.hidden = isRare && name !== this.#filter && !count;
+      pill.hidden = !count && name !== this.#filter && name !== "all";
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
     const shown = this.#order.length;
@@ -347,8 +343,7 @@ export class JobsView {
   #createRow(name) {
     const cell = (kind, ...children) => h("div", { role: "cell", class: `c-${kind}` }, children);
     const change = () => this.#selection.toggle(name);
-    const getTab = () => (this.#model.jobs.get(name)?.state === "waiting" ? "flow" : "log");
-    const link = renderLink(name, () => this.#actions.open(name, getTab()));
+    const link = renderLink(name, () => this.#actions.show(name, chooseTab(this.#model.jobs.get(name))));
     return h(
       "div",
       { role: "row", class: "row", data: { job: name } },
@@ -385,9 +380,9 @@ export class JobsView {
     element.classList.toggle("open", job.name === this.#actions.getOpenJob());
     state.firstChild.hidden = !this.#model.rights.mayControl;
     setChildren(state.lastChild, renderChip(job.state));
-    name.children[0].title = [job.name, job.description].filter(Boolean).join("\n");
-    const command = h("code", { class: "command", title: job.command }, job.command);
-    setChildren(name.children[1], renderRowTags(job, this.#actions.chooseTag), command);
+    name.title = [job.name, job.description, job.command].filter(Boolean).join("\n");
+    const purpose = job.description || h("code", {}, job.command);
+    setChildren(name.children[1], renderRowTags(job, this.#actions.chooseTag), purpose);
     setChildren(name.children[2], renderBadges(job));
     const zone = job.timezone && job.timezone !== "UTC" ? `, ${job.timezone}` : "";
     setText(schedule.children[0], job.schedule_words + zone);
@@ -417,7 +412,7 @@ export class JobsView {
       rights.mayControl && createButton("cancel", "stop", "Cancel", () => this.#actions.cancel(name), cancelRefusal),
       rights.mayControl &&
         createButton("pause", pauseIcon, pauseVerb, () => this.#actions.togglePause(name), pauseRefusal),
-      createButton("log", "log", "Log of", () => this.#actions.open(name, "log"), null),
+      createButton("log", "log", "Log of", () => this.#actions.show(name, "log"), null),
     ].filter(Boolean);
     // Restore the focus if it was on a button that is being replaced.
     const focused = document.activeElement?.closest?.("[data-job]")?.dataset.job === name && document.activeElement;
@@ -439,9 +434,8 @@ export class JobsView {
     const run = getLastRun(job);
     if (!run) return [job.runs_note ? "not known" : "never", null];
     const age = [renderTime(run.finished_at, formatAge(run.finished_at)), on(run.node)];
-    if (run.skip_detail) return [`${getRunState(run)}: ${run.skip_detail}`, age];
-    if (run.missed) return [`missed: ${this.#model.explainReason(run.skip_reason)}`, age];
-    if (run.skip_reason) return [this.#model.explainReason(run.skip_reason), age];
+    const why = run.skip_detail ?? (run.skip_reason && this.#model.explainReason(run.skip_reason));
+    if (why) return [getRunState(run) === job.state ? why : `${getRunState(run)}: ${why}`, age];
     if (job.late && job.state === "ok") return [h("span", { class: "exit o-late" }, job.late), age];
     const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;
     return [[h("span", { class: `exit o-${run.outcome}` }, formatShortExit(job, run)), renderDim(took)], age];
@@ -459,10 +453,15 @@ export class JobsView {
     setText(count, countdown);
     if (at.dataset.due !== String(dueAt)) {
       at.dataset.due = String(dueAt);
-      const from = dueAt - now() > SHOW_DATE_AFTER_MS ? "YYYY-".length : "YYYY-MM-DD ".length;
-      setChildren(at, dueAt === null ? null : renderTime(dueAt, formatTime(dueAt).slice(from)));
+      setChildren(at, dueAt === null ? null : renderTime(dueAt));
     }
   }
+}
+
+/** Return the part of a job's page that its name opens. */
+function chooseTab(job) {
+  if (job?.state === "waiting") return "flow";
+  return hasRuns(job) ? "log" : "details";
 }
 
 /** Return the job's next run as [text, time in ms or null]. */

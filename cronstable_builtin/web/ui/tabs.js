@@ -1,4 +1,4 @@
-// The contents of the drawer's History, Schedule, Why and Details tabs.
+// The sections of a job's page: its history, schedule, decisions and settings.
 
 import {
   h,
@@ -20,15 +20,14 @@ import {
   formatSpan,
   formatTime,
   getLocalZone,
+  getRunState,
   renderTime,
 } from "./format.js";
-import { describeRetry, describeWait, getRunState, listPeople, nameAttempt } from "./health.js";
-import { describePause, renderLinks } from "./job/about.js";
+import { describeRetry, describeWait, listPeople, nameAttempt } from "./health.js";
 import { renderDurations } from "./job/durations.js";
 import { getLook } from "./model.js";
 import { renderChip, renderHandle, describeNextRun } from "./table.js";
 
-const VERDICTS = { run: ["ran", "good"], skip: ["skipped", "dim"], defer: ["waits", "run"], miss: ["missed", "warn"] };
 const HISTORY_COLUMNS = ["When", "Outcome", "Took", "By", "Details"];
 const MAX_OCCURRENCES = 50;
 const FOLLOWER_SKIPS = new Set(["not-leader", "not-owner"]);
@@ -48,8 +47,6 @@ const DST_NOTES = {
   "first pass": "clocks go back: this time occurs twice, this is the first",
   "second pass": "clocks go back: this time occurs twice, this is the second",
 };
-const HIDDEN_EVIDENCE = new Set(["boot", "deadline"]); // seconds since boot, which mean nothing to a user
-const TIME_EVIDENCE = new Set(["expiry", "first", "last", "until"]);
 
 /** Render the responses of /runs and /trends.
  *
@@ -60,7 +57,7 @@ export function renderHistory({ runs, stats }, trends, callbacks) {
   return [
     renderStatistics(stats),
     renderDurations(runs, callbacks.showLog),
-    trends && renderTrends(trends),
+    trends && renderTrends(trends, stats.total),
     renderScrollRegion("Runs", renderTable(HISTORY_COLUMNS, rows, { class: "plain history" })),
   ];
 }
@@ -84,7 +81,7 @@ function formatPercent(rate, decimals) {
 }
 
 /** Return a table of statistics per time window. A window with the same runs as the previous one is omitted. */
-function renderTrends({ windows, source }) {
+function renderTrends({ windows, source }, shown) {
   const rows = Object.entries(windows)
     .filter(([, stats], index, all) => stats.total && stats.total !== all[index - 1]?.[1].total)
     .map(([name, stats]) =>
@@ -98,6 +95,7 @@ function renderTrends({ windows, source }) {
         h("td", {}, formatDuration(stats.max_duration)),
       ),
     );
+  if (rows.length === 1 && windows.all?.total === shown) return null; // the figures above say the same
   const table = renderTable(["Last", "Runs", "Success", "Average", "Longest"], rows, { class: "plain windows" });
   const scope = source === "durable" ? "of all nodes that share the state store" : "on this node since its start";
   table.prepend(h("caption", { class: "dim" }, `Runs ${scope}`));
@@ -159,11 +157,9 @@ export function renderSchedule(job, preview) {
   const zones = [...new Set(["UTC", job.timezone && job.timezone !== "UTC" ? job.timezone : getLocalZone()])];
   const rows = (preview.next ?? []).map((occurrence) => renderOccurrence(occurrence, zones));
   return [
-    h("p", { class: "big" }, job.schedule_words),
-    h("p", {}, h("code", {}, job.schedule), resolved, renderDim(` in ${job.timezone ?? "local time of the node"}`)),
+    h("p", {}, h("b", {}, job.schedule_words), " ", h("code", {}, job.schedule), resolved),
     job.schedule_findings.map((finding) => h("p", { class: "note" }, renderMessage(finding.message))),
-    h("h3", {}, "Next"),
-    h("p", {}, describeNextRun(job)[0]),
+    renderHint(`Next run: ${describeNextRun(job)[0]}.`),
     preview.error ? renderHint(preview.error.message) : null,
     rows.length ? renderTable([...zones, renderHidden("Note")], rows) : null,
     preview.excluded?.length ? renderExcluded(preview.excluded, job.timezone ?? getLocalZone()) : null,
@@ -177,7 +173,7 @@ function renderExcluded(excluded, zone) {
   const rows = excluded.map(({ at, by }) =>
     h("tr", {}, h("td", {}, formatTime(at, zone)), h("td", {}, by.map(renderEntry))),
   );
-  return [h("h3", {}, "Excluded"), renderTable(["From", "Calendar"], rows, { class: "plain excluded" })];
+  return [h("h4", {}, "Excluded"), renderTable(["From", "Calendar"], rows, { class: "plain excluded" })];
 }
 
 function renderOccurrence({ at, mark }, zones) {
@@ -197,7 +193,7 @@ export function renderDecisions({ decisions, nodes }, runs, job, explain) {
   const active = (job.running_on ?? []).filter((run) => !ended.has(run.run_id));
   // Unlike the decisions to wait, the waiting attempts are those of all nodes and have current words.
   const current = [
-    ...decisions.filter((row) => row.reason !== "waiting").map(moveWords),
+    ...decisions.filter((row) => row.reason !== "waiting").map((row) => ({ ...row, detail: row.evidence.detail })),
     ...(job.waiting ?? []).map((each) => {
       const wait = `${each.attempt ? `${nameAttempt(each)} ` : ""}waiting ${describeWait(each)}`;
       return { ...each, decided_at: each.since, verdict: "defer", reason: "waiting", wait };
@@ -208,13 +204,6 @@ export function renderDecisions({ decisions, nodes }, runs, job, explain) {
   if (items.length) return [unanswered, h("ol", { class: "decisions" }, items)];
   const none = nodes.length > 1 ? "No reachable node has a decision" : "This node has no decision";
   return [unanswered, h("p", { class: "empty" }, `${none} for this job yet.`)];
-}
-
-/** Return a decision with the words of an admission rule as its `detail`, and no longer among its evidence. */
-function moveWords(row) {
-  if (!row.missed && !["not-admitted", "cancelled"].includes(row.reason)) return row;
-  const { detail, ...evidence } = row.evidence;
-  return { ...row, detail, evidence };
 }
 
 /** Return the `decisions`, `runs` and `skips` of each occurrence or manual run, newest first. */
@@ -255,18 +244,12 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
     ...stored.filter((skip) => !told(skip)),
   ].sort((a, b) => rank(a) - rank(b));
   const isOpen = FOLLOWER_SKIPS.has(row.reason);
-  const known = VERDICTS[row.missed ? "miss" : row.verdict] ?? [row.verdict, "dim"];
-  const [verdict, usual] = isOpen ? ["no result known", "dim"] : known;
-  const tone = runs.at(-1)?.outcome ? getLook(getRunState(runs.at(-1))).tone : usual;
-  const provisional = row.provisional && !isOpen && h("span", { class: "tag" }, "provisional");
-  const facts = [...Object.entries(row.evidence ?? {}), ["run", runs.length ? null : row.run_id || null]]
-    .filter(([name, value]) => !HIDDEN_EVIDENCE.has(name) && value !== null)
-    .map(([name, value]) => h("span", {}, `${name}: ${formatEvidence(name, value)}`));
-  const chip = h("b", { class: `chip ${tone}` }, verdict);
+  const state = nameVerdict(row, runs.at(-1));
+  const chip = row.verdict === "run" && !runs.length ? h("b", {}, "started") : renderChip(state);
   return h(
     "li",
-    { class: tone },
-    h("p", {}, due ? "due " : "requested ", renderTime(at), " ", chip, isOpen ? "" : ` on ${row.node}`, provisional),
+    { class: getLook(state).tone },
+    h("p", {}, due ? "due " : "requested ", renderTime(at), " ", chip, isOpen ? "" : ` on ${row.node}`),
     row.reason && !isOpen ? h("p", {}, explain(row.reason, row.detail)) : null,
     row.wait ? renderHint(row.wait) : null,
     renderGap(row),
@@ -274,8 +257,14 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
     (isOpen ? [row, ...others] : others).map((other) =>
       renderHint(`${other.node}: ${explain(other.reason, other.detail)}`),
     ),
-    facts.length ? h("p", { class: "dim facts" }, facts) : null,
   );
+}
+
+/** Return the state of an occurrence, from the decision that counts and its last `run`, if it has one. */
+function nameVerdict({ verdict, reason, detail, missed }, run) {
+  if (verdict === "defer") return "waiting";
+  if (verdict === "run") return getRunState(run ?? {});
+  return getRunState({ outcome: "skipped", skip_reason: reason, skip_detail: detail, missed });
 }
 
 function renderAttempt(run, node) {
@@ -285,14 +274,8 @@ function renderAttempt(run, node) {
     run.node !== node && `on ${run.node}`,
   ].filter(Boolean);
   const took = typeof run.duration === "number" ? ` in ${formatDuration(run.duration)}` : "";
-  const end = run.outcome ? h("span", { class: `exit o-${run.outcome}` }, formatExit(run)) : "still running";
+  const end = run.outcome ? h("span", { class: `exit o-${run.outcome}` }, formatExit(run)) : "running";
   return h("p", {}, "run ", h("code", {}, run.run_id), origin.length ? ` (${origin.join(", ")}): ` : ": ", end, took);
-}
-
-function formatEvidence(name, value) {
-  if (TIME_EVIDENCE.has(name) && typeof value === "number") return formatTime(value * 1000);
-  if (typeof value === "boolean") return value ? "yes" : "no";
-  return typeof value === "object" ? JSON.stringify(value) : String(value);
 }
 
 /** Render a job's settings and current state. `keys` is its definition. Empty rows are omitted. */
@@ -301,7 +284,6 @@ export function renderJobDetails(job, keys) {
   const usage = job.running_resources;
   const limits = Object.entries(job.sla?.thresholds ?? {}).map(([name, value]) => `${name} ${value}`);
   const rows = [
-    ["Description", job.description && h("span", { class: "block" }, renderLinks(job.description))],
     ["Runner", job.runner],
     [job.runner ? "Task" : "Command", h("code", { class: "block" }, job.command)],
     ["Zone", job.timezone ?? (job.utc ? "UTC" : "local time of the node")],
@@ -322,7 +304,6 @@ export function renderJobDetails(job, keys) {
     ],
     ["Processes", job.pids.join(", ")],
     ["Running as", handles.length && handles],
-    ["Paused", job.paused && describePause(job.paused)],
     ["Retry", job.retry && describeRetry(job)],
     ["SLA limits", limits.join(", ")],
     ["SLA breaches", job.sla?.breaches.map(({ check, since }) => `${check} since ${formatTime(since)}`).join(", ")],

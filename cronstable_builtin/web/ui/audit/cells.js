@@ -1,25 +1,38 @@
 // The parts of the timeline's grid: the order of its rows, its cells, its column headings and its legend.
 
 import { h, renderHidden, renderIcon } from "../dom.js";
-import { compareNames, formatOccurrence, formatTime, formatWeekday } from "../format.js";
+import { compareNames, formatTime, formatWeekday } from "../format.js";
 import { getDate } from "./periods.js";
 
 /** The icon and the legend's text for each look of a cell. */
 const FATES = {
-  done: ["ok", "done"],
+  done: ["ok", "ok"],
   repaired: ["again", "repaired"],
   failed: ["failed", "failed or cancelled"],
-  interrupted: ["unknown", "interrupted"],
+  interrupted: ["unknown", "interrupted or may have run"],
   missed: ["alert", "missed"],
-  blocked: ["skipped", "blocked by a parent"],
-  open: ["waiting", "in progress"],
-  spared: ["off", "left out or dismissed"],
+  blocked: ["skipped", "blocked"],
+  open: ["waiting", "running or waiting"],
+  spared: ["off", "skipped or dismissed"],
   unknown: [null, "not known"],
   none: [null, "nothing due"],
 };
 const BY_STANDING = { done: "done", left_out: "spared", open: "open", unknown: "unknown" };
-const BY_CAUSE = { failure: "failed", cancelled: "failed", interrupted: "interrupted", "not-admitted": "blocked" };
-const WORDS = { done: "done", left_out: "left out", open: "in progress", unknown: "not known", not_done: "not done" };
+const BY_CAUSE = {
+  failure: "failed",
+  cancelled: "failed",
+  interrupted: "interrupted",
+  "fate-unknown": "interrupted",
+  "claimed-not-started": "interrupted",
+  "not-admitted": "blocked",
+};
+const WORDS = {
+  done: "ok",
+  left_out: "skipped",
+  open: "running or waiting",
+  unknown: "may have run",
+  not_done: "not done",
+};
 const MONTHS = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /** Return the chains of `jobs`, ordered by name. A chain lists { job, depth }, each job after its parents. */
@@ -52,7 +65,7 @@ export function listChains(jobs) {
   return chains;
 }
 
-/** Return the counts that are not 0 as [standing, text], such as ["done", "1,199 done"]. */
+/** Return the counts that are not 0 as [standing, text], such as ["done", "1,199 ok"]. */
 export function listCounts(counts) {
   const found = Object.entries(WORDS).filter(([standing]) => counts[standing]);
   return found.map(([standing, words]) => [standing, `${counts[standing].toLocaleString("en")} ${words}`]);
@@ -74,7 +87,7 @@ export function renderCell(account, index, start) {
   const shown = standing === "left_out" && cell.done ? "done" : standing;
   const fate = shown === "done" && cell.repaired ? "repaired" : (BY_STANDING[shown] ?? BY_CAUSE[cause] ?? "missed");
   const counts = listCounts(cell).map(([, words]) => words);
-  const lines = [`${formatOccurrence(at)}${node ? ` on ${node}` : ""}: ${text}`, due > 1 && counts.join(", ")];
+  const lines = [`${formatTime(at)}${node ? ` on ${node}` : ""}: ${text}`, due > 1 && counts.join(", ")];
   if (cell.repaired) lines.push(due > 1 ? `${cell.repaired} repaired by hand` : "repaired by hand");
   // The node counts no occurrence from before its restart, although some may have been due.
   const isPartial = fate === "done" && isUnknown && history.reason === "restart";
@@ -100,7 +113,7 @@ export function renderHeading(at, { zoom, isMinor, hasNewLeader }) {
   const weekday = formatWeekday(date);
   const props = { role: "columnheader", class: `when${isMinor ? " minor" : ""}`, data: { key: at } };
   const mark = hasNewLeader && renderLeaderMark();
-  const label = `${zoom ? `${weekday} ${formatDate(date)}` : formatOccurrence(at)}${mark ? ", the leader changed" : ""}`;
+  const label = `${zoom ? `${weekday} ${formatDate(date)}` : formatTime(at)}${mark ? ", the leader changed" : ""}`;
   const content = zoom
     ? h(
         "button",

@@ -1,16 +1,17 @@
 // The card for the run or the occurrence in the page's address. It asks the node, so it works for any stored row.
 
 import { h, renderHint, renderLink, updateTree } from "../dom.js";
-import { capitalize, formatDuration, renderDue, renderTime } from "../format.js";
+import { capitalize, formatDuration, getRunState, renderDue, renderTime } from "../format.js";
 import { listPeople, nameAttempt } from "../health.js";
 import { renderChip } from "../table.js";
 import { describeVersion } from "./accounts.js";
 import { auditPath } from "./periods.js";
-import { describeEnd, getRowState, getSeconds } from "./runs.js";
+import { describeEnd, getSeconds } from "./runs.js";
 import { renderSeries } from "./undone.js";
 
 const MIN_AGE_MS = 2_000;
 const MAX_AGE_MS = 15_000;
+const ON_TIME_MS = 60_000;
 
 export class OccurrenceCard {
   element = h("div", { class: "occurrence", role: "group", "aria-label": "This occurrence" }, renderHint("Loading…"));
@@ -40,6 +41,11 @@ export class OccurrenceCard {
     const isSettled = cells.length > 0 && cells.every((cell) => cell.standing === "done") && this.#found.row?.outcome;
     if (!isSettled && age > (version === this.#loaded.version ? MAX_AGE_MS : MIN_AGE_MS)) this.#load(version);
     this.#draw();
+  }
+
+  /** True if the card has the buttons that repair its occurrence, or may get them once it has loaded. */
+  get offersRepair() {
+    return !this.#found || this.#found.audit?.undone.length > 0;
   }
 
   async #load(version) {
@@ -88,8 +94,9 @@ export class OccurrenceCard {
   #renderRun(row, cell) {
     if (!row) return renderHint(`The history has no run ${this.#wanted.run}. It may have been trimmed.`);
     const due = row.scheduled_at && this.#renderDue(row.scheduled_at);
+    const isOnTime = Math.abs(Date.parse(row.started_at) - Date.parse(row.scheduled_at)) < ON_TIME_MS;
     const facts = [
-      row.started_at && ["started ", renderTime(row.started_at)],
+      row.started_at && !isOnTime && ["started ", renderTime(row.started_at)],
       getSeconds(row) !== null && `${row.outcome ? "took" : "for"} ${formatDuration(getSeconds(row))}`,
       `on ${row.node}`,
       nameAttempt(row),
@@ -97,9 +104,12 @@ export class OccurrenceCard {
       ...Object.entries(row.params ?? {}).map(([name, value]) => `${name}=${value}`),
     ];
     const isOutdated = cell && row.outcome && cell.run_id !== row.run_id;
+    const { state, incident } = this.#model.jobs.get(this.#name) ?? {};
+    const isInTitle = incident?.run_id === row.run_id && state === getRunState(row);
+    const end = describeEnd(row, this.#model);
+    const result = [!isInTitle && [" ", renderChip(getRunState(row))], end && [" ", h("span", {}, end)]];
     return [
-      h("p", { class: "subject" }, due ?? h("b", {}, "Without a scheduled time"), " ", renderChip(getRowState(row))),
-      describeEnd(row, this.#model) && h("p", {}, capitalize(describeEnd(row, this.#model))),
+      h("p", { class: "subject" }, due ?? h("b", {}, "Without a scheduled time"), result),
       row.outcome === "failure" && this.#model.errorLines.render(this.#name, row.run_id),
       h(
         "p",

@@ -2,8 +2,17 @@
 
 import { parseAddress, setOptions } from "../address.js";
 import { h, renderButton, renderLink, renderTable, setText, updateTree } from "../dom.js";
-import { formatDetail, formatDuration, formatExit, formatOccurrence, formatTime, now, renderTime } from "../format.js";
-import { getRunState, listPeople, nameAttempt } from "../health.js";
+import {
+  formatDetail,
+  formatDuration,
+  formatExit,
+  formatTime,
+  formatZone,
+  getRunState,
+  now,
+  renderTime,
+} from "../format.js";
+import { listPeople, nameAttempt } from "../health.js";
 import { createMatcher, toPattern } from "../search.js";
 import { renderChip } from "../table.js";
 import { parseWallTime } from "./periods.js";
@@ -117,7 +126,7 @@ export class RunsView {
       // A date that is half typed is no filter yet, and must not be cleared.
       if (input.type !== "datetime-local" || input !== document.activeElement) input.value = values[name];
     }
-    const zone = formatTime(now()).slice(20);
+    const zone = formatZone(now());
     const labels = ["Job", "Outcome", `Since (${zone})`, `Until (${zone})`];
     labels.forEach((text, index) => setText(this.bar.children[index].firstChild, text));
     [this.#list, this.#error] = [null, null];
@@ -201,8 +210,8 @@ export class RunsView {
       run ? this.#actions.show(job, "log", run) : this.#actions.show(job, "why", due && Date.parse(due) / 1000);
     const key = run ?? [job, row.node, due, row.finished_at].join(" ");
     const facts = [
-      row.skipped_count > 1 && `${row.skipped_count} occurrences until ${formatOccurrence(row.skipped_until)}`,
-      due && Math.abs(Date.parse(at) - Date.parse(due)) >= 60_000 && `for ${formatOccurrence(due)}`,
+      row.skipped_count > 1 && `${row.skipped_count} occurrences until ${formatTime(row.skipped_until)}`,
+      due && Math.abs(Date.parse(at) - Date.parse(due)) >= 60_000 && `for ${formatTime(due)}`,
       nameAttempt(row) ?? (row.trigger === "manual" && !row.started_by && "manual"),
       ...listPeople(row),
     ];
@@ -214,9 +223,9 @@ export class RunsView {
       h(
         "th",
         { scope: "row" },
-        renderLink(job, () => this.#actions.open(job, "history"), { data: { key: `job ${key}` } }),
+        renderLink(job, () => this.#actions.show(job, "history"), { data: { key: `job ${key}` } }),
       ),
-      h("td", { class: "outcome" }, renderChip(getRowState(row))),
+      h("td", { class: "outcome" }, renderChip(getRunState(row))),
       h("td", { class: "number" }, getSeconds(row) === null ? null : formatDuration(getSeconds(row))),
       h("td", { class: "dim" }, row.node),
       h(
@@ -238,11 +247,6 @@ function readFilters(options) {
 
 function listRows({ running, runs }) {
   return [...running.slice(0, MAX_RUNNING_ROWS), ...runs];
-}
-
-/** Return the key in STATES for a row of GET /runs. An active run has no outcome. */
-export function getRowState(row) {
-  return row.outcome ? getRunState(row) : "running";
 }
 
 /** Return the seconds that the run of a row took or has taken so far, or null. */

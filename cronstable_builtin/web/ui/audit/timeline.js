@@ -2,7 +2,7 @@
 
 import { parseAddress, setOptions } from "../address.js";
 import { h, renderButton, renderIcon, renderLink, setChildren, setText, updateTree } from "../dom.js";
-import { capitalize, formatCount, formatOccurrence, formatTime, isUtc, now, renderTime } from "../format.js";
+import { capitalize, formatCount, formatTime, formatZone, now, renderTime } from "../format.js";
 import { VirtualList } from "../rows.js";
 import { createMatcher } from "../search.js";
 import { Accounts } from "./accounts.js";
@@ -218,7 +218,7 @@ export class TimelineView {
       const isMinor = kind !== "week" && index % 3 !== 1;
       return renderHeading(at, { zoom, isMinor, hasNewLeader: listChanges(at, edges[index + 1]).length > 0 });
     });
-    const zone = isUtc() ? "UTC" : formatTime(edges.at(-1) - 1).slice(20);
+    const zone = formatZone(edges.at(-1) - 1);
     setChildren(this.head, h("div", { role: "columnheader", class: "corner" }, `Job (times in ${zone})`), headings);
     const changes = listChanges(edges[0], edges.at(-1));
     const describe = ({ at, leader }) =>
@@ -226,7 +226,7 @@ export class TimelineView {
     const items = changes.slice(-MAX_LISTED_CHANGES).reverse().map(describe);
     // The node keeps the changes only in its memory.
     const [{ at: oldest } = {}] = this.#leaders;
-    const since = Date.parse(oldest) > edges[0] && ` that this node has seen since ${formatOccurrence(oldest)}`;
+    const since = Date.parse(oldest) > edges[0] && ` that this node has seen since ${formatTime(oldest)}`;
     this.leaders.hidden = !changes.length;
     updateTree(this.leaders, [
       h("summary", {}, renderLeaderMark(), ` ${formatCount(changes.length, "change")} of leader`, since),
@@ -302,7 +302,7 @@ export class TimelineView {
     if (inputs.every((input, place) => input === element.inputs?.[place])) return;
     element.inputs = inputs;
     const title = parents ? `${name}\nafter ${parents.join(", ")}` : name;
-    const link = renderLink(name, () => this.#actions.open(name, "history"), { title });
+    const link = renderLink(name, () => this.#actions.show(name, "history"), { title });
     const cells = this.#edges.slice(0, -1).map((start, column) => renderCell(inputs[0], column, start));
     cells.find((cell) => cell.dataset.at === openedAt)?.setAttribute("aria-current", "true");
     updateTree(element, [h("div", { role: "rowheader" }, depth ? renderIcon("child") : null, link), ...cells]);

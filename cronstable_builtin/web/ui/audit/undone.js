@@ -1,56 +1,36 @@
 // Series of undone occurrences, as the node lists them, with the buttons that repair or dismiss them.
 
-import { h, renderButton, renderDim, renderHint, renderIcon, renderLink } from "../dom.js";
+import { nameSome } from "../dialogs.js";
+import { h, renderButton, renderDim, renderHint } from "../dom.js";
 import { capitalize, formatCount, renderDue } from "../format.js";
 
-const MAX_SUMMARY_SERIES = 3;
-const MAX_BLOCKED_NAMES = 6;
-
-/** Return the box above the job table as a list of one element, or an empty list if nothing is undone. */
-export function renderUndoneSummary(model, actions) {
-  const all = model.listTagged().flatMap((job) => model.listUndone(job));
-  if (!all.length) return [];
-  const newest = all.sort((a, b) => Date.parse(b.last) - Date.parse(a.last)).slice(0, MAX_SUMMARY_SERIES);
-  const more =
-    Math.max(all.length, model.incidents.length) > newest.length &&
-    renderLink("Show all", () => actions.navigate("incidents"));
-  return [
-    h(
-      "div",
-      { class: "undone", role: "group", "aria-label": "To repair" },
-      h("header", {}, h("h2", {}, renderIcon("warn"), `${model.countToRepair()} to repair`), more),
-      newest.map((series) => renderSeries(series, model, actions, { withName: true })),
-    ),
-  ];
-}
-
-/** Render the `series` of a job, and say how many occurrences the node has left off its list. */
-export function renderSeriesList(job, series, model, actions) {
+/** Render the `series` of a job, and say how many occurrences the node has left off its list.
+ *
+ * `cause` is the text that the heading above them has. */
+export function renderSeriesList(job, series, model, actions, cause) {
   const unlisted = job.undone.series.reduce((rest, each) => rest - each.count, job.undone.count);
   return h(
     "div",
     {},
-    series.map((each) => renderSeries(each, model, actions, { withCommand: each.count > 1 })),
+    series.map((each) => renderSeries(each, model, actions, { cause })),
     unlisted > 0 && renderHint(`And ${formatCount(unlisted, "later occurrence")}. The timeline shows them.`),
   );
 }
 
 /** Render one item of `undone`. `isOpen` leaves out what the drawer already shows. */
-export function renderSeries(series, model, actions, { withName = false, withCommand = false, isOpen = false }) {
+export function renderSeries(series, model, actions, { cause = null, isOpen = false }) {
   const { job, node, first, last, count, text, blocked_by: root, repair, run_id: run } = series;
-  const name = withName && renderLink(job, () => actions.open(job, "log"));
   const { timezone } = series;
   const times = count > 1 ? [`${count} times, `, renderDue(first, timezone), " to ", renderDue(last, timezone)] : null;
   const blocked = listBlocked(series, model);
   const facts = [
-    isOpen ? null : `${capitalize(text)}.`,
+    !isOpen && text !== cause && `${capitalize(text)}.`,
     root && `It needs a rerun of ${root.job}.`,
-    blocked.length && `Blocks ${formatNames(blocked)}.`,
+    blocked.length && `Blocks ${nameSome(blocked)}.`,
     (repair.force || repair.confirm) && `${nameSubject(series)} may have succeeded, so check before you repeat it.`,
     (repair.action === "dismiss" || model.needsOtherTeam(series)) && `${capitalize(repair.note)}.`,
   ];
-  const when = [times ?? renderDue(first, timezone), node && ` on ${node}`];
-  const heading = isOpen ? h("b", { class: "error" }, "Not done", node && ` on ${node}`) : [name, when];
+  const when = isOpen ? node && `On ${node}` : [times ?? renderDue(first, timezone), node && ` on ${node}`];
   const open = () => (run ? actions.show(job, "log", run) : actions.show(job, "why", Date.parse(last) / 1000));
   const data = { key: JSON.stringify([job, node, first, last, run, repair]) };
   return h(
@@ -59,10 +39,9 @@ export function renderSeries(series, model, actions, { withName = false, withCom
     h(
       "div",
       {},
-      h("p", {}, heading),
+      h("p", {}, when),
       h("p", { class: "dim" }, facts.filter(Boolean).join(" ")),
-      withName && model.errorLines.render(job, run),
-      withCommand && !model.needsOtherTeam(series) && h("code", { class: "block" }, repair.command),
+      !isOpen && count > 1 && !model.needsOtherTeam(series) && h("code", { class: "block" }, repair.command),
     ),
     h(
       "div",
@@ -81,7 +60,7 @@ function nameSubject({ job, repair }) {
 /** Return the buttons of a series. A manual run does not reach another node, so a link stands for it. */
 function renderRepairs(series, model, actions) {
   const { action, confirm, job, from, node, address } = series.repair;
-  const verb = series.count > 1 ? "Rerun the first" : "Rerun";
+  const verb = series.count > 1 ? "Rerun the first…" : "Rerun…";
   // Only a person's check can choose between a confirmation and a rerun, so neither is the primary button.
   const look = confirm ? {} : { class: "primary" };
   const mayRerun = action !== "dismiss" && model.mayRepair(series);
@@ -100,15 +79,10 @@ function renderRepairs(series, model, actions) {
   ].filter(Boolean);
 }
 
-/** Return the jobs that were skipped for a series. GET /audit may name them, and else their own entries do. */
-function listBlocked({ job, first, last, blocks }, model) {
+/** Return the jobs that a series blocks. GET /audit may name them, and else their own entries do. */
+export function listBlocked({ job, first, last, blocks }, model) {
   const isForSeries = ({ blocked_by: root }) =>
     root?.job === job && first <= root.scheduled_at && root.scheduled_at <= last;
   const found = model.listDescendants(job, (child) => child.undone?.series.some(isForSeries));
   return [...new Set([...found, ...(blocks ?? [])])];
-}
-
-function formatNames(names) {
-  const more = names.length - MAX_BLOCKED_NAMES;
-  return names.slice(0, MAX_BLOCKED_NAMES).join(", ") + (more > 0 ? ` and ${more} more` : "");
 }

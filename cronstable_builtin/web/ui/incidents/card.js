@@ -1,63 +1,56 @@
 // The lines of one incident, and the buttons that end it.
 
-import { renderSeriesList } from "../audit/undone.js";
-import { h, renderButton, renderHint, renderLink, renderMessage } from "../dom.js";
-import { capitalize, formatAge, formatDetail, formatExit, renderTime } from "../format.js";
-import { describeProgress, describeRetry, getRunState } from "../health.js";
+import { listBlocked, renderSeriesList } from "../audit/undone.js";
+import { nameSome } from "../dialogs.js";
+import { h, renderButton, renderDim, renderHint, renderLink, renderMessage } from "../dom.js";
+import { capitalize, formatDetail, renderTime } from "../format.js";
+import { describeProgress, describeRetry } from "../health.js";
 import { renderError } from "../log/errors.js";
 import { describeNextRun, renderChip, renderHandle } from "../table.js";
 
-/** Return the word for what a card is about. The job itself may be running or retrying by now. */
-function nameIncident(job, last, isUndone) {
-  if (job.state === "may have run") return job.state;
-  return isUndone ? "not done" : getRunState(last);
-}
-
-/** Return the job's name and what has happened. A group's heading has the cause, and a closed card shows a new run. */
-export function renderSubject({ name, job, last, isUndone }, actions, { isGrouped, isOpen }) {
-  const state = nameIncident(job, last, isUndone);
-  const exit = isUndone || isGrouped || last.missed ? state : formatExit(last);
-  const progress = !isOpen && state !== "stuck" && (job.running_on ? "running" : job.retry && "retrying");
-  const link = renderLink(name, () => actions.open(name, "log"));
+/** Return a job's line. A group's heading has the cause, and an open card has the details below this line. */
+export function renderSubject(incident, model, actions, { isGrouped, isOpen, sharesTime }) {
+  const { name, job, last, cause, series, count, isUndone } = incident;
+  const progress = !isOpen && cause !== "stuck" && (job.running_on ? "running" : job.retry && "retrying");
+  const blocked = isOpen && series.length ? [] : listBlockedJobs(incident, model);
+  const hasTimeBelow = isOpen && series.length > 0 && (isUndone || count === "1");
+  const where = job.runs_source && last.node && !last.missed && !isGrouped && ` on ${last.node}`;
   return h(
     "p",
     { class: "subject" },
-    link,
-    " ",
-    renderChip(progress || state),
-    " ",
-    exit !== state && h("b", {}, exit),
+    renderLink(name, () => actions.show(name, "log")),
+    !isGrouped && [" ", h("b", { class: "error" }, cause)],
+    progress && [" ", renderChip(progress)],
+    !hasTimeBelow && !sharesTime && [" ", renderDim(describeTimes(incident), where)],
+    blocked.length > 0 && [" ", h("span", {}, `Blocks ${nameSome(blocked)}.`)],
   );
 }
 
-/** Return the lines of an open card. If the job is undone, its latest run is not the trouble. */
-export function renderBody(incident, model, actions) {
-  const { job, last, series, output, isUndone } = incident;
-  if (!isUndone) return renderFailure(incident, model, actions);
-  return [last.run_id && output?.error && renderErrorLine(output), renderSeriesList(job, series, model, actions)];
+/** Say when an incident has happened, and how often. */
+export function describeTimes({ last, since, count, isUndone }) {
+  if (last.skipped_count > 1) return [`${last.skipped_count} times since `, renderTime(since)];
+  if (count === "1") return renderTime(last.scheduled_at ?? since);
+  return [`${count} ${isUndone ? "times" : "runs in a row"} since `, renderTime(since)];
 }
 
-function renderFailure({ name, job, last, series, since, count, output }, model, actions) {
-  const times =
-    count === "1"
-      ? ["Once, at ", renderTime(since), ", "]
-      : [`${count} runs in a row since `, renderTime(since), ", the last "];
-  const isStuck = getRunState(last) === "stuck";
-  const when = last.missed ? describeMiss(last) : [times, formatAge(last.finished_at)];
+function listBlockedJobs({ name, series }, model) {
+  if (!series.length) return model.listDescendants(name, (child) => child.health === "blocked");
+  return [...new Set(series.flatMap((each) => listBlocked(each, model)))];
+}
+
+/** Return the lines of an open card, below its error. If the job is undone, its latest run is not the trouble. */
+export function renderBody({ job, last, cause, series, isUndone }, model, actions, isGrouped) {
+  const seriesList = series.length > 0 && renderSeriesList(job, series, model, actions, cause);
+  if (isUndone) return [seriesList];
   const reason = last.skip_reason && model.explainReason(last.skip_reason, last.skip_detail);
-  const where = job.runs_source && !last.missed ? ` on ${last.node}` : null;
-  const children = series.length ? [] : model.listDescendants(name, (child) => child.health === "blocked");
+  const again = cause === "stuck" ? "" : "again ";
   return [
     h("p", {}, reason ? `${capitalize(reason)}.` : formatDetail(last), renderHandle(last)),
-    last.run_id ? renderErrorLine(output) : null,
-    isStuck ? null : h("p", {}, when, where),
-    children.length ? h("p", {}, `Blocks ${children.join(", ")}.`) : null,
-    job.running_on
-      ? h("p", {}, renderChip("running"), ` ${isStuck ? "" : "again "}${describeProgress(job)}`)
-      : renderHint(describeIdle(job)),
-    job.health_note ? h("p", {}, renderMessage(`${capitalize(job.health_note)}.`)) : null,
-    job.retry ? h("p", {}, renderChip("retrying"), ` ${describeRetry(job)}`) : null,
-    series.length ? renderSeriesList(job, series, model, actions) : null,
+    job.running_on && h("p", {}, renderChip("running"), ` ${again}${describeProgress(job)}`),
+    !job.running_on && !job.retry && !isGrouped && renderHint(describeIdle(job)),
+    job.health_note && h("p", {}, renderMessage(`${capitalize(job.health_note)}.`)),
+    job.retry && h("p", {}, renderChip("retrying"), ` ${describeRetry(job)}`),
+    seriesList,
     renderButtons(job, series, model, actions),
   ];
 }
@@ -79,7 +72,7 @@ function renderButtons(job, series, model, actions) {
   const advised = last.missed && next?.node === node ? next : null;
   const rerun = () => (advised ? actions.repair(advised) : actions.rerun(name, last));
   const mayRerun = advised ? model.mayRepair(advised) : at ? mayControl : mayStart;
-  const again = mayRerun && renderButton("again", at ? "Rerun" : "Run now", rerun, guard);
+  const again = mayRerun && renderButton("again", at ? "Rerun…" : "Run now", rerun, guard);
   const repairs = [
     isOccurrence && isInDoubt ? renderButton("ok", "It succeeded…", confirm, guard) : null,
     again,
@@ -103,12 +96,7 @@ function renderButtons(job, series, model, actions) {
 
 function describeIdle(job) {
   if (job.removed) return `Only ${job.incident.node} has this job.`;
-  return job.paused ? "Paused." : `Not running. Next: ${describeNextRun(job)[0]}.`;
-}
-
-function describeMiss({ scheduled_at: first, skipped_until: last, skipped_count: count }) {
-  if (count > 1) return [`${count} runs, due from `, renderTime(first), " to ", renderTime(last)];
-  return ["Due ", renderTime(first)];
+  return job.paused ? "Paused." : `Next run: ${describeNextRun(job)[0]}.`;
 }
 
 export function renderErrorLine(output) {

@@ -1,7 +1,6 @@
 // What the page knows of an incident: its cause, and the incidents with the same error.
 
-import { formatExit } from "../format.js";
-import { getRunState } from "../health.js";
+import { compareNames, formatExit, getRunState } from "../format.js";
 
 const MAX_STREAK = 1000; // the node stops counting here
 const MAX_COMPARED_LENGTH = 500;
@@ -12,7 +11,7 @@ const INCIDENTAL = /\d{4}-\d\d-\d\dT?|\d\d:\d\d:\d\d([.,]\d+)?|[\d.]+ ?m?s\b|\b(
 export function createIncident(job, series, output) {
   const isUndone = job.health === "undone" || !job.incident;
   const facts = isUndone ? describeUndone(series) : describeFailure(job);
-  return { name: job.name, job, series, isUndone, ...facts, output: output?.run === facts.last.run_id ? output : null };
+  return { name: job.name, job, series, isUndone, ...facts, output: facts.last.run_id ? output : null };
 }
 
 function describeUndone(series) {
@@ -24,9 +23,10 @@ function describeUndone(series) {
 function describeFailure({ incident: last, failure_streak: failures }) {
   const streak = getRunState(last) === "interrupted" ? null : failures; // The streak has only the earlier failures.
   const count = streak?.count ?? 1;
+  const [state, exit] = [getRunState(last), formatExit(last)];
   return {
     last,
-    cause: formatExit(last),
+    cause: exit === state ? state : `${state}: ${exit}`,
     since: streak?.since ?? (last.skip_reason ? (last.started_at ?? last.scheduled_at) : null) ?? last.finished_at,
     count: `${count}${count >= MAX_STREAK ? " or more" : ""}`,
   };
@@ -36,20 +36,17 @@ function describeFailure({ incident: last, failure_streak: failures }) {
 export function groupIncidents(incidents) {
   const groups = new Map();
   for (const incident of incidents) {
-    const key = JSON.stringify(identifyError(incident));
+    const key = identifyError(incident);
     if (!groups.has(key)) groups.set(key, []);
     groups.get(key).push(incident);
   }
-  return [...groups.values()].map((group) => group.sort(compareNames));
+  return [...groups.values()].map((group) => group.sort((a, b) => compareNames(a.name, b.name)));
 }
 
-export function compareNames(a, b) {
-  return a.name.localeCompare(b.name, "en", { numeric: true });
-}
-
-/** An incident stays alone while its output is not known. The name of its job is no part of an error. */
-function identifyError({ name, cause, last, output }) {
+/** Return the key of an incident's group. It stays alone while its output is not known. Its job's name is ignored. */
+export function identifyError({ name, cause, last, output }) {
   if (last.run_id && (!output || (output.problem && !output.error))) return name;
   const ownName = new RegExp(`(?<!\\w)${name.replace(/\W/g, "\\$&")}(?!\\w)`, "g");
-  return [cause, output?.error?.replace(ownName, "").slice(0, MAX_COMPARED_LENGTH).replace(INCIDENTAL, "")];
+  const error = output?.error?.replace(ownName, "").slice(0, MAX_COMPARED_LENGTH).replace(INCIDENTAL, "");
+  return JSON.stringify([cause, error]);
 }

@@ -1,31 +1,29 @@
 // The cards of the incidents and of their groups. It keeps which ones are open or selected.
 
-import { h, renderButton, setChildren, updateChildren, updateTree } from "../dom.js";
+import { nameSome } from "../dialogs.js";
+import { h, renderButton, renderDim, setChildren, updateChildren, updateTree } from "../dom.js";
 import { Selection } from "../selection.js";
-import { renderBody, renderErrorLine, renderSubject } from "./card.js";
-import { groupIncidents } from "./facts.js";
+import { describeTimes, renderBody, renderErrorLine, renderSubject } from "./card.js";
+import { identifyError } from "./facts.js";
 
 const PHONE = "(max-width: 40rem)";
-const MAX_ALWAYS_OPEN = 3; // with more incidents, the cards in a group or on a phone begin closed
+const MAX_ALWAYS_OPEN = 3; // with more groups and cards, the cards on a phone begin closed
 
 export class IncidentList {
   #model;
   #actions;
   #selection;
-  #incidents = [];
-  #limit = 0;
-  #hovered = false;
+  #lists = []; // the incidents of each group or single card, in their order on screen
+  #isRead = false;
+  #offered = new Map(); // by a group's key: the names that its button has offered to rerun
   #isOpen = new Map(); // the user's choices by job name
   #cards = new Map(); // by job name
-  #groups = new Map(); // by the name of the first job
+  #groups = new Map(); // by key
 
   constructor(model, actions) {
     this.#model = model;
     this.#actions = actions;
-    const track = ({ type }) => {
-      this.#hovered = type === "pointerenter";
-    };
-    this.element = h("ol", { class: "decisions incidents", on: { pointerenter: track, pointerleave: track } });
+    this.element = h("ol", { class: "decisions incidents" });
     const buttons = [
       ["again", "Rerun…", (...names) => this.#actions.rerunListed(names)],
       ["ok", "Confirm…", (...names) => this.#actions.confirmListed(names)],
@@ -38,55 +36,84 @@ export class IncidentList {
     this.rerunAll = renderButton("again", "Rerun all…", () => actions.rerunListed(listAll()), { hidden: true });
   }
 
-  /** True while the pointer or the focus is in the list. */
-  get isInUse() {
-    return this.#hovered || this.element.contains(document.activeElement);
-  }
-
-  /** Show the first `limit` incidents. */
-  draw(incidents, limit) {
-    [this.#incidents, this.#limit] = [incidents, limit];
-    this.rerunAll.hidden = !this.#canRerunTogether(incidents);
-    this.confirmAll.hidden = !this.#canConfirmTogether(incidents);
-    this.#selection.limitTo(listNames(incidents.slice(0, limit)));
+  /** Show `lists` of incidents with one error each. `isRead` is false while some error lines are still missing. */
+  draw(lists, isRead) {
+    // The order stays while the pointer or the focus is in the list.
+    const isInUse = this.element.matches(":hover, :focus-within");
+    const places = new Map(isInUse ? this.#lists.flat().map(({ name }, index) => [name, index]) : []);
+    const getPlace = (list) => Math.min(...list.map(({ name }) => places.get(name) ?? places.size));
+    this.#lists = lists.toSorted((a, b) => getPlace(a) - getPlace(b));
+    this.#isRead = isRead;
+    this.rerunAll.hidden = !this.#canRerunTogether(this.#model.incidents);
+    this.confirmAll.hidden = !this.#canConfirmTogether(this.#model.incidents);
     this.#drawCards();
+    this.#selection.limitTo([...this.#cards.keys()]);
   }
 
-  focus(name) {
-    this.#cards.get(name)?.querySelector(".name").focus();
+  /** Move the focus to the first job of the group or card at `index`. */
+  focus(index) {
+    this.element.children[index]?.querySelector(".subject .name").focus();
   }
 
-  #canRerunTogether(incidents) {
-    const own = incidents.filter(({ job }) => !job.next_repair || this.#model.mayRepair(job.next_repair));
-    return this.#model.rights.mayControl && own.reduce((sum, { job }) => sum + (job.to_repair ?? 0), 0) > 1;
+  #canRerunTogether(jobs) {
+    const own = jobs.filter((job) => !job.next_repair || this.#model.mayRepair(job.next_repair));
+    return this.#model.rights.mayControl && own.reduce((sum, job) => sum + (job.to_repair ?? 0), 0) > 1;
   }
 
-  #canConfirmTogether(incidents) {
-    const doubts = incidents.flatMap(({ job }) => job.may_have_run ?? []);
+  #canConfirmTogether(jobs) {
+    const doubts = jobs.flatMap((job) => job.may_have_run ?? []);
     return this.#model.rights.mayControl && doubts.reduce((sum, { count }) => sum + count, 0) > 1;
   }
 
   #drawCards() {
     const focused = document.activeElement;
-    const groups = groupIncidents(this.#incidents.slice(0, this.#limit));
-    const drawMembers = (group) => group.map((each) => [each.name, this.#drawCard(each, group.length > 1)]);
+    const groups = this.#lists.map((list) => this.#chooseMembers(list));
+    const offered = groups.filter((group) => group.isOffered);
+    this.#offered = new Map(offered.map(({ key, members }) => [key, listNames(members)]));
+    const drawMembers = ({ members }) => {
+      const place = { isGrouped: members.length > 1, sharesTime: haveOneTime(members) };
+      return members.map((each) => [each.name, this.#drawCard(each, place)]);
+    };
     this.#cards = new Map(groups.flatMap(drawMembers));
-    const shared = groups.filter((group) => group.length > 1);
-    this.#groups = new Map(shared.map((group) => [group[0].name, this.#drawGroup(group)]));
-    const items = groups.map(([{ name }]) => this.#groups.get(name) ?? this.#cards.get(name));
+    const shared = groups.filter(({ members }) => members.length > 1);
+    this.#groups = new Map(shared.map((group) => [group.key, this.#drawGroup(group)]));
+    const items = groups.map(({ key, members }) => this.#groups.get(key) ?? this.#cards.get(members[0].name));
     arrange(this.element, items);
     if (focused !== document.activeElement) focused.focus({ preventScroll: true });
   }
 
-  #drawGroup(members) {
+  /** Return a group's `members`, and its `newcomers`. While a button offers to rerun a group, no job joins it. */
+  #chooseMembers(list) {
+    const key = identifyError(list[0]);
+    const offered = this.#offered.get(key) ?? [];
+    const kept = list.filter(({ name }) => offered.includes(name));
+    const isFixed = kept.length > 1 && this.#canRerunTogether(listJobs(kept));
+    if (isFixed) return { key, members: kept, newcomers: list.filter((each) => !kept.includes(each)), isOffered: true };
+    const isOffered = this.#isRead && list.length > 1 && this.#canRerunTogether(listJobs(list));
+    return { key, members: list, newcomers: [], isOffered };
+  }
+
+  #drawGroup({ key, members, newcomers, isOffered }) {
     const [names, { cause, output }] = [listNames(members), members[0]];
-    const group = this.#groups.get(names[0]) ?? h("li", { class: "bad group" }, h("header"), h("ol"));
+    const group = this.#groups.get(key) ?? h("li", { class: "bad group" }, h("header"), h("ol"));
     const look = { class: "primary", data: { key: JSON.stringify(names) } };
+    const time = haveOneTime(members) && renderDim(describeTimes(members[0]));
+    const addNewcomers = () => {
+      this.#offered.delete(key);
+      this.#drawCards();
+      group.querySelector(".subject .name").focus(); // the button is gone
+    };
     const lines = [
-      h("h2", {}, `${names.length} jobs: ${cause}`),
-      this.#canRerunTogether(members) &&
-        renderButton("again", "Rerun these…", () => this.#actions.rerunListed(names), look),
+      h("div", { class: "subject" }, h("h2", {}, `${names.length} jobs ${cause}`), time),
+      isOffered && renderButton("again", "Rerun these…", () => this.#actions.rerunListed(names), look),
       output?.error && renderErrorLine(output),
+      newcomers.length > 0 &&
+        h(
+          "p",
+          {},
+          `Since then also ${nameSome(listNames(newcomers))}. `,
+          renderButton(null, "Add to the group", addNewcomers),
+        ),
     ];
     updateTree(group.firstChild, lines.filter(Boolean));
     const cards = names.map((name) => this.#cards.get(name));
@@ -95,11 +122,11 @@ export class IncidentList {
   }
 
   /** Update a card line by line, so that a countdown does not replace a button or selected text. */
-  #drawCard(incident, isGrouped) {
-    const { name, output } = incident;
+  #drawCard(incident, { isGrouped, sharesTime }) {
+    const { name, last, output, isUndone } = incident;
     const card = this.#cards.get(name) ?? h("li", { class: "bad", data: { name } });
-    const beginsOpen = this.#incidents.length <= MAX_ALWAYS_OPEN || !(isGrouped || matchMedia(PHONE).matches);
-    const isOpen = this.#isOpen.get(name) ?? beginsOpen;
+    const hasRoom = this.#lists.length <= MAX_ALWAYS_OPEN || !matchMedia(PHONE).matches;
+    const isOpen = this.#isOpen.get(name) ?? (hasRoom && !isGrouped);
     const toggle = () => {
       this.#isOpen.set(name, !isOpen);
       this.#drawCards();
@@ -108,16 +135,17 @@ export class IncidentList {
       "div",
       { class: "incident-head" },
       !this.rerunAll.hidden && this.#renderCheckbox(name),
-      renderSubject(incident, this.#actions, { isGrouped, isOpen }),
+      renderSubject(incident, this.#model, this.#actions, { isGrouped, isOpen, sharesTime }),
       renderButton("forward", `Details of ${name}`, toggle, {
         iconOnly: true,
         quiet: true,
         "aria-expanded": `${isOpen}`,
       }),
     );
-    const preview = !isGrouped && output?.error && renderErrorLine(output);
-    const body = isOpen ? renderBody(incident, this.#model, this.#actions) : [preview];
-    updateChildren(card, [head, ...body].filter(Boolean));
+    const hasErrorLine = output?.error || (isOpen && last.run_id && !isUndone);
+    const error = !isGrouped && hasErrorLine && renderErrorLine(output);
+    const body = isOpen ? renderBody(incident, this.#model, this.#actions, isGrouped) : [];
+    updateChildren(card, [head, error, ...body].filter(Boolean));
     card.classList.toggle("closed", !isOpen);
     for (const box of card.querySelectorAll("input")) box.checked = this.#selection.has(name);
     return card;
@@ -131,6 +159,16 @@ export class IncidentList {
 
 function listNames(incidents) {
   return incidents.map(({ name }) => name);
+}
+
+/** Return true if the heading of a group can give the time for all its jobs. */
+function haveOneTime(members) {
+  const times = new Set(members.map((each) => renderDim(describeTimes(each)).textContent));
+  return members.length > 1 && times.size === 1;
+}
+
+function listJobs(incidents) {
+  return incidents.map(({ job }) => job);
 }
 
 /** Give `parent` these children, and touch nothing if it has them. */

@@ -1,6 +1,6 @@
 // Carries out the node's plans step by step, as `cronstable rerun --to-repair` and `dismiss --succeeded` do.
 
-import { jobPath } from "../api.js";
+import { jobPath, sleep } from "../api.js";
 
 const PLAN_TIMEOUT_MS = 250_000;
 const QUEUES_AT_ONCE = 20;
@@ -158,8 +158,4 @@ function fetchPlan(api, path, names) {
 
 function identify({ job, scheduledAt, node }) {
   return JSON.stringify([job, scheduledAt, node ?? null]);
-}
-
-function sleep(ms) {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }

@@ -1,8 +1,7 @@
 // The chart of the History tab: one bar for each run, above its date.
 
 import { h, renderIcon } from "../dom.js";
-import { formatCount, formatDuration, formatSpan, formatTime } from "../format.js";
-import { getRunState } from "../health.js";
+import { formatCount, formatDuration, formatSpan, formatTime, getRunState } from "../format.js";
 import { getLook } from "../model.js";
 
 const MAX_BARS = 100;

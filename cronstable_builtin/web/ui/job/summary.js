@@ -1,23 +1,23 @@
 // The line about a job's present state, below its description.
 
-import { formatAge, formatCount, formatExit, formatOccurrence } from "../format.js";
-import { describeProgress, describeWait, getLastRun, getRunState, readState } from "../health.js";
+import { formatAge, formatExit, formatTime, getRunState } from "../format.js";
+import { describeProgress, describeWait, getLastRun, readState } from "../health.js";
 
-/** Return the text of the line. */
-export function summarizeJob(job) {
+/** Return the text of the line. With `hasCard`, it leaves the last result to the card of an occurrence. */
+export function summarizeJob(job, hasCard) {
   const handle = job.running_on?.[0].handle;
   const parts = [
     job.removed && "removed from the configuration",
     describeProgress(job),
     job.waiting && `${job.waiting[0].detail} (${describeWait(job.waiting[0], job.runs_source)})`,
-    !job.waiting && !job.running_on && describeRuleSkip(job.last_run),
+    !hasCard && !job.waiting && !job.running_on && describeRuleSkip(job.last_run),
     handle,
     job.slow && "slower than usual",
     job.late,
     job.health_note?.replaceAll("`", ""),
-    job.undone && `${formatCount(job.undone.count, "occurrence")} to repair`,
-    describeResult(job),
-    describeNodes(job),
+    job.undone?.count > 1 && `${job.undone.count} occurrences to repair`,
+    !hasCard && describeResult(job),
+    (!hasCard || job.nodes) && describeNodes(job),
   ];
   return parts.filter(Boolean).join(" · ");
 }
@@ -30,7 +30,7 @@ export function getFailure(job) {
 function describeResult(job) {
   const failure = getFailure(job);
   if (failure) {
-    const at = formatOccurrence(failure.scheduled_at ?? failure.started_at ?? failure.finished_at);
+    const at = formatTime(failure.scheduled_at ?? failure.started_at ?? failure.finished_at);
     return `${job.running_on ? "last run: " : ""}${formatExit(failure)}, ${at}`;
   }
   const run = getLastRun(job);
