@@ -44,8 +44,8 @@ from cronstable.plugin.contract.commands import Pause
 
 POLL_INTERVAL: Final[Seconds] = 15.0
 """How often a shared store is checked for pauses set by other nodes."""
-DEFAULT_RETENTION: Final[Seconds] = 604_800.0
-"""How long an ended pause is kept if ``gcGraceSeconds`` is not set."""
+MIN_RETENTION: Final[Seconds] = pause_rules.KEPT_FOR
+"""How long an ended pause is kept at least. The ``sla`` of a monthly job subtracts the pauses since its last run."""
 GROUP_STREAM: Final = "pauses"
 """The stream of the changes that have a pattern or several names, or that concern a protected pause."""
 SET_STREAM: Final = "pause-set"
@@ -358,7 +358,7 @@ class PauseTracker:
         """Return the pauses that result from one job's ``shared`` changes, by id, and the changes in its stream."""
         now = self._clock.now().wall
         policy = self._state.policy
-        retention = DEFAULT_RETENTION if policy is None or policy.gc_grace is None else policy.gc_grace
+        retention = MIN_RETENTION if policy is None else max(MIN_RETENTION, policy.gc_grace or 0)
         changes = sort_changes([*shared.values(), *(change for change in stored if change.id not in shared)])
         valid = apply_protection(changes)
         last = valid.changes[-1].pause if valid.changes and valid.changes[-1].is_in_force(now) else None
