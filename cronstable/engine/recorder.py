@@ -21,6 +21,7 @@ from cronstable.model.job import Job
 from cronstable.model.log_fields import about_result
 from cronstable.model.rows import make_gap_row, make_skipped_row
 from cronstable.model.runs import RunKey, RunRecord
+from cronstable.model.state_words import name_row
 from cronstable.plugin.contract.commands import Pause
 
 DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.FATE_UNKNOWN, Reason.STOPPING}
@@ -82,7 +83,8 @@ class RunRecorder:
         if skip.reason is Reason.PAUSED and (pause := self._pauses.active.get(key.job)) is not None:
             self._log_pause_once(pause, row)
             level = logging.DEBUG
-        self._log.log(level, "job %s: skipped (%s)%s", key.job, skip.reason, suffix, extra=about_result(row))
+        state = name_row(row.outcome, skip.reason, skip_detail=detail)
+        self._log.log(level, "job %s: %s (%s)%s", key.job, state, skip.reason, suffix, extra=about_result(row))
         self.add_row(replace(row, skip_detail=detail) if detail else row)
 
     def _log_pause_once(self, pause: Pause, row: RunRecord) -> None:

@@ -172,10 +172,6 @@ RULE_SKIPS = frozenset(
 )
 """The skips of admission rules. Their evidence has the rule's explanation as ``detail``."""
 
-VERDICT_TEXTS: Final[Mapping[str, str]] = MappingProxyType(
-    {Verdict.RUN.value: "ran", Verdict.SKIP.value: "skipped", Verdict.DEFER.value: "waits"}
-)
-
 REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.clause for reason in Reason})
 """The clause of each reason code. Keys are strings, because a newer node may send unknown codes."""
 

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import math
 import threading
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC
 from itertools import accumulate
 from typing import Final
 
@@ -16,7 +14,6 @@ from cronstable.cli.schedule_tools import Length, read_clock
 from cronstable.cli.terminal import (
     BAD,
     DIM,
-    GOOD,
     WARNING,
     Cell,
     convert_times,
@@ -32,11 +29,8 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
-from cronstable.model.config_faults import PARTLY_USABLE
-from cronstable.model.printable import format_count
-from cronstable.model.state_words import State, name_json_row, name_state, rank_state
+from cronstable.model.state_words import State, name_state, rank_state
 from cronstable_builtin.answers.job_state import (
-    BAD_STATES,
     TROUBLE,
     JobPart,
     add_states,
@@ -45,21 +39,21 @@ from cronstable_builtin.answers.job_state import (
 )
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunJson
-from cronstable_builtin.answers.summary import ClusterSummaryJson, NodeCountsJson, SummaryJson
+from cronstable_builtin.answers.summary import SummaryJson
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
 from cronstable_builtin.remote.error_hints import warn_of_typos
 from cronstable_builtin.remote.error_lines import fetch_error_lines
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
-from cronstable_builtin.remote.state_table import format_state, format_sums, show_with_verdict
+from cronstable_builtin.remote.state_table import format_state, get_shown_run, name_job, show_with_verdict
+from cronstable_builtin.remote.status_summary import format_summary
 from cronstable_builtin.remote.time_of_day import choose_shown_zone
 from cronstable_builtin.remote.waiting import (
     explain_dismissal,
     explain_reason,
     explain_run,
     explain_skip,
-    format_pools,
     format_retry,
     format_waiting,
 )
@@ -186,12 +180,12 @@ class _StatusView:
         self.entries = _select(self._all_entries, self._selection)
 
     def format_verdict(self) -> list[Cell]:
-        return _format_summary(self.summary, self._all_entries)
+        return format_summary(self.summary, self._all_entries)
 
     def build_table(self, now: float) -> tuple[list[str], list[list[Cell]]]:
         jobs = {}  # by the id of a failed run
         for entry in self.entries:
-            for run in map(_get_shown_run, _split_by_node(entry)):
+            for run in map(get_shown_run, _split_by_node(entry)):
                 if run.get("outcome") == "failure" and (run_id := run.get("run_id")):
                     jobs[run_id] = entry["name"]
         new = [(job, run_id) for run_id, job in jobs.items() if run_id not in self._errors]
@@ -264,30 +258,14 @@ def _name_nodes(entry: JobPart) -> str:
     if runs := entry.get("running_on") or entry.get("waiting"):
         nodes = [run.get("node") for run in runs]
     else:
-        nodes = [_get_shown_run(entry).get("node") or entry.get("node")]
+        nodes = [get_shown_run(entry).get("node") or entry.get("node")]
     return sanitize(", ".join(sorted({node or "" for node in nodes})))
 
 
 def _format_last(entry: JobJson) -> Cell:
-    parts = [(_name_job(part), _name_nodes(part)) for part in _split_by_node(entry)]
+    parts = [(name_job(part), _name_nodes(part)) for part in _split_by_node(entry)]
     text = ", ".join(f"{state} on {nodes}" if nodes else state for state, nodes in parts)
     return Cell(sanitize(text), format_state(name_state(entry["state"])).style)
-
-
-def _name_job(entry: JobJson) -> str:
-    """Return a job's word. JSON has only two states for a skip, so its row says more, such as ``may have run``."""
-    run = _get_shown_run(entry)
-    if entry["state"] in (State.SKIPPED, State.MISSED) and run.get("skip_reason"):
-        return name_json_row(run)
-    return name_state(entry["state"])
-
-
-def _get_shown_run(entry: JobJson) -> RunJson:
-    """Return the row that explains a job's state. A job that is ``undone`` runs again, and shows its last run."""
-    last, incident = entry.get("last_run"), entry.get("incident")
-    if entry.get("health") == "undone":
-        return to_object(last or incident)
-    return to_object(incident or last)
 
 
 def _fetch_jobs(node: NodeClient, ran_on: str | None) -> list[JobJson]:
@@ -357,12 +335,12 @@ def _build_status_table(
 
 def _format_status(entry: JobJson, now: float, errors: Mapping[str, str]) -> list[Cell]:
     state = entry["state"]
-    run = _get_shown_run(entry)
+    run = get_shown_run(entry)
     since = run.get("started_at") if state == "stuck" else run.get("finished_at")
     code = run.get("exit_code")
     note = _format_note(entry, run, now, errors.get(run.get("run_id") or "", ""))
     return [
-        Cell(sanitize(_name_job(entry)), format_state(name_state(state)).style),  # The node says what needs a person.
+        Cell(sanitize(name_job(entry)), format_state(name_state(state)).style),  # The node says what needs a person.
         Cell(sanitize(entry.get("name")), "bold"),
         Cell(format_age(since, now)),
         Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
@@ -390,7 +368,7 @@ def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
 def _describe_undone(entry: JobJson) -> Iterator[str]:
     for undone in to_rows([entry.get("undone")]):
         yield f"{undone.get('count')} to repair"
-    if (count := count_doubtful(entry)) and _name_job(entry) != State.MAY_HAVE_RUN:
+    if (count := count_doubtful(entry)) and name_job(entry) != State.MAY_HAVE_RUN:
         yield f"{count} may have run"
 
 
@@ -457,81 +435,3 @@ def _describe_cause(entry: JobJson, run: RunJson, error: str) -> Iterator[str]:
     elif run.get("outcome") == "failure":
         is_exit_only = explain_run(run) == f"exit {run.get('exit_code')}"  # That has its own column.
         yield error if error and is_exit_only else explain_run(run, error)
-
-
-def _count_jobs(summary: SummaryJson, entries: Sequence[JobJson]) -> str:
-    """Return how many jobs are in each state that is worth a word. A job in trouble may also run or be paused."""
-    counts = Counter(_name_job(entry) for entry in entries if entry["state"] in BAD_STATES)
-    del counts[State.TO_REPAIR]  # The next line counts the occurrences of those jobs.
-    jobs = to_object(summary.get("jobs"))
-    active = summary.get("runs") or jobs
-    counts[State.RUNNING] = active.get("running") or 0
-    counts[State.WAITING] = jobs.get("waiting") or 0
-    counts[State.PAUSED] = jobs.get("paused") or 0
-    counts[State.DISABLED] = jobs.get("disabled") or 0
-    text = format_sums(counts)
-    if runs := active.get("active_runs"):
-        text = text.replace(State.RUNNING, f"{State.RUNNING} ({runs} runs)")
-    return text
-
-
-def _format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cell]:
-    runs, cluster, reload = summary.get("runs"), summary.get("cluster"), summary.get("reload")
-    totals = format_count(to_object(summary.get("jobs")).get("total", 0), "job")
-    if by_state := _count_jobs(summary, entries):
-        totals += f", {by_state}"
-    lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
-    lines.append(Cell(f"{summary.get('node_name')}: {totals}", "bold"))
-    if isinstance(count := summary.get("to_repair"), int):
-        lines.append(Cell(f"{count:,} to repair, see `cronstable audit --to-repair`", BAD))
-    conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
-    if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
-        lines.append(_format_cluster(cluster, conditions))
-    lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
-    for reason, text in _join_store_errors(conditions).items():
-        is_warning = reason in ("stopping", "drained") or reason.endswith("-warning")
-        lines.append(Cell(convert_times(sanitize(text), UTC), WARNING if is_warning else BAD))
-    if isinstance(runs, dict) and runs.get("note"):
-        lines.append(Cell(sanitize(runs["note"]), WARNING))
-    if isinstance(reload, dict) and reload.get("ok") is False:
-        error = str(reload.get("error"))
-        beginning = "" if error.startswith(PARTLY_USABLE) else "the configuration could not be reloaded: "
-        lines.append(Cell(beginning + error, BAD))
-    return lines
-
-
-def _join_store_errors(conditions: Mapping[str, str | None]) -> Mapping[str, str | None]:
-    """Return the conditions with one error for both stores, if they are one server."""
-    cluster, state = (str(conditions.get(key, "")).partition(": ")[2] for key in ("cluster-store", "state-store"))
-    if not cluster or cluster != state:
-        return conditions
-    joined = {**conditions, "cluster-store": f"the cluster's store fails, and so does the state store: {cluster}"}
-    return {reason: text for reason, text in joined.items() if reason != "state-store"}
-
-
-def _format_nodes(nodes: NodeCountsJson, summary: SummaryJson) -> Cell:
-    parts = [f"{nodes.get('up')} of {format_count(nodes.get('total', 0), 'node')} up"]
-    for row in to_rows(nodes.get("silent")):
-        text = f"{row.get('node')} silent"
-        if since := parse_time(row.get("since")):
-            text += f" since {format_time(since.replace(second=0))}"
-        parts.append(text)
-    parts += [f"{name} drained" for name in nodes.get("drained") or ()]
-    if any(row.get("reason") == "node-unreachable" for row in to_rows(summary.get("conditions"))):
-        return Cell(sanitize("; ".join(["a peer cannot reach this node", *parts])), BAD)
-    return Cell(sanitize("; ".join(parts)), GOOD if nodes.get("up") == nodes.get("total") else BAD)
-
-
-def _format_cluster(cluster: ClusterSummaryJson, conditions: Mapping[str, str | None]) -> Cell:
-    is_blocked = "blocked" in conditions or "conflict" in conditions
-    if cluster.get("elect_leader") is False:
-        return Cell("no election: every node runs every job", WARNING)
-    if not cluster.get("quorate"):
-        cause = "no contact with the cluster's store" if "cluster-store" in conditions else "no quorum"
-        return Cell(f"{cause}: Leader jobs do not run on this node", BAD)
-    if cluster.get("distribution") == "spread":
-        return Cell("quorate; jobs are spread over the nodes", BAD if is_blocked else GOOD)
-    if cluster.get("is_leader"):
-        return Cell("this node leads, but is blocked", BAD) if is_blocked else Cell("this node leads", GOOD)
-    leader = cluster.get("leader")
-    return Cell(f"{sanitize(leader)} leads", GOOD) if leader else Cell("nobody leads", BAD)

@@ -1,4 +1,4 @@
-"""Prints a table of jobs or runs together with its verdict, and has the colours of their states."""
+"""Shows the states of jobs and runs: as a word, in a colour, as sums, and as the verdict of a table."""
 
 from __future__ import annotations
 
@@ -10,8 +10,11 @@ from typing import Final
 import click
 
 from cronstable.cli.terminal import BAD, BUSY, DIM, GOOD, WARNING, Cell, is_terminal, sanitize, show_table
-from cronstable.model.state_words import State, name_state, rank_state
+from cronstable.model.state_words import State, name_json_row, name_state, rank_state
 from cronstable_builtin.answers.job_state import BAD_STATES
+from cronstable_builtin.answers.jobs import JobJson
+from cronstable_builtin.answers.runs import RunJson
+from cronstable_builtin.remote.client import to_object
 
 _COLOURS: Final[dict[str, str]] = {
     **dict.fromkeys(map(name_state, BAD_STATES), BAD),
@@ -19,6 +22,22 @@ _COLOURS: Final[dict[str, str]] = {
     **dict.fromkeys((State.CANCELLED, State.PAUSED), WARNING),
     State.OK: GOOD,
 }
+
+
+def name_job(entry: JobJson) -> str:
+    """Return a job's word. JSON has only two states for a skip, so its row says more, such as ``may have run``."""
+    run = get_shown_run(entry)
+    if entry["state"] in (State.SKIPPED, State.MISSED) and run.get("skip_reason"):
+        return name_json_row(run)
+    return name_state(entry["state"])
+
+
+def get_shown_run(entry: JobJson) -> RunJson:
+    """Return the row that explains a job's state. A job that is ``undone`` runs again, and shows its last run."""
+    last, incident = entry.get("last_run"), entry.get("incident")
+    if entry.get("health") == "undone":
+        return to_object(last or incident)
+    return to_object(incident or last)
 
 
 def format_state(state: str) -> Cell:
@@ -38,8 +57,9 @@ def show_with_verdict(
     stack: Sequence[str],
     optional: Container[str] = (),
 ) -> None:
-    """Print the lines of the verdict above a table, or below it if the table would scroll them off the terminal."""
-    is_long = is_terminal() and len(verdict) + 1 + len(rows) >= shutil.get_terminal_size().lines
+    """Print the lines of the verdict above a table, or below it if the table may scroll them off the terminal."""
+    height = len(verdict) + 1 + 2 * len(rows)  # A narrow terminal puts a row's note on a second line.
+    is_long = is_terminal() and height >= shutil.get_terminal_size().lines
     if verdict and not is_long:
         click.echo("\n".join(verdict))
     show_table(headings, rows, stack, optional=optional)

@@ -19,6 +19,7 @@ from cronstable_builtin.answers.schedules import WhyJson
 from cronstable_builtin.answers.summary import ConditionJson, SummaryJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, to_object
 from cronstable_builtin.remote.date_check import explain_other_date
+from cronstable_builtin.remote.error_hints import fetch_suggestion
 from cronstable_builtin.remote.history.audit import list_node_options
 from cronstable_builtin.remote.node_options import JOB, node_options
 from cronstable_builtin.remote.start_options import read_node_time
@@ -139,7 +140,7 @@ def _explain_left_out(node: NodeClient, job: str, names: str) -> Iterator[str]:
     if job in re.split(", | and ", names):
         yield f"{job} is not loaded, because its file has errors."
     else:
-        yield f"{job} is not loaded. It may be in a file that has errors."
+        yield f"{job} is not loaded. It may be in a file that has errors{fetch_suggestion(node, [job]) or '.'}"
     with suppress(NodeError):
         errors = to_object(node.get(SummaryJson, "/summary").get("reload")).get("error") or ""
         yield from (f"  {line.strip()}" for line in errors.removeprefix(PARTLY_USABLE).strip().splitlines())

@@ -121,7 +121,8 @@ def _format_details(facts: JobFacts, verdict: Verdict) -> Iterator[str]:
     if (skip := verdict.first_skip) is not None:
         yield f"at first {name_decision(skip)}: {explain_skip(skip['reason'], get_explanation(skip))}"
     for run in verdict.runs:
-        yield _format_run(facts, run, verdict)
+        if not run.get("skip_detail"):  # Nothing ran for a confirmation.
+            yield _format_run(facts, run, verdict)
     if verdict.state == State.NOT_KNOWN_HERE:
         yield f"run {decision['run_id']} on {verdict.node}" if decision["run_id"] else f"on {verdict.node}"
     elif isinstance(waiting := decision.get("waiting"), dict):

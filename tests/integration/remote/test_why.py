@@ -763,6 +763,18 @@ def test_the_first_line_says_what_became_of_the_night(served, rows, answer, when
     assert why("backup", *when, "--url", served.url).stdout.startswith(f"backup {answer}")
 
 
+@pytest.mark.parametrize(("first", "has_repair"), [(DUE, True), ("2026-01-01T01:00:00+00:00", False)])
+def test_a_failure_has_its_error_line_and_ends_with_a_command(served, first, has_repair):
+    served.runs = [FAILED]
+    repair = {"job": "backup", "here": True, "command": "cronstable rerun backup"}
+    series = {"job": "backup", "node": None, "first": first, "last": first, "count": 1, "repair": repair}
+    served.job |= {"to_repair": 1, "undone": [series], "error_line": "not found"}  # It answers all other routes.
+    lines = why("backup", "--url", served.url).stdout.splitlines()
+    assert lines[0] == "backup failed at 2026-01-01 02:30 UTC: not found (exit 127)."
+    last = "To repair: cronstable rerun" if has_repair else "backup has 1 to repair: cronstable audit --to-repair"
+    assert lines[2:] == [f"{last} backup --url {served.url}"]
+
+
 def test_a_node_that_sees_only_its_own_runs_says_so(served):
     served.job["runs_source"] = "none"
     served.decisions = [decision(DUE, "skip", "not-leader", leader="node-b")]

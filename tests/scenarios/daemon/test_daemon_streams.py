@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.api import template_variables
 from cronstable.process.standard_stream import CLOSED, STALL_TIMEOUT, STALLED
-from cronstable_builtin.remote.list_status import _format_summary
+from cronstable_builtin.remote.status_summary import format_summary
 from cronstable_builtin.web.documents.cluster_runs import summarize_cluster
 from cronstable_builtin.web.documents.health import list_problems
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
@@ -75,7 +75,7 @@ class Site(Fleet):
 
 
 def show_status(node):
-    return "\n".join(cell.text for cell in _format_summary(summarize_cluster(node.snapshot(), DUE, None), []))
+    return "\n".join(cell.text for cell in format_summary(summarize_cluster(node.snapshot(), DUE, None), []))
 
 
 @pytest.mark.rotate("setup")

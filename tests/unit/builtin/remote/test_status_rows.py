@@ -7,7 +7,8 @@ import pytest
 
 from cronstable_builtin.answers.job_state import add_states
 from cronstable_builtin.remote.history.runs import _is_wanted, _summarise, format_run
-from cronstable_builtin.remote.list_status import _build_status_table, _format_status, _join_store_errors
+from cronstable_builtin.remote.list_status import _build_status_table, _format_status
+from cronstable_builtin.remote.status_summary import _join_store_errors
 
 SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
 
