@@ -23,6 +23,9 @@ from cronstable.model.run_date import compute_date
 
 MAX_BACKFILL: Final = 1000
 """The most occurrences in a suggested backfill. The next audit suggests the rest."""
+CHECK_FIRST: Final = "it may have run, so check that first"
+FORCE_RISK: Final = "--force can do the work twice, so paste it only once"
+"""Two parts of a ``Repair.note``. ``audit`` finds them by their text, also in the answer of an older node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -314,9 +317,9 @@ class RepairAdvisor:
         if series.count == 1 and series.first in history.active:
             notes.append("it is being tried again")
         if series.may_have_run and not obstacle:
-            notes.append("it may have run, so check that first")
+            notes.append(CHECK_FIRST)
         if "--force" in repair.options:
-            notes.append("--force can do the work twice, so paste it only once")
+            notes.append(FORCE_RISK)
         if series.standing is Standing.UNKNOWN:
             notes.append(f"the success of a later time takes {series.job} off this list")
         if job.name in self._facts.paused and not obstacle:

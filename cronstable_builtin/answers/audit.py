@@ -118,6 +118,7 @@ class JobBeginningJson(ZonedJson):
 class AuditJobJson(AuditCountsJson, JobBeginningJson):
     parents: list[str]
     removed: NotRequired[OnlyTrue]
+    frequent: NotRequired[OnlyTrue]
     cells: NotRequired[list[AuditCellJson]]
     revised_at: NotRequired[Time]
     occurrences: NotRequired[list[AuditOccurrenceJson]]

@@ -139,7 +139,7 @@ def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path)
     (tmp_path / "broken-make-invoices").unlink()
     recipe.reader.follow("Repair a failed night", 1)
     recipe.expect_messages("'invoice' has failed", "'invoice' has recovered")
-    assert "6 done" in shell.run("cronstable audit --since 7d")
+    assert "6 ok" in shell.run("cronstable audit --since 7d")
     assert (tmp_path / "work").read_text().splitlines() == [
         f"{program} {night[:10]}"
         for night in (recipe.last_night, recipe.night_before)

@@ -11,6 +11,7 @@ from typing import Final
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import NEW_CLUSTER, Reason, because
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord
+from cronstable.model.state_words import State, name_record
 
 DISMISSED: Final = Reason.DISMISSED.value
 """The reason in the row with which an operator gives occurrences up."""
@@ -89,7 +90,8 @@ class Series:
     def text(self) -> str:
         """The cause in plain words. It is meant for people, and its wording may change."""
         if (row := self.row) is None:
-            return _TEXTS.get(self.cause, self.cause)
+            text = _TEXTS.get(self.cause, self.cause)
+            return f"{State.MAY_HAVE_RUN}: {text}" if self.may_have_run else text
         name = row.former_name or row.key.job
         is_renamed = name != self.job
         if row.outcome is Outcome.SKIPPED:  # The text of a skip may name a parent.
@@ -102,13 +104,15 @@ def _explain_skip(row: RunRecord, series: Series) -> str:
         return f"dismissed by {row.key.started_by}: {row.skip_detail}"
     if row.skip_reason == Reason.FATE_UNKNOWN:
         if series.standing is Standing.UNKNOWN or row.skip_detail == NEW_CLUSTER:
-            return f"unknown: {NEW_CLUSTER}"
+            return f"{State.MAY_HAVE_RUN}: {NEW_CLUSTER}"
         if is_forgotten(row):
-            return f"unknown: {row.skip_detail}"
-        return "missed: a node was lost, and may have started it"
+            return f"{State.MAY_HAVE_RUN}: {row.skip_detail}"
+        return f"{State.MAY_HAVE_RUN}: a node was lost"
     if row.skip_reason == Reason.PAUSED and row.skip_detail:
         return row.skip_detail
     why = because(row.skip_reason or "", row.skip_detail)
+    if name_record(row) == State.MAY_HAVE_RUN:
+        return f"{State.MAY_HAVE_RUN}: {why}"
     is_owed_drop = series.standing is Standing.NOT_DONE and is_dropped(row)
     if row.missed or is_owed_drop:
         return f"missed: {why}"
@@ -126,7 +130,7 @@ def _explain_run(row: RunRecord) -> str:
         if row.cancelled_by:
             return f"cancelled by {row.cancelled_by}"
         return row.fail_text or "cancelled"
-    return "interrupted: its result is unknown"
+    return State.INTERRUPTED.value
 
 
 def is_dropped(row: RunRecord) -> bool:

@@ -15,8 +15,6 @@ from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, JobBeginni
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_object, to_rows
 from cronstable_builtin.remote.error_hints import fetch_suggestion
 from cronstable_builtin.remote.history.audit_text import (
-    COUNTS,
-    RARE_COUNTS,
     REMEDIES,
     Reach,
     format_account,
@@ -24,12 +22,15 @@ from cronstable_builtin.remote.history.audit_text import (
     format_summary,
 )
 from cronstable_builtin.remote.history.digest import format_digest
+from cronstable_builtin.remote.history.frequent_jobs import has_outgrown_history
 from cronstable_builtin.remote.history.period import Bound, build_period_query, fetch_period, period_options
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options, tag_option
 from cronstable_builtin.remote.selection import Selection
 
 INCOMPLETE: Final = 3
 """The exit code if nothing is known to be undone, but the account has holes."""
+COUNTS: Final = ("due", "done", "left_out", "not_done", "open", "unknown")
+SCREEN_LINES: Final = 24
 
 
 @click.command("audit", epilog=EPILOG)
@@ -84,7 +85,8 @@ def audit_command(
     come before the jobs that they block. A list of more than 20 lines is cut, and says what is not shown.
 
     Exit code: 0 if nothing is left to do, 1 if something is not done or the request fails, 2 for wrong usage, 3 if
-    some occurrences are unknown because rows are gone or cannot be read.
+    some occurrences cannot be checked because rows are gone or cannot be read. The older rows of a job that runs more
+    often than hourly do not count, unless it has `onMissed: run-all`.
     """
     if to_repair and last is not None:
         raise click.UsageError("--to-repair lists what needs a person now, so it takes no --until or --to")
@@ -103,10 +105,12 @@ def audit_command(
         lines = format_repairs(account, options)
     else:
         account = fetch_period(node, AuditJson, "/audit", query)
-        counts = [account.get(key) for key in COUNTS | RARE_COUNTS]
+        counts = [account.get(key) for key in COUNTS]
         selection = [*(f"--without={name}" for name in without), *Selection(patterns, tags).to_arguments()]
-        lines = format_account(account, selection, options, is_until_now=last is None)
-        lines = _add_summary(lines, account) if caller else lines
+        is_complete = _is_complete(account)
+        lines = format_account(account, selection, options, is_until_now=last is None, is_complete=is_complete)
+        # A job's report in a chat has only the last lines, and stderr may take half of them.
+        lines = _add_summary(lines, account, room=CHAT_LINES // 2 if caller else SCREEN_LINES)
     if not all(isinstance(count, int) for count in counts):
         raise NodeError(f"{node.label} has sent no account: is this the API of a cronstable 2?")
     _warn_of_unmatched(node, account, without)
@@ -122,11 +126,11 @@ def audit_command(
     return code
 
 
-def _add_summary(lines: Iterable[str], account: AuditJson) -> Iterator[str]:
-    """A job's report in a chat has only the last lines, and stderr may take half of them."""
+def _add_summary(lines: Iterable[str], account: AuditJson, room: int) -> Iterator[str]:
+    """Repeat the verdict after more than ``room`` lines, because the first line is then out of sight."""
     shown = [*lines]
     yield from shown
-    if len(shown) > CHAT_LINES // 2:
+    if len(shown) > room:
         yield from format_summary(account)
 
 
@@ -142,12 +146,17 @@ def _choose_exit_code(account: AuditJson | ToRepairJson, *, allow_short_history:
         return FAILED
     if account.get("problems"):
         return INCOMPLETE
-    is_short = any(map(_lacks_rows, to_rows(account.get("jobs"))))
-    return INCOMPLETE if is_short and not allow_short_history else OK
+    return OK if allow_short_history or _is_complete(account) else INCOMPLETE
+
+
+def _is_complete(account: AuditJson | ToRepairJson) -> bool:
+    return not account.get("problems") and not any(map(_lacks_rows, to_rows(account.get("jobs"))))
 
 
 def _lacks_rows(entry: AuditJobJson | JobBeginningJson) -> bool:
     """Return True if rows of the period are gone. The unknown first seconds of a new cluster have theirs."""
+    if has_outgrown_history(entry):
+        return False
     reason = to_object(entry.get("history")).get("reason")
     return reason in REMEDIES or bool(entry.get("unknown") and reason != "new-cluster")
 

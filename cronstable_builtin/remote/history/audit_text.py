@@ -5,15 +5,18 @@ from __future__ import annotations
 import shlex
 import textwrap
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import tzinfo
-from typing import Final, Literal, TypeAlias
+from typing import Final, TypeAlias
 
 import click
 from msgspec import Struct
 
-from cronstable.cli.terminal import convert_times, format_table_time, format_time, sanitize
+from cronstable.cli.terminal import Moment, convert_times, format_table_time, format_time, sanitize
+from cronstable.model.account import DISMISSED
 from cronstable.model.printable import format_count
+from cronstable.model.repairs import CHECK_FIRST, FORCE_RISK
+from cronstable.model.state_words import State
 from cronstable.plugin.report_text import CHAT_LINE_LENGTH
 from cronstable_builtin.answers.audit import (
     AuditJson,
@@ -21,24 +24,24 @@ from cronstable_builtin.answers.audit import (
     BeginningJson,
     CommandJson,
     IncidentJson,
+    JobBeginningJson,
     OmittedJson,
     SpanJson,
     ToRepairJson,
 )
 from cronstable_builtin.remote.client import to_object, to_rows
+from cronstable_builtin.remote.history.frequent_jobs import Gaps, has_outgrown_history, split_gaps
 from cronstable_builtin.remote.history.period import find_common_zone
 from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
 
-_CountWords: TypeAlias = dict[Literal["due", "done", "left_out", "not_done", "open", "unknown"], str]
+_FormatTime: TypeAlias = Callable[[Moment, tzinfo | None], str]
 
 MAX_OWED_LINES: Final = 4
 MAX_NAMES: Final = 5
 MAX_LEFT_OUT: Final = 10
 SAME_EDIT: Final = 3600
 """Histories that begin for one reason within so many seconds share a line."""
-COUNTS: Final[_CountWords] = {"due": "due", "done": "done", "left_out": "left out on purpose", "not_done": "not done"}
-RARE_COUNTS: Final[_CountWords] = {"open": "still open", "unknown": "unknown"}
 REMEDIES: Final = {
     "trimmed": "raise `state.maxRunsPerJob`",
     "restart": "add a `state` section",
@@ -62,16 +65,22 @@ class _Beginnings(Struct):
     names: list[str] = []
 
 
-def format_account(account: AuditJson, selection: Sequence[str], reach: Reach, *, is_until_now: bool) -> Iterator[str]:
-    """Yield the totals, what is not done or left out, and what the account lacks.
+def format_account(
+    account: AuditJson, selection: Sequence[str], reach: Reach, *, is_until_now: bool, is_complete: bool
+) -> Iterator[str]:
+    """Yield the verdict with the totals, what is not done or skipped, and what the account lacks.
 
     ``selection`` holds the arguments that chose the jobs, for the command that lists older work.
     """
     zone = find_common_zone(to_rows(account.get("jobs")))
     end = "now" if is_until_now else format_time(account.get("to"), zone)
-    yield click.style(f"{format_time(account.get('from'), zone)} to {end}: {_format_totals(account)}", bold=True)
-    yield from _format_undone(to_rows(account.get("undone")), reach)
-    if account.get("truncated"):
+    verdict = click.style(_format_verdict(account, is_complete=is_complete), bold=True)
+    yield f"{verdict}: {_format_totals(account)} ({format_time(account.get('from'), zone)} to {end})"
+    listed, gaps = split_gaps(account)
+    yield from _format_undone(listed, reach)
+    yield from map(_format_gaps, gaps)
+    shown = sum(row["count"] for row in listed) + sum(each.count for each in gaps)
+    if account.get("truncated") and shown < account["not_done"]:
         yield "only the newest series of each job are listed; an earlier --to shows the others"
     for older in to_rows([account.get("older")]):
         count = f"{older['count']:,} older occurrences are" if older["count"] != 1 else "1 older occurrence is"
@@ -95,13 +104,13 @@ def format_repairs(document: ToRepairJson, reach: Reach) -> Iterator[str]:
     yield click.style(f"{document['to_repair']:,} to repair", bold=True)
 
 
-def format_incident(row: IncidentJson, reach: Reach) -> list[str]:
+def format_incident(row: IncidentJson, reach: Reach, show_time: _FormatTime = format_table_time) -> list[str]:
     """Return the line of a failure without a scheduled time, and that of its repair."""
     name = click.style(_name(row.get("job"), row.get("node")), fg="red", bold=True)
     repair = to_object(row.get("repair"))
-    cause = sanitize(f"{row.get('text')}; {repair.get('note')}")
+    cause = sanitize(convert_times(f"{row.get('text')}; {repair.get('note')}", find_zone(row)))
     command = format_command(repair.get("command"), repair, reach)
-    return [f"{name}  {format_table_time(row.get('at'), find_zone(row))}  {cause}", command]
+    return [f"{name}  {show_time(row.get('at'), find_zone(row))}  {cause}", command]
 
 
 def format_repair_holes(document: ToRepairJson) -> Iterator[str]:
@@ -127,9 +136,38 @@ def format_summary(account: AuditJson) -> Iterator[str]:
     yield f"in all: {account['not_done']:,} not done{older}"
 
 
+def _format_verdict(account: AuditJson, *, is_complete: bool) -> str:
+    if account["not_done"]:
+        return f"{account['not_done']:,} not done"
+    if account.get("older"):
+        return "Older work is not done"
+    return "All ok" if is_complete else "The audit is incomplete"
+
+
 def _format_totals(account: AuditJson) -> str:
-    words = COUNTS | {key: text for key, text in RARE_COUNTS.items() if account[key]}
-    return ", ".join(f"{account[key]:,} {text}" for key, text in words.items())
+    """Return how many occurrences were due, and the counts that are not in the verdict."""
+    too_old = sum(each["unknown"] for each in to_rows(account.get("jobs")) if has_outgrown_history(each))
+    if account.get("problems"):
+        too_old = 0  # Recent rows may be unread too.
+    has_dismissal = any(row.get("cause") == DISMISSED for row in to_rows(account.get("omitted")))
+    skipped = f"{State.SKIPPED} or {State.DISMISSED}" if has_dismissal else State.SKIPPED
+    counts = {
+        skipped: account["left_out"],
+        f"{State.RUNNING} or {State.WAITING}": account["open"],
+        State.MAY_HAVE_RUN: account["unknown"] - too_old,
+        "too old to check": too_old,
+    }
+    others = (f"{count:,} {words}" for words, count in counts.items() if count)
+    return ", ".join([f"{account['due']:,} due", f"{account['done']:,} {State.OK}", *others])
+
+
+def _format_gaps(gaps: Gaps) -> str:
+    """Return the one line of a frequent job. It has no repair, because later runs do the work."""
+    last = gaps.series[-1]
+    name = click.style(_name(last["job"], last.get("node")), fg="red", bold=True)
+    when = format_time(last["last"], find_zone(last))
+    cause = sanitize(_describe_cause(last))
+    return f"{name}  {gaps.count:,} not done, last at {when}  {cause}; a later run makes up for that"
 
 
 def _format_counts(counts: Mapping[str, int]) -> list[str]:
@@ -141,14 +179,31 @@ def _format_counts(counts: Mapping[str, int]) -> list[str]:
 
 
 def _format_holes(account: AuditJson | ToRepairJson) -> Iterator[str]:
-    yield from _format_beginnings(account, find_common_zone(to_rows(account.get("jobs"))))
+    entries: Sequence[JobBeginningJson] = to_rows(account.get("jobs"))
+    zone = find_common_zone(entries)
+    yield from _format_beginnings([each for each in entries if not has_outgrown_history(each)], zone)
+    yield from _format_outgrown([*filter(has_outgrown_history, entries)], zone)
     for problem in account.get("problems") or ():
         yield click.style(f"the account is incomplete: {sanitize(problem)}", fg="red")
 
 
-def _format_beginnings(account: AuditJson | ToRepairJson, zone: tzinfo | None) -> Iterator[str]:
+def _format_outgrown(entries: Sequence[JobBeginningJson], zone: tzinfo | None) -> Iterator[str]:
+    """Yield one line for all frequent jobs whose older rows are gone."""
+    times = [read_time(to_object(each.get("history")).get("begins")) for each in entries]
+    if begins := sorted(filter(None, times)):
+        when = format_time(begins[0], zone) + (" or later" if begins[0] != begins[-1] else "")
+        names = _join_names([_name(each.get("name"), each.get("node")) for each in entries])
+        yield f"{names}: checked since {when}, because the history of a frequent job keeps no older runs"
+
+
+def _join_names(names: Sequence[str]) -> str:
+    more = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
+    return ", ".join(sorted(names)[:MAX_NAMES]) + more
+
+
+def _format_beginnings(entries: Sequence[JobBeginningJson], zone: tzinfo | None) -> Iterator[str]:
     """Yield a line for each group of jobs whose history does not cover the period."""
-    found = [(entry, each) for entry in to_rows(account.get("jobs")) for each in to_rows([entry.get("history")])]
+    found = [(entry, each) for entry in entries for each in to_rows([entry.get("history")])]
     groups: list[_Beginnings] = []
     for entry, history in sorted(found, key=lambda pair: (str(pair[1].get("text")), str(pair[1].get("begins")))):
         if not groups or not _is_same_beginning(groups[-1].first, history):
@@ -156,9 +211,7 @@ def _format_beginnings(account: AuditJson | ToRepairJson, zone: tzinfo | None) -
         groups[-1].last = history
         groups[-1].names.append(_name(entry.get("name"), entry.get("node")))
     for group in groups:
-        names = sorted(group.names)
-        more = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
-        yield sanitize(f"{', '.join(names[:MAX_NAMES])}{more}: {_describe_beginning(group, zone)}")
+        yield sanitize(f"{_join_names(group.names)}: {_describe_beginning(group, zone)}")
 
 
 def _describe_beginning(group: _Beginnings, zone: tzinfo | None) -> str:
@@ -180,18 +233,19 @@ def _is_same_beginning(first: BeginningJson, other: BeginningJson) -> bool:
 
 
 def _format_left_out(rows: Sequence[OmittedJson]) -> Iterator[str]:
-    """Yield which occurrences were left out on purpose, and why. Children are counted with their ancestor."""
+    """Yield which occurrences were skipped or dismissed, and why. Children are counted with their ancestor."""
     roots = {(row.get("job"), row.get("text")) for row in rows if row.get("with") is None}
     shown = [row for row in rows if (row.get("with"), row.get("text")) not in roots]
     children_by_root = Counter((row.get("with"), row.get("text")) for row in rows)
     for row in shown[-MAX_LEFT_OUT:]:
         children = children_by_root[row.get("job"), row.get("text")]
-        cause = f"{row['with']}: {row.get('text')}" if row.get("with") else row.get("text")
+        cause = f"{State.SKIPPED} with {row['with']}: {row.get('text')}" if row.get("with") else row.get("text")
         noun = "child" if children == 1 else "children"
         end = f", with {children} {noun}" if children else ""
-        yield f"left out: {_name(row.get('job'), row.get('node'))}  {_format_times(row)}  {sanitize(cause)}{end}"
+        times = _format_times(row, format_table_time)
+        yield f"{_name(row.get('job'), row.get('node'))}  {times}  {sanitize(cause)}{end}"
     if len(shown) > MAX_LEFT_OUT:
-        yield f"left out: {format_count(len(shown) - MAX_LEFT_OUT, 'earlier line')} more; --json has all"
+        yield f"not shown: {format_count(len(shown) - MAX_LEFT_OUT, 'earlier skip')}; --json has all"
 
 
 def _name(job: str | None, node: str | None) -> str:
@@ -203,7 +257,9 @@ def _format_undone(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[
         yield from lines
 
 
-def format_series(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[list[str]]:
+def format_series(
+    undone: Sequence[AuditSeriesJson], reach: Reach, show_time: _FormatTime = format_table_time
+) -> Iterator[list[str]]:
     """Yield the lines of each series: its cause, and its repair unless an earlier series has the same."""
     names = [_name(row.get("job"), row.get("node")) for row in undone]
     width = min(40, max(map(len, names), default=0))
@@ -213,31 +269,43 @@ def format_series(undone: Sequence[AuditSeriesJson], reach: Reach) -> Iterator[l
         command = format_command(repair.get("command"), repair, reach)
         is_shown = command in printed
         printed.add(command)
-        facts = [convert_times(str(row.get("text")), find_zone(row))]
-        if row.get("error"):
-            facts[0] += f" ({row['error']})"
+        facts = [_describe_cause(row)]
         if isinstance(blocks := row.get("blocks"), list) and blocks:
             facts.append(f"blocks {', '.join(map(str, blocks))}")
+        notes = (repair.get("note") or "").split("; ")
         if is_shown:
             facts.append(f"the repair of {repair.get('job')} also repairs it")
-        elif note := repair.get("note"):
-            facts.append(str(note))
+        else:
+            # The lines of the commands have these two.
+            beside_commands = (FORCE_RISK, CHECK_FIRST) if repair.get("confirm") else (FORCE_RISK,)
+            facts += (note for note in notes if note not in beside_commands)
         cause = sanitize("; ".join(filter(None, facts)))
-        lines = [f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row)}  {cause}"]
-        if not is_shown and repair.get("confirm"):
-            subject = "it" if repair.get("job") == row.get("job") else sanitize(repair.get("job"))
-            lines += (
-                f"  if {subject} has succeeded:",
-                format_command(repair["confirm"], repair, reach),
-                f"  if {subject} has not:",
-            )
+        lines = [f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row, show_time)}  {cause}"]
         if not is_shown:
-            lines.append(command)
+            lines += (*_introduce_repair(row, reach, has_risk=FORCE_RISK in notes), command)
         yield lines
 
 
-def _format_times(row: SpanJson) -> str:
-    first, last = (format_table_time(row.get(key), find_zone(row)) for key in ("first", "last"))
+def _describe_cause(row: AuditSeriesJson) -> str:
+    text = convert_times(str(row.get("text")), find_zone(row))
+    return f"{text} ({row['error']})" if row.get("error") else text
+
+
+def _introduce_repair(row: AuditSeriesJson, reach: Reach, *, has_risk: bool) -> Iterator[str]:
+    """Yield the lines above a repair's command: what to check first, and the risk of the command."""
+    repair = to_object(row.get("repair"))
+    if not repair.get("confirm"):
+        if has_risk:
+            yield f"  {FORCE_RISK}:"
+        return
+    subject = "it" if repair.get("job") == row.get("job") else sanitize(repair.get("job"))
+    yield f"  check its work; if {subject} has succeeded:"
+    yield format_command(repair["confirm"], repair, reach)
+    yield f"  if {subject} has not ({FORCE_RISK}):" if has_risk else f"  if {subject} has not:"
+
+
+def _format_times(row: SpanJson, show_time: _FormatTime) -> str:
+    first, last = (show_time(row.get(key), find_zone(row)) for key in ("first", "last"))
     return first if row.get("count") == 1 else f"{first} to {last} ({row.get('count'):,} occurrences)"
 
 

@@ -11,7 +11,7 @@ from typing import Final
 import click
 from msgspec import Struct
 
-from cronstable.cli.terminal import sanitize
+from cronstable.cli.terminal import format_time, sanitize
 from cronstable.model.printable import format_count
 from cronstable.plugin.group_text import identify_error
 from cronstable.plugin.report_text import CHAT_LINE_LENGTH, CHAT_LINES
@@ -72,9 +72,11 @@ def _list_entries(document: ToRepairJson, reach: Reach) -> list[_Entry]:
     rows = _sort_series(document)
     entries = [
         _Entry(row["job"], lines, is_blocked=bool(row.get("blocked_by")))
-        for row, lines in zip(rows, format_series(rows, reach), strict=True)
+        for row, lines in zip(rows, format_series(rows, reach, format_time), strict=True)
     ]
-    entries += (_Entry(row["job"], format_incident(row, reach)) for row in to_rows(document.get("incidents")))
+    entries += (
+        _Entry(row["job"], format_incident(row, reach, format_time)) for row in to_rows(document.get("incidents"))
+    )
     return sorted(entries, key=lambda entry: entry.is_blocked)
 
 

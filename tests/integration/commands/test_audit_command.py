@@ -73,12 +73,12 @@ def send(daemon, tmp_path, capsys):
 def test_the_printed_repairs_do_the_undone_work_once(send, tmp_path):
     code, text = send("audit --since 7d URL")
     assert code == 1
-    assert text.splitlines()[0].endswith(" to now: 18 due, 8 done, 1 left out on purpose, 9 not done")
+    assert text.splitlines()[0].startswith("9 not done: 18 due, 8 ok, 1 skipped")
     assert f"invoice  {format_night(1)}  failed: exit 3; blocks charge\n    cronstable rerun invoice " in text
     assert f"charge   {format_night(1)}  blocked: invoice failed; the repair of invoice also repairs it\n" in text
     assert f"{format_night(3)} to {format_night(4)} (2 occurrences)  missed: no daemon was running" in text
     assert send(f"audit 'back*' --from {format_night(5)[:10]} URL")[0] == 0
-    assert send(f"audit invoice --from {format_night(0)[:16]} --to {format_night(0)[:10]} URL")[1].count(" 1 done") == 1
+    assert send(f"audit invoice --from {format_night(0)[:16]} --to {format_night(0)[:10]} URL")[1].count(" 1 ok") == 1
 
     repairs = re.findall(r"    cronstable ((?!dismiss).*)", text)
     assert [each.split()[0] for each in repairs] == ["rerun", "rerun", "backfill", "backfill"]

@@ -118,6 +118,32 @@ async def test_trimmed_rows_are_unknown_and_the_end_of_the_history_is_named(setu
         assert to_seconds(entry["history"]["begins"]) == DUE + 2 * account["unknown"]
 
 
+@pytest.mark.parametrize(("on_missed", "code"), [("skip", 0), ("run-all", 3)])
+@virtual
+async def test_a_frequent_job_may_outgrow_its_history_unless_it_needs_each_occurrence(on_missed, code):
+    async with running("alone", job("a", "*/2 * * * * * *", onMissed=on_missed), kept=10) as (fleet, node):
+        await fleet.wait_until(99.5)
+        said = await type_in(node, "audit")
+        assert (said.code, "a: checked since" in said.text) == (code, not code), said.text
+        assert (await type_in(node, "audit --until 2m")).code == 3  # No row of that period is left.
+
+
+@virtual
+async def test_the_gaps_of_a_frequent_job_get_one_line_and_no_backfill():
+    async with running("alone", *CHAIN[:2], job("hourly", "2 * * * *"), failures={("invoice", 0)}) as (fleet, node):
+        for stop, start in ((70, 250), (310, 490)):
+            await fleet.wait_until(stop)
+            await node.stop()
+            await fleet.wait_until(start)
+            node = await fleet.start("a", wait=20)
+        said = await type_in(node, "audit")
+        assert said.text.count("invoice  6 not done, last at 2027-01-15 08:08 UTC  missed: ") == 1, said.text
+        assert (said.code, [each.split()[:2] for each in said.commands]) == (
+            1,
+            [["rerun", "invoice"], ["rerun", "hourly"]],
+        )
+
+
 @virtual
 async def test_the_history_of_a_rare_job_does_not_begin_in_the_future():
     async with running("alone", job("a", "0 8 * * *"), kept=2) as (fleet, node):
@@ -127,6 +153,7 @@ async def test_the_history_of_a_rare_job_does_not_begin_in_the_future():
         await fleet.wait_until(900)
         history = (await audit(node))["jobs"][0]["history"]
         assert (history["reason"], to_seconds(history["begins"])) == ("trimmed", DUE + 1)
+        assert (await type_in(node, "audit")).code == 3
 
 
 @pytest.mark.rotate("setup")

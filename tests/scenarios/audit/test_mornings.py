@@ -115,7 +115,7 @@ async def test_good_mornings_are_silent_and_a_failed_charge_is_reported_until_it
         assert await site.read_chat(9) == []
         assert site.audits == ["0 to repair\n" if is_old else ""] * 9
         assert {(each.job, each.at - DUE) for each in site.starts if each.exit_code} == syncs
-        assert "tick: the history begins" in (await type_in(node, "audit")).text
+        assert "tick: checked since" in (await type_in(node, "audit")).text
 
         for day in 10, 11, 12:
             (text,) = (text for job, text in await site.read_chat(day) if job == "morning-audit")

@@ -80,7 +80,7 @@ async def test_one_repair_does_the_whole_night_after_an_edit(setup, how, failing
         before = json.loads((await type_in(node, "audit --json")).text)["not_done"]
         node = await deploy(fleet, jobs, how)
         audit = await type_in(node, "audit")
-        assert (audit.code, f"0 left out on purpose, {before} not done" in audit.text) == (1, True), audit.text
+        assert (audit.code, audit.text.startswith(f"{before} not done: ")) == (1, True), audit.text
         assert (await type_in(node, "status")).text.count("; 1 to repair") == before
         assert len(await paste(node)) == 1
         assert (list_successes(fleet), (await type_in(node, "audit")).code) == (ran, 0)
@@ -134,7 +134,7 @@ async def test_a_night_that_passed_while_an_edit_was_deployed_is_owed(jobs):
         await fleet.wait_until(3900)
         fleet.jobs = jobs
         audit = await type_in(await fleet.start("a", wait=10), "audit")
-        assert (audit.code, "1 done, 0 left out on purpose, 1 not done" in audit.text) == (1, True), audit.text
+        assert (audit.code, "1 not done: 2 due, 1 ok (" in audit.text) == (1, True), audit.text
 
 
 @virtual
@@ -146,7 +146,7 @@ async def test_a_rename_that_no_version_records_leaves_the_children_unknown():
         node = await fleet.start("a", wait=10)
         assert await paste(node) == ["dismiss invoice"]
         audit = await type_in(node, "audit")
-        assert (audit.code, "2 unknown" in audit.text, "check that work by hand" in audit.text) == (3, True, True)
+        assert (audit.code, "2 may have run" in audit.text, "check that work by hand" in audit.text) == (3, True, True)
 
 
 @virtual
@@ -181,7 +181,7 @@ async def test_the_times_of_a_retired_machine_stay_due(successor):
         await retired.stop()
         await fleet.wait_until(310)
         node = await deploy(fleet, [backup(successor or "c")], "restart")
-        assert "1 done, 0 left out on purpose, 2 not done" in (await type_in(node, "audit --to 08:05")).text
+        assert "2 not done: 3 due, 1 ok (" in (await type_in(node, "audit --to 08:05")).text
         for _ in range(2 if successor else 1):
             (*_, repair) = (await type_in(node, "audit --to 08:05")).commands
             assert (repair.split()[0], (await type_in(node, repair)).code) == ("rerun" if successor else "dismiss", 0)
@@ -232,7 +232,7 @@ async def test_the_audit_names_who_has_left_a_night_out(setup):
         await fleet.nodes[0].do(Pause("invoice", DUE + 10, "ledger migration", by="ops"))
         await fleet.wait_until(20)
         audit = await type_in(node, "audit")
-        line = "left out: invoice  2027-01-15T08:00:00Z  paused by ops (ledger migration), with 2 children\n"
+        line = "\ninvoice  2027-01-15T08:00:00Z  paused by ops (ledger migration), with 2 children\n"
         assert (audit.code, line in audit.text) == (0, True), audit.text
 
 
@@ -353,7 +353,7 @@ async def test_an_audit_after_a_new_schedule_does_not_read_the_whole_history(mon
         await deploy(fleet, [step("invoice", "10 * * * * * *")])
         await fleet.wait_until(1320)
         monkeypatch.setattr(LongRowReader, "_read_stream", count_rows)
-        assert " 2 done" in (await type_in(node, "audit --since 2m --until 1s")).text
+        assert " 2 ok" in (await type_in(node, "audit --since 2m --until 1s")).text
         assert max(counts) < 20
 
 
@@ -387,7 +387,7 @@ async def test_a_confirmed_run_is_done_and_its_children_start_once(setup):
         await anyio.sleep(70)
         assert [each.job for each in fleet.starts] == ["invoice", "charge", "receipts"]
         audit = await type_in(node, "audit")
-        assert (audit.code, "3 done, 0 left out" in audit.text) == (0, True)
+        assert (audit.code, "3 due, 3 ok (" in audit.text) == (0, True)
         assert "confirmed by anonymous: seen at the bank" in (await type_in(node, "status")).text
         assert list_subjects(fleet)[-1] == "'invoice' has recovered"
         recovery, _, detail = template_variables(fleet.messages[-1])["message"].partition(". ")

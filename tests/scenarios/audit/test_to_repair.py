@@ -110,7 +110,7 @@ async def test_a_short_history_matters_only_for_a_job_that_can_owe_work(keys, co
     async with running("alone", job("often", "* * * * * * *", **keys), kept=10) as (fleet, node):
         await fleet.wait_until(60.5)
         lines = "audit", "audit --to-repair", "audit --to-repair --allow-short-history", "audit --to-repair --since 5s"
-        assert [(await type_in(node, line)).code for line in lines] == [3, code, 0, 0]
+        assert [(await type_in(node, line)).code for line in lines] == [code, code, 0, 0]
 
 
 @virtual

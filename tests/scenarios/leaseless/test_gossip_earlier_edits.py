@@ -121,7 +121,7 @@ async def test_a_new_member_counts_the_times_before_an_edit_as_the_others_do(kin
         await edit(world, EDITS[kind])
         await restart_together(world)
         for result in await ask_each(world, f"audit {'bill' if kind == 'renamed' else 'charge'}"):
-            assert "4 due, 0 done, 0 left out on purpose, 1 not done, 3 unknown" in result.text, result.text
+            assert "1 not done: 4 due, 0 ok, 3 may have run" in result.text, result.text
 
 
 @pytest.mark.parametrize(("kind", "change"), [("none", reinstall_all), ("moved", replace_all)])
@@ -133,7 +133,7 @@ async def test_the_old_times_stay_unknown_when_no_first_member_is_left(kind, cha
         await change(world, None)
         await restart_together(world)
         for result in await ask_each(world, "audit charge"):
-            assert "4 due, 0 done, 0 left out on purpose, 1 not done, 3 unknown" in result.text, result.text
+            assert "1 not done: 4 due, 0 ok, 3 may have run" in result.text, result.text
         result = await type_in(world.nodes[-1], "rerun charge --scheduled-at 2027-01-15T08:00:02Z --dry-run")
         assert "may have run" in result.text, result.text
 
@@ -146,7 +146,7 @@ async def test_a_new_member_with_old_files_ends_no_job_for_the_others():
         await reinstall(world, world.up["c"])
         await edit(world, [CHARGE, OTHER])
         for result in await ask_each(world, "audit charge"):
-            assert re.search("4 due, 3 done, .* 1 not done", result.text), result.text
+            assert "1 not done: 4 due, 3 ok" in result.text, result.text
             assert "removed" not in result.text
         await check_listed_until_dismissed(world, "charge")
 

@@ -223,7 +223,7 @@ async def test_a_failure_without_a_copy_stays_unknown_over_restarts(change):
         for _ in range(2):
             await restart_together(world)
             result = await type_in(world.up["b"], "audit")
-            assert "1 due, 0 done, 0 left out on purpose, 0 not done, 1 unknown" in result.text
+            assert "1 due, 0 ok, 1 may have run" in result.text
         assert "charge: the history begins at 2027-01-15 08:00" in result.text
         assert (result.code, len(world.starts), world.list_missed("charge")) == (3, 1, [])
         for day in 15, 14:

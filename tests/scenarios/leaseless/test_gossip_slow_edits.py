@@ -131,5 +131,5 @@ async def test_a_doubt_after_orderly_restarts_is_not_called_a_loss():
             await site.edit(name, "restart")
         await site.wait_until(70)
         listed = await type_in(site.up["d"], "audit --to-repair")
-        assert "unknown: it was due during a rolling edit or restart" in listed.text
+        assert "may have run: it was due during a rolling edit or restart" in listed.text
         assert "--force" in listed.text

@@ -151,7 +151,7 @@ async def test_a_reminder_that_an_interruption_causes_keeps_the_older_error():
         assert read(fleet.messages[1])[1:4] == [
             f"not done: pay, {shorten(FIRST)}: failed: exit 3",
             "error: no access with hunter2-secret",
-            f"not done: pay, {shorten(SECOND)}: interrupted: its result is unknown",
+            f"not done: pay, {shorten(SECOND)}: interrupted",
         ]
 
 

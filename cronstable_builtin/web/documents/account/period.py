@@ -36,6 +36,8 @@ from cronstable_builtin.web.documents.planning import is_due_at
 _CellCount: TypeAlias = Literal["due", "done", "left_out", "not_done", "open", "unknown", "repaired"]
 _CELL_COUNTS: Final[tuple[_CellCount, ...]] = get_args(_CellCount)
 _RANKS: Final = {standing: rank for rank, standing in enumerate(Standing)}
+_WEEK: Final = 7 * 86_400
+_HOURS_OF_A_WEEK: Final = 7 * 24
 _UNKNOWN_DATES: Final = "unknown-dates"
 _BEGINNINGS: Final = {
     "trimmed": "no older rows are kept",
@@ -109,6 +111,8 @@ class AuditDocument:
         }
         if history.is_removed:
             entry["removed"] = True
+        if (entry["not_done"] or entry["unknown"]) and _is_frequent(history, found):
+            entry["frequent"] = True
         if request.cuts is not None:
             entry["cells"] = _describe_cells(history.judge(request.first, request.last, request.cuts), request.cuts)
             if (revised := _find_revision(history, request.first)) is not None:
@@ -135,6 +139,21 @@ class AuditDocument:
             first = format_time(min(each.first for each in self._older))
             document["older"] = {"count": sum(each.count for each in self._older), "first": first}
         return document
+
+
+def _is_frequent(history: JobHistory, found: Sequence[Series]) -> bool:
+    """Return True if the job was due more often than hourly in each series, and does not need each occurrence."""
+    if history.has_needed_each:
+        return False
+    ends = (at for each in found for at in (each.first, each.last))
+    times = {history.get_version(at).in_force_until: at for at in ends}  # one for each version
+    for at in times.values():
+        schedule = history.get_version(at).job.schedule.without_calendars
+        # Either week may lie outside the schedule's `from` and `until`.
+        weeks = (schedule.fires(start, start + _WEEK, _HOURS_OF_A_WEEK + 1) for start in (at - _WEEK, at))
+        if all(len(week) <= _HOURS_OF_A_WEEK for week in weeks):
+            return False
+    return True
 
 
 def list_differences(snapshot: HostSnapshot, patterns: Sequence[str]) -> Iterable[str]:

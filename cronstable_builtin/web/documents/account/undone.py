@@ -68,7 +68,7 @@ class UndoneWorkDocument:
         if not silent:
             return None
         lost = max(silent, key=lambda node: silent[node])
-        return f"unknown: {lost} went silent at {format_time(int(silent[lost]))}"
+        return f"may have run: {lost} went silent at {format_time(int(silent[lost]))}"
 
     def list_failures(self) -> list[RunRecord]:
         """Return the rows of the failures that the document names, newest first."""

@@ -49,6 +49,9 @@ def send(monkeypatch):
     return send
 
 
+FREQUENT = {"frequent": True, "due": 20, "unknown": 9}
+
+
 def make_job(reason, begins=AT):
     return {"name": "a", "history": {"reason": reason, "begins": begins, "text": "why"}}
 
@@ -56,13 +59,16 @@ def make_job(reason, begins=AT):
 @pytest.mark.parametrize(
     ("keys", "code", "allowed", "text"),
     [
-        ({}, 0, 0, "to now: 1,204 due, 1,204 done, 0 left out on purpose, 0 not done\n"),
-        ({"open": 1}, 0, 0, "1 still open"),
+        ({}, 0, 0, "All ok: 1,204 due, 1,204 ok ("),
+        ({"open": 1}, 0, 0, "1 running or waiting"),
+        ({"unknown": 9, "jobs": [make_job("trimmed") | FREQUENT]}, 0, 0, "9 too old to check"),
+        ({"unknown": 9, "jobs": [make_job("trimmed") | FREQUENT | {"due": 9}]}, 3, 0, "The audit is incomplete: "),
+        ({"unknown": 9, "jobs": [make_job("restart") | FREQUENT]}, 3, 0, "9 may have run"),
         ({"not_done": 1, "problems": ["x"]}, 1, 1, "1 not done"),
         ({"problems": ["the state store does not answer"]}, 3, 3, "incomplete: the state store does not answer"),
         ({"unknown": 9, "jobs": [make_job("trimmed")]}, 3, 0, "a: the history begins at 2026-11-30 01:30 UTC"),
-        ({"unknown": 1, "jobs": [make_job("new-cluster") | {"unknown": 1}]}, 0, 0, "1 unknown"),
-        ({"unknown": 1, "jobs": [{"name": "child", "unknown": 1}]}, 3, 0, "1 unknown"),
+        ({"unknown": 1, "jobs": [make_job("new-cluster") | {"unknown": 1}]}, 0, 0, "1 may have run"),
+        ({"unknown": 1, "jobs": [{"name": "child", "unknown": 1}]}, 3, 0, "1 may have run"),
         ({"jobs": [make_job("restart")]}, 3, 0, "add a `state` section"),
         ({"jobs": [make_job("new"), make_job("new")]}, 0, 0, "UTC: why"),
         ({"jobs": [make_job("new"), make_job("new", AT.replace(":30:", ":45:"))]}, 0, 0, "UTC or later: why"),
