@@ -46,6 +46,8 @@ if TYPE_CHECKING:
 DIFFERENT: Final = 3
 """The exit code for a difference."""
 MAX_DATES_SHOWN: Final = 10
+LONG_DIFF: Final = 10
+"""From so many jobs and warnings on, the output ends with their totals."""
 AUDITED_SECONDS: Final = 7 * DAY
 _DUE_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "after", "onNodes", "clusterPolicy", "enabled"})
 
@@ -149,7 +151,15 @@ def diff_command(context: click.Context, path: str, node: NodeClient, as_json: b
         reach = list_node_options(context.params, node)
         for warning in warnings:
             click.echo(f"cronstable: warning: {sanitize(_format_warning(warning, reach))}", err=True)
+        _show_totals(difference, len(warnings))
     return DIFFERENT if difference else 0
+
+
+def _show_totals(difference: Difference, warnings: int) -> None:
+    counts = {"added": len(difference.added), "removed": len(difference.removed), "changed": len(difference.changed)}
+    if sum(counts.values()) + warnings >= LONG_DIFF:
+        jobs = ", ".join(f"{format_count(count, 'job')} {word}" for word, count in counts.items() if count)
+        click.echo(f"in all: {jobs or 'no job changed'}; {format_count(warnings, 'warning')}")
 
 
 def _format_warning(warning: DiffWarning, reach: Reach) -> str:
@@ -446,7 +456,8 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
         click.echo("no job would change; other sections, such as `web` and `cluster`, are not compared")
     if difference.not_compared:
         keys = ", ".join(sorted({key for names in difference.not_compared.values() for key in names}))
-        click.echo(f"not compared: hidden values of {len(difference.not_compared)} job(s) under {sanitize(keys)}")
+        count = format_count(len(difference.not_compared), "job")
+        click.echo(f"not compared: hidden values of {count} under {sanitize(keys)}")
 
 
 def _show_dates(sign: str, dates: Sequence[str]) -> None:

@@ -255,7 +255,7 @@ def test_diff_shows_what_a_reload_would_change(daemon, cronstable, tmp_path, mon
     monkeypatch.delenv("CRONSTABLE_TOKEN_FILE")
     monkeypatch.setenv("CRONSTABLE_TOKEN", "look")
     code, out, _ = cronstable("diff", str(other))
-    untold = "not compared: hidden values of 2 job(s) under environment, onFailure"
+    untold = "not compared: hidden values of 2 jobs under environment, onFailure"
     assert (code, out.splitlines()) == (3, [*common, "~ bad job/1", mailed, untold])
     code, out, _ = cronstable("diff", str(daemon.config))
     assert (code, out.splitlines()) == (0, [NO_CHANGE, untold])

@@ -71,7 +71,7 @@ def test_diff_reports_only_what_the_copy_really_changes(invoke, daemon, tmp_path
     copy = shutil.copy(daemon.config, tmp_path / "copy")
     arguments = copy, "--url", daemon.url, "--token-file", token
     code, output = invoke("diff", *arguments)
-    assert (code, output.endswith("1 job(s) under env_file, environment, workingDirectory\n")) == (0, True), output
+    assert (code, output.endswith("1 job under env_file, environment, workingDirectory\n")) == (0, True), output
 
     (tmp_path / "copy/cronstable.yaml").write_text(json.dumps({"jobs": [JOB | keys | {"command": "false"}]}))
     code, output = invoke("diff", *arguments, "--json")

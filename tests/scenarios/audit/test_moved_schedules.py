@@ -67,6 +67,16 @@ async def test_an_edit_that_keeps_one_run_is_silent(caplog, tmp_path):
 
 
 @virtual
+async def test_a_long_diff_ends_with_its_totals(tmp_path):
+    async with running("alone", *make_chain(0)) as (fleet, node):
+        await fleet.wait_until(20)
+        added = [job(f"new-{number}") for number in range(6)]
+        (tmp_path / "new.yaml").write_text(json.dumps({"jobs": [*make_chain(3), *added]}))
+        said = await type_in(node, f"diff {tmp_path}/new.yaml")
+        assert said.text.endswith("\nin all: 6 jobs added, 2 jobs changed; 2 warnings\n")
+
+
+@virtual
 async def test_a_rename_that_moves_the_time_of_h_is_a_move(caplog, tmp_path):
     keys = {"onMissed": "run-all", "onPaused": "repair", "workingDirectory": "/"}
     before, after = (job(name, "H(0-9) 8 * * *", **keys) for name in ("digest", "totals"))  # 08:00 and 08:02
