@@ -67,7 +67,12 @@ def test_a_daemon_shows_the_actions_the_forgotten_period_and_the_work_to_check(r
     async def scenario(node):
         await anyio.sleep(15)
         assert await read_actions(node) == released["actions"]
-        assert (await ask(node, "/audit", {"from": released["due"]}))["undone"] == released["audit"]["undone"]
+        # Only the text for people has changed since.
+        undone = [
+            {**each, "text": each["text"].replace("unknown: ", "may have run: ")}
+            for each in released["audit"]["undone"]
+        ]
+        assert (await ask(node, "/audit", {"from": released["due"]}))["undone"] == undone
 
     run_daemon("directory", fleet := Fleet(at=released["ended"] + 1), scenario)
     assert (fleet.starts, fleet.messages) == ([], [])
