@@ -136,7 +136,7 @@ class TestThreeNodes:
         assert {row["node"] for row in found["decisions"]} == {node.name for node in fleet.nodes if node is not last}
         run(command)
         output = capsys.readouterr()
-        assert [line for line in output.out.splitlines() if line.startswith(f"no answer from {last.name}: ")]
+        assert [line for line in output.out.splitlines() if line.startswith(f"No answer from {last.name}: ")]
 
 
 def test_a_cut_off_leader_steps_down_and_the_majority_goes_on(make_fleet, make_mesh):
