@@ -92,18 +92,32 @@ class PauseCommands:
         await self._status_exchange.refresh()
 
     def _make_keep_rule(self, change: PauseChange, by: Actor) -> KeepRule | None:
-        """Return which pauses a change for all jobs keeps. A resume without a pause for all jobs keeps none."""
+        """Return which pauses a change for all jobs keeps. A resume without a pause for all jobs keeps none.
+
+        The caller's own longer pauses of single jobs stay too, because many sites have only one token.
+        """
+        caller = by.label if change.pause is None else change.pause.by
+        earlier = self._list_pauses_for_all(caller, change.at)
         if change.pause is not None:
-            return KeepRule(change.pause.by, change.pause.until)
-        # A pause that was resumed counts too, so that a script can repeat its resume.
-        for earlier in reversed(self._pauses.list_shared()):
-            if (pause := earlier.pause) is None or pause.until < change.at - LATE_RESUME:
+            until = change.pause.until
+        elif earlier:
+            until = earlier[-1].until
+        else:
+            return None
+        own_ends = (each.until for each in earlier if each.by == caller and each.until > until)
+        return KeepRule(until, tuple(own_ends))
+
+    def _list_pauses_for_all(self, caller: str, now: float) -> list[PauseInterval]:
+        """Return the recent pauses for all jobs, oldest first. Resumed ones count, as a script may resume twice."""
+        found = []
+        for change in self._pauses.list_shared():
+            if (pause := change.pause) is None or pause.until < now - LATE_RESUME:
                 continue
             # For a limited caller, "all" has become its own names and patterns.
-            is_own_for_all = earlier.keep is not None and pause.by == by.label
-            if "*" in earlier.patterns or is_own_for_all:
-                return KeepRule(by.label, pause.until)
-        return None
+            is_own_for_all = change.keep is not None and pause.by == caller
+            if "*" in change.patterns or is_own_for_all:
+                found.append(pause)
+        return found
 
     def _check_selection(self, change: PauseChange, *, is_group: bool) -> NoSuchJob | Refused | None:
         for name in change.names:
@@ -136,7 +150,7 @@ class PauseCommands:
         paused = self._pauses.in_force
         jobs = self._pauses.select(change)
         if change.keep is not None:
-            kept = {job for job, pause in paused.items() if change.keep.selects(pause.by, pause.until)}
+            kept = {job for job, pause in paused.items() if change.keep.selects(pause.until)}
             jobs = [job for job in jobs if job not in kept]
         replaced = tuple(paused[job] for job in jobs if job in paused)
         is_resume = change.pause is None

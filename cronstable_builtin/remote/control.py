@@ -69,7 +69,7 @@ def pause_command(
     names those of a job with `onMissed: run-all`.
 
     A pause takes the place of a job's earlier one. If that would last longer, a warning names it, and a terminal asks.
-    --all keeps the longer pauses of other callers.
+    With --all, a job keeps a longer pause.
 
     A pause lasts one hour by default and at most 30 days. T is in the job's time zone, and 23:00 means the next 23:00.
     For several jobs, give T an offset, as in 23:00Z.
@@ -128,7 +128,7 @@ def _choose_exit_code(response: PausedJson, *, strict: bool) -> int:
 @reason_option
 @_all_option
 @tag_option
-@click.option("-y", "--yes", is_flag=True, help="With --all: end the pauses of other callers too, without a question.")
+@click.option("-y", "--yes", is_flag=True, help="With --all: end longer pauses too, without a question.")
 @_strict_option
 @_json_option
 def resume_command(
@@ -142,7 +142,7 @@ def resume_command(
 ) -> int:
     """Resume each JOB, in the whole cluster. JOB is a name, or a pattern with * and ?.
 
-    After `pause --all`, --all keeps the longer pauses of other callers. Before it ends any other pause of theirs, a
+    After `pause --all`, --all keeps the pauses that are longer. Before it ends any other pause of another caller, a
     terminal asks. A script gets a warning.
 
     \b

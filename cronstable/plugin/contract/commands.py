@@ -178,7 +178,7 @@ class PauseJobs:
     """Like ``Pause``, for the named ``jobs`` and all that match a shell pattern, even those added later.
 
     ``dry_run`` changes nothing, and returns the same outcome without a confirmation.
-    With ``keep_longer``, a job keeps a longer pause of another sender.
+    With ``keep_longer``, a job keeps a longer pause, unless that is the same sender's pause for all jobs.
     """
 
     jobs: tuple[str, ...]
@@ -197,7 +197,7 @@ class PauseJobs:
 class ResumeJobs:
     """Like ``Resume``, for the named ``jobs`` and all that match a shell pattern.
 
-    With ``keep_longer``, a job keeps another sender's pause if that is longer than the latest pause for all jobs.
+    With ``keep_longer``, a job keeps its pause if that is longer than the latest pause for all jobs.
     """
 
     jobs: tuple[str, ...]

@@ -106,16 +106,18 @@ async def test_maintenance_of_all_jobs_keeps_the_longer_pause_of_a_team(setup):
         node = await site.wait_for_leader()
         await node.host.do(Pause("web-sync", DUE + 9000, "bank", by="web"), TEAM)
         await type_in(node, "pause own --for 1d")
+        await type_in(node, "pause --all --for 2h")  # The same caller's next pause for all jobs replaces it.
         code, text = await type_in(node, "pause --all --protect --for 1h")
-        assert (code, "paused 2 of 3 jobs" in text, "kept the pause of web-sync by web" in text) == (0, True, True)
+        assert (code, "paused 1 of 3 jobs" in text, "the pause of web-sync by web" in text) == (0, True, True)
         assert isinstance(await node.host.do(Resume("web-sync"), TEAM), Refused)
         for _ in range(2):  # A script may repeat a resume that was not confirmed.
             code, text = await type_in(node, "resume --all")
-            assert (code, "`cronstable resume web-sync`" in text) == (0, True), text
+            assert (code, "`cronstable resume own web-sync`" in text) == (0, True), text
         await site.restart(node)
         await site.wait_until(40)
         for each in site.running_nodes:
-            assert {name: pause.until for name, pause in each.snapshot().paused.items()} == {"web-sync": DUE + 9000}
+            paused = each.snapshot().paused
+            assert (set(paused), paused["web-sync"].until) == ({"own", "web-sync"}, DUE + 9000)
         assert not isinstance(await site.nodes[-1].host.do(Resume("web-sync"), TEAM), Refused)
 
 

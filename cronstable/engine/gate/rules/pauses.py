@@ -32,14 +32,14 @@ class PauseInterval(Struct, frozen=True):
 
 
 class KeepRule(Struct, frozen=True, array_like=True):
-    """Selects the pauses that last beyond the wall time ``until``, and that ``caller`` has not given."""
+    """Selects the pauses that last beyond the wall time ``until``, but none with an end in ``replaced``."""
 
-    caller: str
     until: float
+    replaced: tuple[float, ...] = ()
 
-    def selects(self, by: str, until: float) -> bool:
-        """Return True for a pause with this caller and this end."""
-        return by != self.caller and until > self.until
+    def selects(self, until: float) -> bool:
+        """Return True for a pause with this end."""
+        return until > self.until and until not in self.replaced
 
 
 _SHORT_KEYS: Final = {"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l", "former": "f", "keep": "k"}
@@ -80,7 +80,7 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
         """Return True if this change leaves a job's ``earlier`` pause as it is."""
         if self.keep is None or earlier is None:
             return False
-        return self.keep.selects(earlier.by, earlier.until)
+        return self.keep.selects(earlier.until)
 
     def is_in_force(self, at: float) -> bool:
         """Return True for a pause that has not expired by the wall time ``at``."""
@@ -126,7 +126,7 @@ def encode_change(change: PauseChange) -> dict[str, Json]:
     if change.limited:
         record["limited"] = True
     if change.keep is not None:
-        record["keep"] = [change.keep.caller, change.keep.until]
+        record["keep"] = [change.keep.until, [*change.keep.replaced]]
     return record
 
 

@@ -1,7 +1,7 @@
 """The two cases in which a later change does not win.
 
 A protected pause holds against the changes of callers that are limited to some jobs. And a change for all jobs may ask
-to keep the longer pauses of other callers.
+to keep longer pauses.
 
 Each node applies these rules to a job's changes. So they also hold if the node that took a change had not heard of the
 earlier pause.

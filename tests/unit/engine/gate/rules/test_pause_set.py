@@ -70,8 +70,7 @@ def test_shrinking_keeps_the_result_of_changes_that_keep_longer_pauses():
         change = make_change(now, job, rng.choice([None, now + 1000, now + 10_000]))
         if job == "*":
             change = make_change(now, job, rng.choice([None, now + 5000]))
-            change = replace(change, keep=KeepRule("ops", now + 5000))
-            change = replace(change, pause=change.pause and replace(change.pause, by="ops"))
+            change = replace(change, keep=KeepRule(now + 5000))
         everything.append(change)
         pause_set = merge(pause_set, PauseSet((change,)), now)
         assert sum(map(measure, pause_set.changes)) <= PAUSE_SET_BYTES
