@@ -13,6 +13,8 @@ _MAX_BYTES: Final = 4000
 """The longest message for any service. Some servers accept less than Apprise assumes."""
 _TITLE_MARKUP: Final = 16
 """The bytes reserved for the characters that Apprise adds when it joins the title and the body."""
+_MIN_OUTPUT: Final = 60
+"""The characters that a shortened report keeps for the ends of its streams."""
 _ALWAYS_MARKDOWN: Final = frozenset({"Discord", "Fluxer", "Guilded", "Mattermost", "Zulip"})
 """Services that render Markdown even in what Apprise sends as plain text."""
 
@@ -72,7 +74,10 @@ def _shorten(text: str, keep: int) -> str:
     if keep >= len(text):
         return text
     rest, heading, stdout = text.partition(_STDOUT_HEADING)
-    head = min(keep, max(keep // 3, _find_end_of_essentials(text)))
+    head = keep // 3
+    essentials = _find_end_of_essentials(text)
+    if essentials + _MIN_OUTPUT <= keep:  # An SMS has no room for them, and the end of the output says more.
+        head = max(head, essentials)
     if _STDERR_HEADING not in rest or not heading:
         return _cut_middle(text, keep, head)
     share = min(len(stdout), max((keep - head) // 2, keep - len(rest)))
