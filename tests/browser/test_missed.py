@@ -46,10 +46,10 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     missed = find_downtime(restarted.get("jobs/tick/runs?limit=1000"))
     skipped = {key: value for key, value in missed.items() if key != "missed"} | {"skip_reason": "paused"}
     job = restarted.get("jobs/tick") | {"running": False, "running_on": None}
-    rows = {"lost": missed, "spared": skipped}
+    rows = {"lost": missed, "spared": skipped, "doubtful": missed | {"skip_reason": "fate-unknown"}}
     late = {"job": "lost", "node": "node-b", "scheduled_at": missed["scheduled_at"], "count": 2, "missed": True}
     page = open_page("about:blank")
-    health = {"lost": "missed", "spared": "ok"}
+    health = {"lost": "missed", "spared": "ok", "doubtful": "missed"}
     jobs = [
         job | {"name": name, "last_run": row, "history": [row], "health": health[name]} for name, row in rows.items()
     ]
@@ -63,6 +63,7 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     page.goto(f"{restarted.url}#/jobs")
     expect(page.locator('[data-job="lost"] .chip.bad')).to_have_text("missed")
     expect(page.locator('[data-job="spared"] .chip.dim')).to_have_text("skipped")
+    expect(page.locator('[data-job="doubtful"] .chip')).to_have_text("may have run")
     expect(page.locator('[data-job="lost"] .c-last')).to_contain_text(CLAUSE)
     expect(page.locator('[data-job="lost"] .spark')).to_have_attribute("aria-label", "last 1: 1 missed")
     assert page.evaluate(CHECKS) == []

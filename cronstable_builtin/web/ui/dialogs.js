@@ -1,7 +1,7 @@
 // Modal dialogs. The native <dialog> element traps the focus and closes on Escape.
 
 import { h, renderButton, renderHint, renderMessage } from "./dom.js";
-import { capitalize, formatCount, formatTime, isInterrupted, renderDue, renderTime } from "./format.js";
+import { capitalize, formatCount, formatTime, getRunState, isInterrupted, renderDue, renderTime } from "./format.js";
 import { listRunningNodes } from "./health.js";
 import { describePause } from "./job/about.js";
 
@@ -136,10 +136,11 @@ export function askAnyway(title, refusal) {
  * With `repeats`, the first has or may have succeeded. */
 export function askRerun(name, { node, occurrences, spared = [], warning, repeats: mustForce }, jobs) {
   const [first, ...later] = occurrences;
+  const nameStatus = (outcome) => (outcome === "pending" ? "waiting" : getRunState({ outcome }));
   const describe = ({ job, scheduled_at: at, status, detail, text }) => [
     `${job} for `,
     renderDue(at, jobs.get(job)?.timezone),
-    ` (${text ?? (detail ? `${status}: ${detail}` : status)})`,
+    ` (${text ?? [nameStatus(status), detail].filter(Boolean).join(": ")})`,
   ];
   const doubt = first.standing === "left_out" ? "It was dismissed." : "It may already have succeeded.";
   const fact = first.status === "success" ? "It has already succeeded." : doubt;

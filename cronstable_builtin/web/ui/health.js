@@ -1,6 +1,6 @@
 // Says whether a job is slow or late, and how urgent it is. Its state comes from the node.
 
-import { formatDuration, formatSpan, formatTime, now } from "./format.js";
+import { formatDuration, formatSpan, formatTime, getRunState, now } from "./format.js";
 
 const JOB_STATES = { failing: "failed", undone: "to repair", "not done": "to repair", unknown: "interrupted" };
 const LIMITS = {
@@ -10,8 +10,11 @@ const LIMITS = {
 };
 
 /** Return the node's word for a job. Behind a load balancer, a node before 2.8 may answer with only `health`. */
-export function readState({ state, health }) {
+export function readState({ state, health, incident, last_run: last }) {
   const value = state ?? health ?? "not known here";
+  const row = incident ?? last;
+  // JSON has only these two states for a skip, and its row says more.
+  if (["skipped", "missed"].includes(value) && row?.skip_reason) return getRunState(row);
   return JOB_STATES[value] ?? value;
 }
 

@@ -28,7 +28,7 @@ const BY_CAUSE = {
 };
 const WORDS = {
   done: "ok",
-  left_out: "skipped",
+  left_out: "skipped or dismissed",
   open: "running or waiting",
   unknown: "may have run",
   not_done: "not done",
