@@ -17,6 +17,7 @@ from cronstable.model.error_line import find_error_line
 from cronstable.model.output import explain_missing_output, split_lines
 from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
 from cronstable.model.repairs import RepairEntry
+from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome, RowKind, RunRecord
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, AlertGroup, Report
 from cronstable.plugin.report_text import (
@@ -75,11 +76,19 @@ class _News(Enum):
     CHILD_UNDONE = "is done, but a job after it is not", "are done, but jobs after them are not"
     PASSED = "failed and has recovered", "failed and have recovered"
     DISMISSED = "needs no repair any more", "need no repair any more"
+    DISABLED = "was disabled, so its alert ends", "were disabled, so their alerts end"
+    REMOVED = "was removed, so its alert ends", "were removed, so their alerts end"
     RECOVERED = "has recovered", "have recovered"
 
     def count(self, number: int, noun: str) -> str:
         singular, plural = self.value
         return f"{format_count(number, noun)} {singular if number == 1 else plural}"
+
+
+_EDITS: Final[dict[str | None, _News]] = {"disabled": _News.DISABLED, "removed": _News.REMOVED}
+"""The news for each ``skip_detail`` of an edit's row."""
+_ENDS: Final = (_News.DISMISSED, _News.RECOVERED, *_EDITS.values())
+"""The news of an alert that is over. Its entry has no error."""
 
 
 class _Cause(Struct, frozen=True):
@@ -157,6 +166,8 @@ def _find_cause(reports: Sequence[Report]) -> _Cause:
     """Return the cause of one job's reports. It has two if it has failed and recovered within the interval."""
     news = _classify(reports[-1])
     record = reports[0].record
+    if news in _EDITS.values():
+        return _Cause(news)
     if news is _News.DISMISSED:
         dismissal = reports[-1].record
         return _Cause(news, _make_line(f"dismissed by {dismissal.key.started_by}: {dismissal.skip_detail}"))
@@ -178,6 +189,8 @@ def identify_error(name: str, error: str) -> str:
 def _classify(report: Report) -> _News:
     record = report.record
     kind = None if report.alert is None else report.alert.kind
+    if is_edit_row(record):
+        return _EDITS[record.skip_detail]
     if report.event == "onSuccess":
         return _News.DISMISSED if record.kind is RowKind.DISMISSAL else _News.RECOVERED
     if list_undone_descendants(report):
@@ -203,7 +216,7 @@ def _explain(record: RunRecord) -> str:
 
 
 def _make_entry(cause: _Cause, reports: Sequence[Report], *, names_dates: bool) -> _Entry:
-    if cause.news in (_News.DISMISSED, _News.RECOVERED):
+    if cause.news in _ENDS:
         return _Entry(cause, reports)
     errors = [find_error(each.record) for each in reports]
     dates = _format_dates(reports) if names_dates else ""
@@ -314,7 +327,7 @@ def _describe_entry(entry: _Entry, limit: int) -> dict[str, str]:
     """Return the lines of an entry by their labels. Each names at most ``limit`` jobs."""
     cause, reports = entry.cause, entry.reports
     facts = {"reason": cause.reason}
-    if cause.news in (_News.DISMISSED, _News.RECOVERED):
+    if cause.news in _ENDS:
         return facts
     label = f"similar errors, such as that of {_name_job(reports[0])}" if entry.has_similar_errors else "error"
     facts[label] = entry.error

@@ -327,3 +327,17 @@ async def test_a_thousand_failures_outlast_their_leader(keys):
         assert {name for each in site.read for name in each["jobs"]} == names
         assert len(site.read) <= 8
         assert all(len(each["subject"] + each["short_message"]) < 2000 for each in site.read)
+
+
+@virtual
+async def test_a_group_tells_removed_jobs_from_disabled_ones():
+    jobs = [job(name) for name in "abcd"]
+    async with make_site(OneMachine, *jobs) as site:
+        node = await site.start()
+        await site.wait_until(INTERVAL + 10)
+        await node.reload({**jobs[0], "enabled": False}, {**jobs[1], "enabled": False})
+        await site.wait_until(3 * INTERVAL)
+    assert sorted(site.read[-1]["message"].splitlines()) == [
+        "2 jobs were disabled, so their alerts end: a, b",
+        "2 jobs were removed, so their alerts end: c, d",
+    ]
