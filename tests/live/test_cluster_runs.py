@@ -10,6 +10,7 @@ from cronstable_builtin.remote.logs import logs_command
 from tests.integration.daemon import wait_until
 from tests.live.fleet import call, invoke, request
 from tests.live.mesh import Mesh
+from tests.terminal import shorten
 
 pytestmark = [pytest.mark.integration, pytest.mark.release]
 
@@ -85,7 +86,7 @@ def test_any_node_answers_for_the_cluster(cluster, source):
     failed = call(a, f"{LEDGER}/start", b"")["run_id"]
     wait_until(lambda: all(call(n, "/summary")["jobs"]["failing"] == 2 for n in nodes), 30, "the failure")
     last = call(a, LEDGER)["last_run"]
-    heading = f"cronstable: run {failed} on node-a, started {last['started_at'][:19]}Z: failure"
+    heading = f"cronstable: run {failed} on node-a, started {shorten(last['started_at'])}: failed"
     notice = "cronstable: stdout is not kept; set `captureStdout: true`"
     assert invoke(logs_command, b, "close/ledger") == f"{heading}\nORA-01653\n{notice}\n"
     if source == "store":

@@ -147,7 +147,7 @@ def check_waiting(site):
                 assert follower.stdout.readline() == f"begun {run_id}\n"
                 site.fleet.stamps.touch()
                 assert follower.stdout.readline() == "ended\n"
-                assert (waiter.wait(60), waiter.stdout.read().split()[1]) == (0, "success")
+                assert (waiter.wait(60), waiter.stdout.read().split()[1]) == (0, "ok")
     for line, code, text in (("run billing", 0, "started billing"), ("run billing --wait", 1, "the scope `view`")):
         with site.type_in(line, label="hook") as hook:
             assert (text in "".join(hook.communicate(timeout=60)), hook.returncode) == (True, code)

@@ -56,7 +56,7 @@ def test_a_new_user_sets_up_three_nodes_and_renews_a_certificate(shell, chat, fr
         wait_until(lambda node=node: "3 of 3 nodes up" in reader.follow("Check", on=node), 60, "three nodes")
     assert not list(tmp_path.glob("node-*/**/ca.key"))
     reader.follow("Check", 1)
-    assert "0 not done" in shell.run("cronstable audit")
+    assert shell.run("cronstable audit").startswith("All ok")
     alerts = [f"Cron job 'alert-test' {news}" for news in ("has failed", "has recovered")]
     wait_until(lambda: alerts[1] in chat.subjects, 60, "the recovery")
 

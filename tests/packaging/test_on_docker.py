@@ -119,7 +119,7 @@ def test_the_two_pages_work_one_after_the_other(docker, shell, tmp_path):
     assert "did clearsessions" in shell.run(f"{cronstable} logs prune")
     assert "backup of orders" in shell.run(f"{cronstable} run backup --wait", f"{cronstable} logs backup")
     shell.run("docker compose up --wait --force-recreate cronstable", "docker compose ps", "docker compose logs")
-    assert "success" in shell.run(f"{cronstable} runs backup")
+    assert " ok " in shell.run(f"{cronstable} runs backup")
     shell.run("docker compose stop")
     assert docker.inspect("shop-cronstable-1")["State"]["ExitCode"] == 0
 
