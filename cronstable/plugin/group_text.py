@@ -75,6 +75,7 @@ class _News(Enum):
     UNDONE = "runs again, but needs a repair", "run again, but need a repair"
     CHILD_UNDONE = "is done, but a job after it is not", "are done, but jobs after them are not"
     PASSED = "failed and has recovered", "failed and have recovered"
+    MISSED_AND_OK = "missed a run and is ok again", "missed a run and are ok again"
     DISMISSED = "needs no repair any more", "need no repair any more"
     DISABLED = "was disabled, so its alert ends", "were disabled, so their alerts end"
     REMOVED = "was removed, so its alert ends", "were removed, so their alerts end"
@@ -174,7 +175,7 @@ def _find_cause(reports: Sequence[Report]) -> _Cause:
     if news is _News.RECOVERED:
         if len(reports) == 1:
             return _Cause(news)
-        news = _News.PASSED
+        news = _News.MISSED_AND_OK if _is_miss(record) else _News.PASSED
     error = identify_error(record.key.job, find_error(record))
     return _Cause(news, _make_line(_explain(record)), error)
 
@@ -199,11 +200,18 @@ def _classify(report: Report) -> _News:
         return _News.OPEN if kind == "reminder" else _News.UNDONE
     if record.skip_reason == STUCK:
         return _News.STUCK
-    if record.outcome is Outcome.SKIPPED or is_dropped(record):
+    if _is_miss(record):
         return _News.MISSED
     if record.kind is RowKind.CANCELLED:
         return _News.HELD
     return _News.INTERRUPTED if record.interrupted else _News.FAILED
+
+
+def _is_miss(record: RunRecord) -> bool:
+    """Return True if the row of an alert is about a time at which nothing has started."""
+    if record.skip_reason == STUCK:
+        return False
+    return record.outcome is Outcome.SKIPPED or is_dropped(record)
 
 
 def _explain(record: RunRecord) -> str:
@@ -317,8 +325,10 @@ def _format_brief_entry(entry: _Entry, detail: _Detail) -> str:
 
 def _format_recoveries(reports: Sequence[Report], detail: _Detail) -> str:
     """Return the one line for a group that has only recoveries. An ordinary entry would repeat the subject."""
-    count = sum(each.alert.streak - each.alert.retries for each in reports if each.alert is not None)
-    failures = format_count(count, "failure")
+    alerts = [each.alert for each in reports if each.alert is not None]
+    count = sum(alert.streak - alert.retries for alert in alerts)
+    is_all_missed = count == sum(alert.missed for alert in alerts)
+    failures = format_count(count, "missed run" if is_all_missed else "failure")
     names = _name_jobs(reports, detail.names)
     return f"Recovered after {failures} in all since {_format_beginning(reports)}: {names}"
 
@@ -341,14 +351,27 @@ def _describe_entry(entry: _Entry, limit: int) -> dict[str, str]:
         undone = {each.job.name: None for each in entries}
         roots = {each.repair.job: None for each in entries if each.repair.job not in undone}
         return {"not done": format_names([*undone], limit), **facts, "needs a repair of": format_names([*roots], limit)}
-    facts["since"] = _format_beginning(reports)
+    since = facts["since"] = _format_beginning(reports)
+    if since.startswith(entry.dates):
+        del facts["scheduled for"]
     if cause.news is _News.OPEN:
-        latest = max(reports, key=lambda report: report.record.finished_at)
-        facts["last failure"] = format_short_time(latest.record.finished_at, latest.job.schedule.zone)
-    if cause.news is not _News.PASSED:
+        label, time = _describe_latest(reports)
+        if time != since:
+            facts[label] = time
+    if cause.news not in (_News.PASSED, _News.MISSED_AND_OK):
         blocked = {name: None for report in reports for name in report.blocked}
         facts["blocks"] = format_names([*blocked], limit)
     return facts
+
+
+def _describe_latest(reports: Sequence[Report]) -> tuple[str, str]:
+    """Return the label and the time of the latest failure. A miss has the time at which it was due."""
+    latest = max(reports, key=lambda report: report.record.finished_at)
+    record, zone = latest.record, latest.job.schedule.zone
+    due = record.skipped_until or record.key.nominal_time
+    if _is_miss(record) and due is not None:
+        return "last missed", format_short_time(due, zone)
+    return "last failure", format_short_time(record.finished_at, zone)
 
 
 def _list_advice(group: AlertGroup, url: str | None, detail: _Detail) -> Iterator[str]:

@@ -123,8 +123,18 @@ def test_an_entry_without_an_error_says_which_output_is_not_kept():
 
 def test_a_group_names_the_days_only_if_there_are_several():
     older = fail("a", "late", key=RunKey("id", "a", DUE - 2 * 86_400))
-    assert re.findall("scheduled for: (.*)", read([older, fail("b")])["message"]) == ["2027-01-13", "2027-01-15"]
+    assert re.findall("scheduled for: (.*)", read([older, fail("b")])["message"]) == ["2027-01-13"]
     assert "scheduled for" not in read([fail("a"), fail("b")])["message"]
+
+
+def test_a_miss_is_no_failure_and_has_the_time_at_which_it_was_due():
+    missed = {"outcome": Outcome.SKIPPED, "skip_reason": "downtime", "finished_at": DUE + 3600}
+    reminder = replace(fail("a", "", **missed), alert=Alert("reminder", 2, DUE - 86_400))
+    recovery = replace(fail("b", "", outcome=Outcome.SUCCESS), event="onSuccess", alert=Alert("recovered", 1, DUE))
+    text = read([reminder, fail("b", "", **missed), recovery])["message"]
+    assert "  last missed: 2027-01-15 08:00 UTC\n" in text
+    assert "1 job missed a run and is ok again: b\n" in text
+    assert "fail" not in text
 
 
 @pytest.mark.parametrize(("detail", "is_named"), [("", True), (" (executionTimeout of 1 s expired)", False)])
