@@ -22,7 +22,7 @@ from cronstable.engine.reporting.job_runs import select_runs
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.cluster_runs import JobRuns
+from cronstable.model.cluster_runs import Coverage, JobRuns
 from cronstable.model.decision import Verdict
 from cronstable.model.hooks import Lateness
 from cronstable.model.job import Job
@@ -47,7 +47,7 @@ class LatenessWatch(RunObserver):
 
     The node of a run reports that it has started late, or is too long or too short, also while that node stops or is
     drained. The job's owner reports what has not happened. A node stays the owner until another is known. After a loss
-    of quorum, the last owner therefore reports that the job does not run.
+    of quorum, the last owner therefore reports that the job does not run. Each node shows the breaches in ``late``.
     """
 
     _tasks: TaskGroup
@@ -69,7 +69,8 @@ class LatenessWatch(RunObserver):
         self._began = self._clock.now().wall
         self._checked_at = 0.0
         self._worst_spans: dict[str, dict[Check, Seconds]] = {}
-        self._found: dict[str, tuple[Lateness, ...]] = {}
+        self._found: dict[str, tuple[Lateness, ...]] = {}  # the breaches that this node answers for
+        self._shown: dict[str, tuple[Lateness, ...]] = {}  # also those that another node reports
         self.late: Mapping[str, tuple[Lateness, ...]] = MappingProxyType({})
 
     def on_started(self, job: Job, run: LiveRun) -> None:
@@ -82,17 +83,20 @@ class LatenessWatch(RunObserver):
             self._record_span(job, Check.LATE_START, key.scheduled_at, run.started_at - key.scheduled_at - paused)
 
     def on_finished(self, job: Job, record: RunRecord) -> None:
-        """Record the duration of a run. A daemon that stops will not reach its next check, so it checks at once."""
+        """Record the duration of a run, and check the job at once if the next check would come too late."""
         if "sla" not in job.options.raw:
             return
         if record.started_at is not None and record.duration is not None:
             self._record_span(job, Check.LONG_RUN, record.started_at, record.duration)
-        if self._loaded.stopping and (present := self._gate.find_job(job.name)) is not None:
-            self._tasks.start_soon(self._check_soon, present)
+        if (present := self._gate.find_job(job.name)) is None:
+            return
+        may_close_page = record.outcome is Outcome.SUCCESS and self._hooks.has_late_page(present)
+        if self._loaded.stopping or may_close_page:
+            self._tasks.start_soon(self._check_soon, present, may_close_page)
 
-    async def _check_soon(self, job: Job) -> None:
+    async def _check_soon(self, job: Job, has_succeeded: bool) -> None:
         """Check a job once all observers have its last row."""
-        self._check_jobs([job])
+        self._check_jobs([job], has_succeeded=has_succeeded)
 
     def _record_span(self, job: Job, check: Check, since: float, span: Seconds) -> None:
         """Keep the longest span between two checks. Ignore a span that the last check has found over its limit."""
@@ -125,6 +129,7 @@ class LatenessWatch(RunObserver):
         jobs = self._list_limited()
         names = {job.name for job in jobs}
         self._found = {name: found for name, found in self._found.items() if name in names}
+        self._shown = {name: shown for name, shown in self._shown.items() if name in names}
         self._owned_since = {name: at for name, at in self._owned_since.items() if name in names}
         self._check_jobs(jobs)
         self._worst_spans.clear()
@@ -132,40 +137,57 @@ class LatenessWatch(RunObserver):
         if self._gate.jobs:
             self._checked_at = self._clock.now().wall
 
-    def _check_jobs(self, jobs: Sequence[Job]) -> None:
-        has_all_runs = bool(jobs) and self._cluster_runs.get_coverage().source != "none"
+    def _check_jobs(self, jobs: Sequence[Job], *, has_succeeded: bool = False) -> None:
+        coverage = self._cluster_runs.get_coverage() if jobs else Coverage("none")
         for job in jobs:
             try:
-                self._check_job(job, has_all_runs=has_all_runs)
+                self._check_job(job, coverage, has_succeeded=has_succeeded)
             except Exception:  # noqa: BLE001 - one job's error must not stop the other checks
                 self._log.exception("job %s: the lateness check failed", job.name)
-        if self._found != self.late:
-            self.late = MappingProxyType(dict(self._found))
+        if self._shown != self.late:
+            self.late = MappingProxyType(dict(self._shown))
 
-    def _check_job(self, job: Job, *, has_all_runs: bool) -> None:
+    def _check_job(self, job: Job, coverage: Coverage, *, has_succeeded: bool) -> None:
+        """Check one job. ``has_succeeded``: a run of it has just succeeded on this node."""
         now = self._clock.now().wall
         is_owner = self._owns(job, now)
-        shown = self._found.pop(job.name, ())
-        if self._pauses.check(job) is not None or not job.options.enabled or self._hooks.awaits_move(job):
+        found_before = self._found.pop(job.name, ())
+        self._shown.pop(job.name, None)
+        if not job.options.enabled or self._hooks.awaits_move(job):
+            return
+        is_paused = self._pauses.check(job) is not None
+        if is_paused and not self._hooks.has_late_page(job):
             return
         runs = select_runs(self._cluster_runs, job, self._loaded.node)
         told = self._hooks.get_breaches(job)
+        has_all_runs = coverage.source != "none"
         is_complete = self._facts.is_complete(job)
         known_since = 0.0 if is_complete else self._began
         if not has_all_runs and not is_every_node(job):
             known_since = max(known_since, self._owned_since.get(job.name, now))
         facts = self._facts.read(job, runs, known_since=known_since, watched_since=self._began, now=now)
         facts = self._add_run_facts(job, facts, runs, told)
+        if is_paused:
+            facts = replace(facts, late_start=None, long_run=None)  # What has ended keeps no page open.
         tripped = find_breaches(read_limits(job.options.raw), facts)
+        # In a shared store, another node than the owner may lag behind, unless it has the latest run itself.
+        is_current = is_owner or not self._state.shared or (has_succeeded and has_all_runs)
+        ended = told.keys() - {each.check.value for each in tripped} if is_complete and is_current else set()
+        if is_paused:  # Nothing new is told, but the page closes once its breaches have ended.
+            if ended:
+                self._store(job, {}, ended, {}, now)
+            return
         own = [each for each in tripped if self._is_own(job, each, runs, facts, is_owner=is_owner)]
         if found := _describe(tripped if is_owner else own, runs, told, now):
             self._found[job.name] = found
-        # In a shared store, only the owner ends a breach. Another node may lag behind.
-        may_end = is_complete and (is_owner or not self._state.shared)
-        ended = told.keys() - {each.check.value for each in tripped} if may_end else set()
         elsewhere = select_told(self._peers.get_told(job), tripped, now)
+        all_told = {**elsewhere, **told}
+        # A node that may lack some runs shows only what it or another node has reported.
+        is_sure = is_owner or (has_all_runs and coverage.note is None)
+        if shown := [each for each in tripped if is_sure or each in own or each.check in all_told]:
+            self._shown[job.name] = _describe(shown, runs, all_told, now)
         # This node's copy of the incident may be outdated, so a breach that is new here is always looked up.
-        settled = told.keys() & {each.check for each in shown}
+        settled = told.keys() & {each.check for each in found_before}
         has_news = any(each.check not in settled for each in own) or not elsewhere.keys() <= told.keys()
         if ended or has_news:
             reports = {each.check.value: self._make_report(job, each, facts, runs) for each in own}

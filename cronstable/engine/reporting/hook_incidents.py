@@ -18,7 +18,7 @@ from cronstable.engine.reporting.incident_queue import IncidentQueue, if_present
 from cronstable.engine.reporting.incidents import IncidentStore, is_of_a_node
 from cronstable.engine.reporting.job_runs import select_runs
 from cronstable.engine.reporting.reports import ReportSender
-from cronstable.engine.reporting.rules.alerts import Incident, Page, add_page
+from cronstable.engine.reporting.rules.alerts import Incident, Page, add_page, keep_if_needed, remove_pages
 from cronstable.engine.state.rules.records import encode_run
 from cronstable.model.hooks import Alert
 from cronstable.model.job import Job
@@ -45,6 +45,13 @@ class HookIncidents:
         """Return the breached checks that have been told, each with the wall time at which it was first seen."""
         incident = self._incidents.known.get(self._name(job))
         return {} if incident is None else incident.breaches
+
+    def has_late_page(self, job: Job) -> bool:
+        """Return True if a breach keeps a page of the job's ``onLate`` open."""
+        incident = self._incidents.known.get(self._name(job))
+        if incident is None or not incident.breaches:
+            return False
+        return any(page.hook == "onLate" for page in incident.pages)
 
     def list_breaches(self) -> Iterator[tuple[str, dict[str, float]]]:
         """Yield each job that has breaches, with those breaches, unless each node runs it for itself."""
@@ -77,11 +84,13 @@ class HookIncidents:
             incident = replace(incident, breaches={**found, **told})
             if untold and self._reports.has_pager(job, ["onLate"]):
                 incident = self._add_page(incident, job, "onLate")
-            return _keep_if_needed(incident)
+            return keep_if_needed(incident)
 
         async def tell_all(before: Incident | None, after: Incident | None) -> None:
             for check in untold:
                 tell(check)
+            if ended:
+                self.close_if_settled(job)
 
         self._queue.submit(self._name(job), change, tell_all)
 
@@ -105,20 +114,26 @@ class HookIncidents:
             self.update_breaches(job, {}, ended=ended, told_elsewhere={}, tell=lambda check: None)
 
     def close_if_settled(self, job: Job) -> None:
-        """Close the job's pages if a success or a dismissal has followed them, and no failure or work is open."""
+        """Close the pages that have ended, unless a failure or some work is open.
+
+        A page of ``onLate`` ends with the last breach. Any other ends with a later success or dismissal.
+        """
         known = self._incidents.known.get(self._name(job))
         if known is None or not known.pages or (row := self._find_settling_row(job, known)) is None:
             return
 
         def drop_pages(incident: Incident) -> Incident | None:
-            has_newer_page = incident.sent_at != known.sent_at
-            return incident if has_newer_page else _keep_if_needed(replace(incident, pages=(), destinations={}))
+            if incident.sent_at != known.sent_at:
+                return incident  # It has a newer page.
+            ended = [page for page in incident.pages if page.hook != "onLate" or not incident.breaches]
+            return remove_pages(incident, ended)
 
         async def close(before: Incident | None, after: Incident | None) -> None:
-            if before is None or before == after:
+            if before is None:
                 return
+            ended = [page for page in before.pages if after is None or page not in after.pages]
             # `ReportSender` closes the page of a failure under the job's present name.
-            pages = [page for page in before.pages if page.hook == "onLate" or page.job != job.name]
+            pages = [page for page in ended if page.hook == "onLate" or page.job != job.name]
             self.close_pages(Report("onSuccess", job, row, self._loaded.hostname), pages)
 
         self._queue.submit(self._name(job), if_present(drop_pages), close)
@@ -128,7 +143,10 @@ class HookIncidents:
         if runs.judge().failure is not None or self._advisers.undone.list_for_alert(job.name):
             return None
         closing = (row for row in reversed((*runs.deciding, *runs.history)) if row.kind in CLOSING)
-        return next((row for row in closing if row.finished_at > incident.sent_at), None)
+        later = next((row for row in closing if row.finished_at > incident.sent_at), None)
+        if later is None and all(page.hook == "onLate" for page in incident.pages):
+            return self._make_row(job)  # A breach can end without a success, as when a long run is cancelled.
+        return later
 
     def end(self, name: str, job: Job, edit: RunRecord) -> None:
         """Delete the incident of a job that an edit has disabled or removed, and close its pages."""
@@ -161,9 +179,11 @@ class HookIncidents:
 
     def _make_incident(self, job: Job) -> Incident:
         """Return an empty incident. Its row only shows since when the job has had its name."""
-        now = self._host.clock.now().wall
-        row = make_skipped_row(RunKey("", job.name, None), at=now, reason=None)
-        return Incident(job.name, encode_run(row, self._loaded.node), now, now)
+        row = self._make_row(job)
+        return Incident(job.name, encode_run(row, self._loaded.node), row.finished_at, row.finished_at)
+
+    def _make_row(self, job: Job) -> RunRecord:
+        return make_skipped_row(RunKey("", job.name, None), at=self._host.clock.now().wall, reason=None)
 
     def _add_page(self, incident: Incident, job: Job, hook: str) -> Incident:
         incident = add_page(incident, Page(job.name, hook))
@@ -172,7 +192,3 @@ class HookIncidents:
 
     def _name(self, job: Job) -> str:
         return self._queue.name_incident(job, for_hooks=True)
-
-
-def _keep_if_needed(incident: Incident) -> Incident | None:
-    return incident if incident.breaches or incident.pages else None

@@ -106,6 +106,7 @@ class IncidentKeeper:
             advisers=self._advisers,
             host=self._host,
         )
+        self._reports.has_late_page = self.hooks.has_late_page
         self.edits = EditFollower(
             loaded=self._loaded,
             gate=self._gate,

@@ -62,6 +62,8 @@ class ReportSender(RunObserver):
             observers=self._observers,
         )
         self.pages = OpenPages()
+        self.has_late_page: Callable[[Job], bool] = lambda job: False
+        """Says whether a breach keeps the job's page of ``onLate`` open. ``IncidentKeeper`` sets it."""
         self.counts = self._deliverer.counts
 
     def load(self) -> None:
@@ -90,10 +92,17 @@ class ReportSender(RunObserver):
         if not events or self._advisers.undone.list_for_alert(success.job.name):
             return
         for key, section in self._sections.list_pagers(success.job, events).items():
+            reporter, _ = key
+            if self._is_held_open(success.job, reporter, section):
+                continue
             # The message of `onSuccess` closes the incident too.
             if is_silent(success) or key not in self._sections.list_pagers(success.job, ["onSuccess"]):
-                reporter, _ = key
                 self._close(success, reporter, section)
+
+    def _is_held_open(self, job: Job, reporter: str, section: Json | Mapping[str, Json]) -> bool:
+        """Return True if a breach needs the job's page in this pager. All hooks of a job share one page there."""
+        is_same = section == get_sections(job, "onLate").get(reporter)
+        return is_same and self.has_late_page(job) and self._notifiers[reporter].descriptor.closes_incidents
 
     def close_page(self, end: Report, name: str, hooks: Sequence[str]) -> None:
         """Queue the closing of the incident that these hooks have opened while the job had this ``name``."""
@@ -124,11 +133,20 @@ class ReportSender(RunObserver):
             self.pages.open(report.record, [report.event], is_own=True)
 
     def send_alert(
-        self, report: Report, sections: Json, on_delivered: Callable[[str], None], audience: Audience = Audience.ALL
+        self,
+        report: Report,
+        sections: Mapping[str, Json],
+        on_delivered: Callable[[str], None],
+        audience: Audience = Audience.ALL,
     ) -> None:
         """Queue an alert. ``on_delivered`` receives the name of each reporter that has delivered it or is off."""
         subject = " ".join(list_jobs(report))
-        self._submit(replace(report, host=self._hostname), sections, subject, on_delivered, audience)
+        report = replace(report, host=self._hostname)
+        for name, section in sections.items():
+            if report.event != "onSuccess" or not self._is_held_open(report.job, name, section):
+                self._submit(report, {name: section}, subject, on_delivered, audience)
+            elif audience is not Audience.PAGERS:
+                self._submit(report, {name: section}, subject, on_delivered, Audience.CHATS)
 
     def takes_groups(self, reporter: str, section: Json) -> bool:
         """Return True if the section is on, and its messages can show several alerts."""

@@ -91,7 +91,7 @@ export function describeWait({ since, node, deadline }, withNode = false) {
   return `for ${formatSpan((now() - Date.parse(since)) / 1000)}${withNode ? ` on ${node}` : ""}${end}`;
 }
 
-/** Only the node that runs a job checks its SLA, once a minute. The page therefore also compares the runs itself. */
+/** A node checks a job's SLA only once a minute. The page therefore also compares the runs itself. */
 function describeLateness(job) {
   if (!job.sla || !job.enabled) return null;
   const { breaches, thresholds } = job.sla;

@@ -32,9 +32,10 @@ async def test_frequent_restarts_neither_hide_nor_repeat_a_missing_success(sched
 
 @pytest.mark.parametrize("setup", [Guide, GossipCluster])
 @virtual
-async def test_the_next_leader_does_not_repeat_a_breach(setup):
+async def test_each_node_shows_a_breach_and_the_next_leader_does_not_repeat_it(setup):
     async with run_with_pager(setup(make_job(maxTimeSinceSuccessSeconds=50))) as site:
         await site.wait_until(70)
+        assert all("backup" in node.snapshot().late for node in site.running_nodes)
         await (await site.wait_for_leader()).stop()
         await site.wait_until(190)
     assert list_told(site) == [("maxTimeSinceSuccess", 60)]
@@ -98,6 +99,54 @@ async def test_a_former_leader_reports_its_long_run_and_closes_the_page(setup, h
         assert "backup" in leader.snapshot().late
         await site.wait_until(250)
     assert site.pages == [("backup", "open"), ("backup", "close")]
+
+
+@pytest.mark.rotate("setup")
+@pytest.mark.parametrize("setup", [OneMachine, Guide, GossipCluster])
+@pytest.mark.parametrize(
+    ("sla", "bad_run", "good_run"),
+    [({"minRuntimeSeconds": 5}, 1, 10), ({"maxRuntimeSeconds": 5}, 20, 1)],
+    ids=["short runs", "long runs"],
+)
+@virtual
+async def test_only_a_success_within_the_limits_closes_the_page(sla, bad_run, good_run, setup):
+    async with run_with_pager(setup({**make_job("* * * * *", **sla), "onLate": PAGER}, lasts=bad_run)) as site:
+        await site.wait_until(175)
+        assert site.pages == [("backup", "open")]
+        site.lasts = good_run
+        await site.wait_until(245 if "maxRuntimeSeconds" in sla else 195)
+        assert site.pages == [("backup", "open"), ("backup", "close")]
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+@virtual
+async def test_the_page_of_a_long_run_stays_open_until_that_run_ends(is_paused):
+    job = {**make_job("0-2 8 * * *", maxRuntimeSeconds=30), "onLate": PAGER}
+    async with run_with_pager(OneMachine(job, lasts=200)) as site:
+        await site.wait_until(10)
+        site.lasts = 1
+        await site.wait_until(150)
+        if is_paused:
+            await site.nodes[0].do(Pause("backup", DUE + 3600))
+        await site.wait_until(195)
+        assert site.pages == [("backup", "open")]
+        await site.wait_until(205)
+        assert site.pages == [("backup", "open"), ("backup", "close")]
+
+
+@pytest.mark.parametrize("hook", ["alert", "onFailure"])
+@virtual
+async def test_the_end_of_a_failure_leaves_the_page_of_a_breach_open(hook):
+    job = {**make_job("* * * * *", minRuntimeSeconds=5), "onLate": PAGER, hook: PAGER}
+    async with run_with_pager(OneMachine(job, lasts=1)) as site:
+        for second, failing in ((70, {"backup"}), (130, set())):
+            await site.wait_until(second)
+            site.failing = failing
+        await site.wait_until(190)
+        site.lasts = 10
+        assert site.pages == [("backup", "open")] * 2
+        await site.wait_until(255)
+        assert site.pages[2:] == [("backup", "close")]
 
 
 @virtual

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, Literal
 
 from msgspec import Struct, field
@@ -185,6 +185,19 @@ def add_recovery(
 def add_page(incident: Incident, page: Page) -> Incident:
     """Have the incident close this page at its end."""
     return incident if page in incident.pages else replace(incident, pages=(*incident.pages, page))
+
+
+def remove_pages(incident: Incident, ended: Collection[Page]) -> Incident | None:
+    """Return the incident of a job's hooks without these pages, or None if nothing is left of it."""
+    pages = tuple(page for page in incident.pages if page not in ended)
+    hooks = {page.hook for page in pages}
+    destinations = {hook: digest for hook, digest in incident.destinations.items() if hook in hooks}
+    return keep_if_needed(replace(incident, pages=pages, destinations=destinations))
+
+
+def keep_if_needed(incident: Incident) -> Incident | None:
+    """Return the incident of a job's hooks if it has a breach or a page."""
+    return incident if incident.breaches or incident.pages else None
 
 
 def rename(incident: Incident, job: str, run: Mapping[str, Any], *, for_hooks: bool) -> Incident:
