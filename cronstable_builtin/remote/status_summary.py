@@ -44,7 +44,8 @@ def _count_jobs(summary: SummaryJson, entries: Sequence[JobJson]) -> str:
     text = format_sums(counts)
     if runs := active.get("active_runs"):
         text = text.replace(State.RUNNING, f"{State.RUNNING} ({runs} runs)")
-    return text
+    late = sum(1 for entry in entries if to_object(entry.get("sla")).get("state") == "late")
+    return ", ".join(filter(None, [text, f"{late:,} late" if late else ""]))
 
 
 def format_summary(summary: SummaryJson, entries: Sequence[JobJson]) -> list[Cell]:

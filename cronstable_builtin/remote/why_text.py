@@ -11,8 +11,9 @@ from cronstable.model.decision import Reason
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State, name_json_row
 from cronstable_builtin.answers.audit import CommandJson
+from cronstable_builtin.answers.jobs import BreachJson
 from cronstable_builtin.answers.summary import ConditionJson
-from cronstable_builtin.remote.client import to_object
+from cronstable_builtin.remote.client import to_object, to_rows
 from cronstable_builtin.remote.error_lines import fetch_error_line
 from cronstable_builtin.remote.history.audit_text import Reach, format_command
 from cronstable_builtin.remote.waiting import (
@@ -49,6 +50,13 @@ _VERBS: Final[dict[str, str]] = {
     State.NOT_KNOWN_HERE: "started at",
 }
 """What follows the job's name. Any other state is written like "was missed at"."""
+_BREACHES: Final = {
+    "lateAfter": "a start is delayed by",
+    "maxRuntime": "a run has taken",
+    "maxTimeSinceSuccess": "it has had no success for",
+    "minRuntime": "its last success took only",
+}
+"""By ``sla`` check, the words before the observed time."""
 
 
 def format_present(facts: JobFacts) -> Iterator[str]:
@@ -63,12 +71,21 @@ def format_present(facts: JobFacts) -> Iterator[str]:
         yield f"{job} is paused until {facts.format_time(pause.get('until'))}{note}."
     if entry.get("health") == "stuck":
         yield f"{job} is stuck: {to_object(entry.get('incident')).get('skip_detail')}."
+    if breaches := to_rows(to_object(entry.get("sla")).get("breaches")):
+        yield f"{job} is late: {'; '.join(map(_format_breach, breaches))}."
     if retry := format_retry(entry, facts.now):
         yield f"{job} is retrying: {retry}."
     if cause := entry.get("health_note"):
         yield f"{job} cannot start: {cause}."
     for ancestors in entry.get("paused_ancestors", ()):
         yield f"{job} is stopped by {ancestors['text']}."
+
+
+def _format_breach(breach: BreachJson) -> str:
+    check = str(breach.get("check"))
+    seen = format_duration(breach.get("observed_seconds"))
+    limit = format_duration(breach.get("threshold_seconds"))
+    return f"{_BREACHES.get(check, 'it has measured')} {seen}, and `sla.{check}Seconds` is {limit}"
 
 
 def judge_found(facts: JobFacts, found: FoundRecords) -> list[Verdict]:

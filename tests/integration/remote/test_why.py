@@ -310,6 +310,14 @@ def test_a_future_time_and_a_disabled_job_are_explained(served: FakeNode) -> Non
     assert (ahead.exit_code, disabled.exit_code) == (1, 1)
 
 
+def test_a_broken_limit_comes_first(served: FakeNode) -> None:
+    breach = {"check": "minRuntime", "since": None, "observed_seconds": 0.02, "threshold_seconds": 300}
+    served.job["sla"] = {"thresholds": {}, "state": "late", "breaches": [breach]}
+    served.decisions = [decision(None, "run", "manual")]
+    first, _ = why("backup", "--url", served.url).stdout.split("\n", 1)
+    assert first == "backup is late: its last success took only 20 ms, and `sla.minRuntimeSeconds` is 5 min."
+
+
 def test_names_are_quoted_and_a_prefix_is_kept(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual")]
     assert why("a/b 50%", "--url", f"{served.url}/cron/").exit_code == 0

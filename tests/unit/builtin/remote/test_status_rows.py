@@ -8,7 +8,7 @@ import pytest
 from cronstable_builtin.answers.job_state import add_states
 from cronstable_builtin.remote.history.runs import _is_wanted, _summarise, format_run
 from cronstable_builtin.remote.list_status import _build_status_table, _format_status
-from cronstable_builtin.remote.status_summary import _join_store_errors
+from cronstable_builtin.remote.status_summary import _join_store_errors, format_summary
 
 SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
 
@@ -153,3 +153,8 @@ def test_no_node_with_work_to_repair_is_shown_as_ok():
     add_states(entry)
     _, rows = _build_status_table([entry], 0, {})
     assert [row[0].text for row in rows] == ["failed", "to repair", "to repair", "ok"]
+
+
+def test_the_verdict_counts_the_late_jobs():
+    entries = [{"name": state, "state": "ok", "sla": {"state": state}} for state in ("ok", "late")]
+    assert format_summary({"node_name": "a", "jobs": {"total": 2}}, entries)[0].text == "a: 2 jobs, 1 late"
