@@ -6,10 +6,11 @@ in UTC and in ISO 8601, so that each caller can show them in its own form.
 
 from __future__ import annotations
 
+import math
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, date, datetime, time, timedelta
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.cron.lengths import DAY
 from cronstable.model.account import DUE, NO_RECORD, Standing
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
 from cronstable.model.printable import format_count
@@ -42,6 +44,13 @@ class PastOccurrence(Struct, frozen=True):
     standing: str
     cause: str
     may_have_run: bool
+
+
+class Stop(NamedTuple):
+    """A pause, also that of an ancestor, skips a job's times from ``start`` on and before ``end``."""
+
+    start: EpochSeconds
+    end: float
 
 
 class Remedy(Struct, frozen=True):
@@ -80,6 +89,7 @@ class Move(Struct, frozen=True):
     ``needs_each``: the job or an ancestor has ``onMissed: run-all``. Only then is a frequent job checked.
     ``past`` has the times that have had their run, and is complete after ``known_after``. Up to that time, each time of
     the old schedule counts as run.
+    ``old_stops`` and ``new_stops`` are sorted. They say what the present pauses skip, without the edit and with it.
     """
 
     job: Job
@@ -88,6 +98,8 @@ class Move(Struct, frozen=True):
     needs_each: bool
     known_after: EpochSeconds
     past: Sequence[EpochSeconds] = ()
+    old_stops: Sequence[Stop] = ()
+    new_stops: Sequence[Stop] = ()
 
     def with_past(self, found: Sequence[PastOccurrence], known_after: EpochSeconds) -> Move:
         """Return the move with the account's occurrences. They differ from ``old`` after an earlier edit."""
@@ -97,6 +109,8 @@ class Move(Struct, frozen=True):
         return replace(self, past=past, known_after=known_after)
 
     def _counts_as_run(self, occurrence: PastOccurrence) -> bool:
+        if occurrence.cause == Reason.PAUSED and self.job.options.repairs_paused:
+            return True  # Its repair will run it after the pause.
         if occurrence.standing == Standing.LEFT_OUT:
             return False
         if self.needs_each:
@@ -123,14 +137,20 @@ class Move(Struct, frozen=True):
         old, new = self.old, self.job.schedule
         old_passed, dropped = _count_around(old, first, end, self.now)
         new_passed, coming = _count_around(new, first, end, self.now)
-        fewest, most = sorted((old_passed + dropped, new_passed + coming))
+        is_once = max(old_passed + dropped, new_passed + coming) == 1
         is_day = (end - first).days == 1
-        if most != 1 and not (is_day and self.needs_each):
+        if not is_once and not (is_day and self.needs_each):
             return None
+        # With `onPaused: repair`, a paused time gets its run after the pause.
+        old_stops, new_stops = ((), ()) if self.job.options.repairs_paused else (self.old_stops, self.new_stops)
+        dropped -= _count_stopped(old, first, end, self.now, old_stops)
+        coming -= _count_stopped(new, first, end, self.now, new_stops)
+        fewest, most = sorted((old_passed + dropped, new_passed + coming))
         runs = self._count_past(first, end) + coming
         # Without `coming` or `dropped`, an earlier event has made the period uneven.
         if runs > most and coming:
-            odd_time = new.next_after(max(self.now, _find_midnight(new, first) - 1)) if runs == most + 1 else None
+            after = max(self.now, _find_midnight(new, first) - 1)
+            odd_time = find_unstopped(new, after, new_stops) if runs == most + 1 else None
         elif runs < fewest and dropped > coming:
             odd_time = new.prev_before(min(self.now + 1, _find_midnight(new, end))) if runs == fewest - 1 else None
         else:
@@ -152,17 +172,29 @@ class Move(Struct, frozen=True):
         if (at := period.odd_time) is None:
             return None
         if period.runs < period.expected:
-            purpose = f"run it once {', '.join(parents)} has run" if parents else "run it"
-            return Remedy(purpose, self._format_command("run", "--scheduled-at", self._format_local(at), "--repair"))
+            return self._advise_run(at, parents)
+        dismiss = self._format_command("dismiss", "--scheduled-at", self._format_local(at), "--reason", "moved")
+        if any(stop.start <= at < stop.end for stop in self.new_stops):  # Only `onPaused: repair` would still run it.
+            return Remedy(f"give up the run of {format_utc(at)} when the pause has ended", dismiss)
+        if find_unstopped(self.job.schedule, self.now, self.new_stops) != at:
+            return None  # A pause begins at once, so it would also skip an earlier time.
         following = self.job.schedule.next_after(at)
         until = at + PAUSE_MARGIN if following is None else min(at + PAUSE_MARGIN, following)
         purpose = f"skip the run of {format_utc(at)}"
         if until - self.now > LONGEST_PAUSE:
             purpose += " (a pause lasts at most 30 days, so wait two days)"
         if self.job.options.repairs_paused:
-            dismiss = self._format_command("dismiss", "--scheduled-at", self._format_local(at), "--reason", "moved")
             purpose += f" (when the pause has ended, type `{dismiss}`)"
         return Remedy(purpose, self._format_command("pause", "--until", self._format_local(until)))
+
+    def _advise_run(self, at: EpochSeconds, parents: Sequence[str]) -> Remedy:
+        conditions = []
+        if any(stop.start <= self.now < stop.end for stop in self.new_stops):
+            conditions.append("the pause has ended")
+        if parents:
+            conditions.append(f"{', '.join(parents)} has run")
+        purpose = f"run it once {' and '.join(conditions)}" if conditions else "run it"
+        return Remedy(purpose, self._format_command("run", "--scheduled-at", self._format_local(at), "--repair"))
 
     def explain_new_date(self) -> str | None:
         """Return a warning if a new time zone gives the next run another date."""
@@ -193,6 +225,15 @@ def sort_checked(jobs: Iterable[Job], rules: JobRules) -> list[Job]:
     return sorted(checked, key=lambda job: len(rules.list_required([job.name])))
 
 
+def find_unstopped(schedule: Schedule, after: EpochSeconds, stops: Sequence[Stop]) -> EpochSeconds | None:
+    """Return the first time after ``after`` that none of the sorted ``stops`` skips."""
+    at = schedule.next_after(after)
+    for stop in stops:
+        if at is not None and stop.start <= at < stop.end:
+            at = None if stop.end == math.inf else schedule.next_after(math.ceil(stop.end) - 1)
+    return at
+
+
 def format_utc(at: EpochSeconds) -> str:
     """Return a time such as 2027-01-15T23:00:00Z."""
     return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H:%M:%SZ}"
@@ -211,6 +252,19 @@ def _count_around(schedule: Schedule, first: date, end: date, now: EpochSeconds)
     after, until = _find_midnight(schedule, first) - 1, _find_midnight(schedule, end) - 1
     middle = min(max(now, after), until)
     return count_occurrences(schedule, after, middle), count_occurrences(schedule, middle, until)
+
+
+def _count_stopped(schedule: Schedule, first: date, end: date, now: EpochSeconds, stops: Sequence[Stop]) -> int:
+    """Return the number of a period's occurrences after ``now`` that the sorted ``stops`` skip."""
+    count = 0
+    counted_until = max(now, _find_midnight(schedule, first) - 1)
+    for stop in stops:
+        after = max(counted_until, stop.start - 1)
+        until = math.ceil(min(stop.end, _find_midnight(schedule, end))) - 1
+        if after < until:
+            count += count_occurrences(schedule, after, until)
+            counted_until = until
+    return count
 
 
 def _find_midnight(schedule: Schedule, day: date) -> EpochSeconds:

@@ -65,6 +65,7 @@ class AuditFeature:
             loaded=core.loaded_config,
             versions=self._versions,
             histories=self.cluster_histories,
+            pauses=core.pause_tracker,
             clock=core.clock,
             log=core.log,
         )

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
+from collections.abc import Iterable
 from typing import Final
 
+import anyio.lowlevel
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
+from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.model.account import JobHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
-from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, sort_checked
+from cronstable.model.move_advice import Advice, MoveAdvisor
+from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, sort_checked
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.system.wakeup import EventWakeup
 
@@ -31,6 +34,7 @@ class MoveWatch:
     _loaded: LoadedConfig
     _versions: JobVersions
     _histories: Histories
+    _pauses: PauseTracker
     _clock: Clock
     _log: logging.Logger
 
@@ -54,12 +58,10 @@ class MoveWatch:
                 await self._clock.sleep(RETRY_DELAY)
                 continue
             self._woken.clear()
-            moved = self._take_moved()
-            for job in sort_checked(moved.values(), self._loaded.config.rules):
-                try:
-                    await self._check(job, moved)
-                except Exception:  # noqa: BLE001 - a warning must not stop the daemon
-                    self._log.exception("job %s: checking its new schedule failed", job.name)
+            try:
+                await self._check(self._take_moved().values())
+            except Exception:  # noqa: BLE001 - a warning must not stop the daemon
+                self._log.exception("checking the new schedules failed")
 
     def _take_moved(self) -> dict[str, Job]:
         """Return the jobs whose schedule or name has changed with the loads since the last call."""
@@ -85,23 +87,38 @@ class MoveWatch:
                 moved[name] = job
         return moved
 
-    async def _check(self, job: Job, moved: Collection[str]) -> None:
+    async def _check(self, moved: Iterable[Job]) -> None:
+        jobs, rules = self._loaded.jobs, self._loaded.config.rules  # Another reload may come during the reads.
+        moves = {}
+        for job in sort_checked(moved, rules):
+            if (move := await self._read_move(job)) is not None:
+                moves[job.name] = move
+        if not moves:
+            return
+        pauses = {name: Stop(int(each.since or 0), each.until) for name, each in self._pauses.in_force.items()}
+        advisor = MoveAdvisor(jobs, rules, moves, pauses)
+        for name in moves:
+            if (advice := advisor.advise(name)) is not None:
+                self._warn(advice)
+            await anyio.lowlevel.checkpoint()
+
+    async def _read_move(self, job: Job) -> Move | None:
         now = int(self._clock.now().wall)
         histories = await self._histories.read([job.name], now - PAST_SECONDS)
         own = next((each for each in histories if each.node in (None, self._loaded.node)), None)
         if own is None or own.former is None:
-            return
+            return None
         edited_at = min(now, int(own.former.in_force_until) + 1)
         move = Move(job, own.former.job.schedule, edited_at, own.needs_each, known_after=edited_at)
         judged = own.judge_each(now - PAST_SECONDS, edited_at, MAX_PAST)
         found = [PastOccurrence(each.first, each.standing, each.cause, each.may_have_run) for each in judged]
-        move = move.with_past(found, known_after=_find_lost_until(own))
-        if (period := move.find_uneven()) is None:
-            return
-        moved_parents = [name for name in self._loaded.config.rules.list_parents(job.name) if name in moved]
-        remedy = move.find_remedy(period, moved_parents)
-        advice = f"to {remedy.purpose}: {remedy.command}" if remedy else "settle that by hand"
-        self._log.warning("job %s: with its new schedule, it %s; %s", job.name, period.effect, advice)
+        return move.with_past(found, known_after=_find_lost_until(own))
+
+    def _warn(self, advice: Advice) -> None:
+        text = advice.caution or "settle that by hand"
+        if advice.remedy is not None:
+            text = f"to {advice.remedy.purpose}: {advice.remedy.command}"
+        self._log.warning("job %s: with its new schedule, it %s; %s", advice.move.job.name, advice.period.effect, text)
 
 
 def _find_lost_until(history: JobHistory) -> EpochSeconds:

@@ -141,7 +141,7 @@ def diff_command(context: click.Context, path: str, node: NodeClient, as_json: b
     losses += _list_left_behind(node, difference)
     losses += _list_unreported(difference.added, config.jobs)
     new_names = {name: name for name in _list_moved(difference)} | difference.successors.renamed
-    warnings = [*map(DiffWarning, losses), *list_moves(node, running, config, new_names)]
+    warnings = [*map(DiffWarning, losses), *list_moves(node, running, config, new_names, entries)]
     if as_json:
         ids = {"running": running.get("job_set_id"), "configured": configured}
         texts: list[Json] = [_format_warning(each, Reach({}, {})) for each in warnings]

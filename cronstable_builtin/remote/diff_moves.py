@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import math
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -10,9 +11,10 @@ from msgspec import Struct
 from cronstable.cli.terminal import convert_times
 from cronstable.engine.state.rules.versions import list_counted
 from cronstable.model.decoding import decode_as
-from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, format_utc, sort_checked
+from cronstable.model.move_advice import Advice, MoveAdvisor
+from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, format_utc, sort_checked
 from cronstable_builtin.answers.audit import AuditJobJson, AuditJson
-from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson
+from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson, PauseStateJson
 from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
 from cronstable_builtin.remote.diff_renames import read_old_schedule, to_mapping
 from cronstable_builtin.remote.history.period import Query, fetch_period
@@ -35,11 +37,16 @@ class DiffWarning(Struct, frozen=True):
 
 
 def list_moves(
-    node: NodeClient, running: DefinitionsJson, config: Config, new_names: Mapping[str, str]
+    node: NodeClient,
+    running: DefinitionsJson,
+    config: Config,
+    new_names: Mapping[str, str],
+    statuses: Sequence[JobJson],
 ) -> Iterator[DiffWarning]:
     """Yield a warning for each second or lost run, and for each new date of a next run.
 
     ``new_names`` has the running jobs that may be due at other times, each with its name in ``config``.
+    ``statuses`` is the node's list of jobs, which has their pauses.
     """
     jobs = {job.name: job for job in config.jobs}
     rows: dict[str, DefinitionJson] = {}  # by the new name
@@ -52,6 +59,7 @@ def list_moves(
     now = int(read_node_time(node))
     counted = set(list_counted(jobs, config.rules))
     entries = _fetch_pasts(node, [str(row.get("name")) for row in rows.values()])
+    moves = {}
     for job in sort_checked((jobs[name] for name in rows), config.rules):
         row = rows[job.name]
         used = decode_as(list[str], to_mapping(row.get("keys")).get("except")) or ()
@@ -59,11 +67,13 @@ def list_moves(
         move = Move(job, old, now, needs_each=job.name in counted, known_after=now)
         if (entry := entries.get(str(row.get("name")))) is not None:
             move = _add_past(move, entry)
-        moved_parents = [name for name in config.rules.list_parents(job.name) if name in rows]
-        if (warning := _explain(move, moved_parents)) is not None:
-            yield warning
+        moves[job.name] = move
+    advisor = MoveAdvisor(jobs, config.rules, moves, _read_pauses(statuses, new_names))
+    for name, move in moves.items():
+        if (advice := advisor.advise(name)) is not None:
+            yield _explain(advice)
         if text := move.explain_new_date():
-            yield DiffWarning(f"{job.name}: if deployed now, {text}")
+            yield DiffWarning(f"{name}: if deployed now, {text}")
 
 
 def _fetch_pasts(node: NodeClient, names: list[str]) -> dict[str, AuditJobJson]:
@@ -92,13 +102,31 @@ def _add_past(move: Move, entry: AuditJobJson) -> Move:
     return move.with_past(found, known_after=int(lost_until or 0))
 
 
-def _explain(move: Move, moved_parents: list[str]) -> DiffWarning | None:
-    if (period := move.find_uneven()) is None:
-        return None
+def _read_pauses(entries: Sequence[JobJson], new_names: Mapping[str, str]) -> dict[str, Stop]:
+    """Return the present pauses by the jobs' new names. A token may see an ancestor's pause only in its child."""
+    pauses: dict[str, PauseStateJson] = {}
+    for entry in entries:
+        for inherited in to_rows(entry.get("paused_ancestors")):
+            pauses |= dict.fromkeys(inherited["jobs"], inherited)
+        if own := entry.get("paused"):
+            pauses[str(entry.get("name"))] = own
+    stops = {}
+    for name, pause in pauses.items():
+        start = int(read_time(pause.get("since")) or 0)
+        stops[new_names.get(name, name)] = Stop(start, read_time(pause.get("until")) or math.inf)
+    return stops
+
+
+def _explain(advice: Advice) -> DiffWarning:
+    move, period, remedy = advice.move, advice.period, advice.remedy
     choices = []
     if move.is_even_after(period):
         choices.append(f"deploy just after {format_utc(period.last)}")
-    remedy = move.find_remedy(period, moved_parents)
-    choices.append(f"deploy now and {remedy.purpose}" if remedy else "settle that by hand")
+    if remedy is not None:
+        choices.append(f"deploy now and {remedy.purpose}")
+    elif not (choices and advice.caution):
+        choices.append("settle that by hand")
     text = f"{move.job.name}: if deployed now, it {period.effect}; {', or '.join(choices)}"
+    if advice.caution:
+        text += f"; {advice.caution}"
     return DiffWarning(convert_times(text, move.job.schedule.zone), remedy.command if remedy else None)

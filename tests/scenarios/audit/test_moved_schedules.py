@@ -51,6 +51,71 @@ async def test_the_command_of_the_warning_gives_the_day_one_run(setup, how, old,
         assert json.loads((await type_in(node, "audit --json")).text)["not_done"] == 0
 
 
+def list_warnings(caplog):
+    return [each.getMessage() for each in caplog.records if "with its new schedule" in each.getMessage()]
+
+
+@pytest.mark.parametrize(
+    ("parent", "schedule", "lost"),
+    [
+        ("export", "5 8 * * *", "2027-01-15T08:05:00Z"),
+        ("export", "0 6 * * sat", "2027-01-16T06:00:00Z"),
+        ("upload", "0 6 * * sat", "2027-01-16T06:00:00Z"),
+        ("export", "3 8 * * sat", None),  # By then, its parent has run again.
+        ("export", "2 8 * * fri", None),  # It takes the parent's run of 08:00.
+    ],
+)
+@virtual
+async def test_no_pause_is_advised_that_costs_a_descendant_its_run(parent, schedule, lost, caplog, tmp_path):
+    report = {**job("report", after=[parent], command="report"), "schedule": schedule}
+    async with running("alone", *make_chain(0), report) as (fleet, node):
+        await fleet.wait_until(20)
+        node, commands = await move(fleet, node, [*make_chain(3), report], "reload", caplog, tmp_path)
+        assert any(each.startswith("pause export") for each in commands) == (lost is None)
+        if lost:
+            assert list_warnings(caplog)[0].endswith(f"do not pause it, because report would lose its run of {lost}")
+
+
+@pytest.mark.parametrize(("old", "new"), [(0, 3), (3, 0)])
+@pytest.mark.parametrize(("paused", "warned"), [("export --for 7d", []), ("upload --for 7d", ["export"])])
+@pytest.mark.parametrize(("setup", "how"), [("alone", "restart"), ("shared store", "restart"), ("peers", "reload")])
+@virtual
+async def test_a_paused_time_is_no_second_run_and_no_lost_one(setup, how, paused, warned, old, new, caplog, tmp_path):
+    async with running(setup, *make_chain(old)) as (fleet, node):
+        await fleet.wait_until(20)
+        await type_in(node, f"pause {paused}")
+        node, commands = await move(fleet, node, make_chain(new), how, caplog, tmp_path)
+        assert [each.split()[1] for each in commands] == warned
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "pause", "verbs"),
+    [
+        (make_chain(0), make_chain(3), "1m", ["pause", "pause"]),
+        (make_chain(3), make_chain(0), "1m", ["run", "run"]),
+        (make_chain(0)[:1], [job("renamed", "3 8 * * *")], "7d", []),
+        (make_chain(0, onPaused="repair")[:1], make_chain(3, onPaused="repair")[:1], "7d", ["dismiss"]),
+        # The child's new time still has the parent's run from before the pause.
+        (
+            *(
+                [job("export", "0 8 * * *"), job("mail", after=["export"]) | {"schedule": f"{at} 8 * * *"}]
+                for at in "03"
+            ),
+            "7d",
+            ["pause"],
+        ),
+    ],
+)
+@virtual
+async def test_a_pause_counts_only_for_the_runs_that_it_prevents(before, after, pause, verbs, caplog, tmp_path):
+    before, after = ([each | {"workingDirectory": "/"} for each in jobs] for jobs in (before, after))
+    async with running("alone", *before) as (fleet, node):
+        await fleet.wait_until(20)
+        await type_in(node, f"pause export --for {pause}")
+        node, commands = await move(fleet, node, after, "reload", caplog, tmp_path)
+        assert [each.split()[0] for each in commands] == verbs
+
+
 @virtual
 async def test_an_edit_that_keeps_one_run_is_silent(caplog, tmp_path):
     async with running("alone", *make_chain(0)) as (fleet, node):
