@@ -23,7 +23,8 @@ def has_outgrown_history(entry: AuditJobJson | JobBeginningJson) -> bool:
     if not entry.get("frequent") or entry.get("unknown") == entry.get("due"):
         return False
     # A child has no beginning of its own if only the rows of its parent are gone.
-    return to_object(entry.get("history")).get("reason", "trimmed") == "trimmed"
+    # After a rename, a daemon without a store drops the older rows, and a store does so after its grace period.
+    return to_object(entry.get("history")).get("reason", "trimmed") in ("trimmed", "edited")
 
 
 def split_gaps(account: AuditJson) -> tuple[list[AuditSeriesJson], list[Gaps]]:

@@ -1,5 +1,6 @@
 """The account of a period and the list of all runs, from whole daemons on virtual time."""
 
+import json
 from datetime import UTC, datetime
 
 import anyio
@@ -10,7 +11,7 @@ from cronstable.engine.state.rules.records import encode_run
 from cronstable_builtin.web.server.responses import ApiError
 from tests.audits import ask, count, to_seconds
 from tests.daemons import DUE, Fleet, virtual
-from tests.scenarios.audit.cluster import Cluster, everywhere, job, running, with_stores
+from tests.scenarios.audit.cluster import Cluster, deploy, everywhere, job, running, with_stores
 from tests.scenarios.crontabs import COPY, OTHER, PURGE, Crontabs
 from tests.terminal import type_in
 
@@ -126,6 +127,23 @@ async def test_a_frequent_job_may_outgrow_its_history_unless_it_needs_each_occur
         said = await type_in(node, "audit")
         assert (said.code, "a: checked since" in said.text) == (code, not code), said.text
         assert (await type_in(node, "audit --until 2m")).code == 3  # No row of that period is left.
+
+
+@pytest.mark.parametrize(
+    "edit", [{"name": "b"}, {"schedule": "*/3 * * * * * *"}, {"schedule": "2 8 * * *"}, {"enabled": False}]
+)
+@pytest.mark.parametrize("setup", ["alone", "alone without a store", "shared store"])
+@virtual
+async def test_an_edit_of_a_frequent_job_that_has_outgrown_its_history_leaves_the_audit_ok(setup, edit):
+    before = job("a", "*/2 * * * * * *", workingDirectory="/")
+    async with running(setup, before, kept=20) as (fleet, node):
+        await fleet.wait_until(110.5)
+        node = await deploy(fleet, [before | edit])
+        said = await type_in(node, "audit")
+        assert (said.code, "too old to check" in said.text) == (0, True), said.text
+        if fleet.state:
+            (entry,) = json.loads((await type_in(node, "audit --json")).text)["jobs"]
+            assert entry["history"]["reason"] == "trimmed"
 
 
 @virtual

@@ -111,7 +111,8 @@ class AuditDocument:
         }
         if history.is_removed:
             entry["removed"] = True
-        if (entry["not_done"] or entry["unknown"]) and _is_frequent(history, found):
+        gaps = [each for each in found if each.standing in (Standing.NOT_DONE, Standing.UNKNOWN)]
+        if gaps and _is_frequent(history, gaps):
             entry["frequent"] = True
         if request.cuts is not None:
             entry["cells"] = _describe_cells(history.judge(request.first, request.last, request.cuts), request.cuts)
@@ -245,10 +246,12 @@ def _is_lost_by_edit(snapshot: HostSnapshot, history: JobHistory, at: int) -> bo
         return False
     if snapshot.state is None:
         return True
+    kept = snapshot.state.max_runs_per_job or math.inf
+    rows_by_name = Counter(row.former_name for row in history.rows)
+    if max(rows_by_name.values(), default=0) >= kept:  # The store trims the rows of each name apart.
+        return False
     times_under_present_name = [row.order for row in history.rows if row.former_name is None]
-    begins_after_edit = edited_at < min(times_under_present_name, default=math.inf)
-    has_room = len(times_under_present_name) < (snapshot.state.max_runs_per_job or math.inf)
-    return begins_after_edit and has_room
+    return edited_at < min(times_under_present_name, default=math.inf)
 
 
 def _describe_left_out(history: JobHistory, found: Sequence[Series]) -> list[OmittedJson]:
