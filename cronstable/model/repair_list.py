@@ -130,7 +130,7 @@ class RepairList:
         series = replace(judge_row(row), job=job.name, first=at, last=at, count=1)
         action = "dismiss"
         text = series.text
-        note = health.note or "run it again, or dismiss it"
+        note = health.note or self._advisor.advise_run_again(job, node, row)
         if health.name == "stuck":
             action = "logs"
             text = f"stuck: {row.skip_detail}"

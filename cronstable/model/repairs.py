@@ -20,6 +20,7 @@ from cronstable.model.cluster_runs import Member
 from cronstable.model.cluster_view import hrw_owner
 from cronstable.model.job import Job
 from cronstable.model.run_date import compute_date
+from cronstable.model.runs import Outcome, RunRecord
 
 MAX_BACKFILL: Final = 1000
 """The most occurrences in a suggested backfill. The next audit suggests the rest."""
@@ -104,6 +105,15 @@ class RepairAdvisor:
         options = [*reason, *_build_node_option(node)]
         address = None if node is None or action == "logs" else self._addresses.get(node)
         return Repair(action, job.name, _format_command(action, job, options), note, node, address)
+
+    def advise_run_again(self, job: Job, node: str | None, row: RunRecord) -> str:
+        """Return the note for a failed run that no rerun can repeat. It has the ``run`` command, if one is known."""
+        address = None if node is None else self._addresses.get(node)
+        command = format_run_again(job, row, address)
+        is_reachable = node in (None, self._facts.node) or address is not None  # No node passes a manual run on.
+        if command is None or not is_reachable:
+            return "run it again, or dismiss it"
+        return f"run it again with `{command}`, or dismiss it"
 
     def share_repair(self, entry: RepairEntry, list_entries: _ListEntries) -> RepairEntry:
         """Give an entry that has not started the repair of a listed ancestor, because that repair runs it too."""
@@ -338,6 +348,18 @@ def advise_alone(job: Job, node: str | None, series: Series) -> Repair:
     """Return the repair of a series without a look at other jobs or nodes. That suffices for a run that has started."""
     facts = ClusterFacts(node=node or "", members=[Member(node or "", "up")])
     return RepairAdvisor(facts).advise(JobHistory(job, (), node), series).repair
+
+
+def format_run_again(job: Job, row: RunRecord, address: str | None = None) -> str | None:
+    """Return the command that repeats a failed ``run --scheduled-at``, or None for any other run.
+
+    A run with parameters gets None too, because its row lacks the secret ones. So does one that may have succeeded.
+    """
+    at = row.key.requested_for
+    if at is None or row.key.params or row.outcome is Outcome.UNKNOWN:
+        return None
+    where = [] if address is None else ["--url", address]
+    return _format_command("run", job, [*_build_time_options(job, at, at), "--repair", *where])
 
 
 def _has_started(series: Series) -> bool:

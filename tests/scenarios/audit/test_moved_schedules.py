@@ -51,6 +51,18 @@ async def test_the_command_of_the_warning_gives_the_day_one_run(setup, how, old,
         assert json.loads((await type_in(node, "audit --json")).text)["not_done"] == 0
 
 
+@virtual
+async def test_the_audit_offers_the_run_again_if_it_fails(caplog, tmp_path):
+    async with running("alone", job("export", "3 8 * * *")) as (fleet, node):
+        await fleet.wait_until(20)
+        node, (command,) = await move(fleet, node, [job("export", "0 8 * * *")], "reload", caplog, tmp_path)
+        fleet.failures = {("export", 0)}
+        assert (await type_in(node, command)).code == 1
+        assert f"`cronstable {command}`" in (await type_in(node, "audit --to-repair")).text
+        fleet.failures = ()
+        assert [(await type_in(node, each)).code for each in (command, "audit --to-repair")] == [0, 0]
+
+
 def list_warnings(caplog):
     return [each.getMessage() for each in caplog.records if "with its new schedule" in each.getMessage()]
 
