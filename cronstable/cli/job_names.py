@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 
@@ -9,5 +10,12 @@ def suggest_job(name: str, known: Iterable[str]) -> str:
     """Return the end of a message about the unknown job ``name``, or "" if no name in ``known`` is near it."""
     from cronstable.config.validation.messages import find_close_match  # It loads jsonschema, which is slow.
 
-    meant = find_close_match(name, list(known)) if name else None
+    if not name:
+        return ""
+    names = list(known)
+    meant = find_close_match(name, names)
+    if meant is None:
+        # A rename often adds a word, as from `stats` to `daily-stats`.
+        word = re.compile(rf"(?<![^\W_]){re.escape(name)}(?![^\W_])", re.IGNORECASE)
+        meant = min(filter(word.search, names), key=len, default=None)
     return "" if meant is None else f"; did you mean {meant!r}?"

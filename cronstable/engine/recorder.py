@@ -16,7 +16,16 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decision import RULE_SKIPS, SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
+from cronstable.model.decision import (
+    RULE_SKIPS,
+    SILENT_SKIPS,
+    Decision,
+    DecisionRecord,
+    DecisionRing,
+    Evidence,
+    Reason,
+    Verdict,
+)
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_result
 from cronstable.model.rows import make_gap_row, make_skipped_row
@@ -94,7 +103,7 @@ class RunRecorder:
             self._log.info("job %s is paused %s", pause.job, pause.describe(), extra=about_result(row))
 
     def _name_pause(self, job: Job, at: EpochSeconds, skip: Decision) -> Decision:
-        """Add an ancestor's pause to the words of an admission rule, which knows only that a parent was skipped."""
+        """Add an ancestor's pause to the words of an admission rule, which knows only that a parent did not run."""
         pause = explain_paused_ancestor(self._loaded, self._pauses, job.name, at)
         if pause is None:
             return skip
@@ -107,7 +116,8 @@ class RunRecorder:
     ) -> RunRecord:
         """Record the skip of ``count`` consecutive occurrences as one decision and one row. Return the row."""
         now = self._clock.now().wall
-        evidence = MappingProxyType({"first": first, "last": last, "count": count, "late_by": now - last})
+        facts: Evidence = {"first": first, "last": last, "count": count, "late_by": now - last}
+        evidence = MappingProxyType({**facts, "detail": detail} if detail else facts)
         record = DecisionRecord(self._loaded.node, job.name, last, now, Decision(Verdict.SKIP, reason, evidence))
         if self.decisions.add(record):
             self._observers.notify(RunObserver.on_decided, record)

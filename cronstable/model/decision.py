@@ -66,7 +66,7 @@ class Reason(StrEnum):
     DISABLED = "disabled", "the job is disabled or not configured any more"
     STOPPING = "stopping", "the daemon was stopping"
     LATE_RESYNC = "late-resync", "it was noticed too late: the daemon or machine was suspended, or the clock jumped"
-    DOWNTIME = "downtime", "no daemon was running when it was due, or its file had errors"
+    DOWNTIME = "downtime", "no daemon was running when it was due"
     FATE_UNKNOWN = (
         "fate-unknown",
         "an earlier start could not be ruled out, as when a node was lost or the store was restored",
@@ -78,7 +78,7 @@ class Reason(StrEnum):
     REBOOT_DEFERRED = "reboot-deferred", "it is an @reboot job, and the node that is to run it is not known yet"
     REBOOT_ALREADY_RAN = "reboot-already-ran", "it is an @reboot job, and it ran in this cluster already"
     START_FAILED = "start-failed", "its process could not be started"
-    CATCH_UP = "catch-up", "it was started late, as a rerun or after a change of leadership or an outage"
+    CATCH_UP = "catch-up", "it was caught up or rerun after its scheduled time"
     TAKEN_OVER = "taken-over", "another daemon started it in an engine, and this one took it over"
     CATCH_UP_OFF = "catch-up-off", "it would have been a late start, and cluster.catchUp.mode is none"
     CLAIM_TAKEN = "claim-taken", "the claim log has a decision about it already"
@@ -182,6 +182,8 @@ ROLLED_BACK: Final = "the store went back in time, as after a restore"
 """The detail of an unknown fate after a rollback."""
 IN_CHANGE: Final = "no node could start it during a rolling edit or restart"
 """The detail of a miss that an orderly change of a gossip cluster has caused."""
+NOT_LOADED: Final = "the job was not loaded, because its file had errors"
+"""The detail of a downtime of one job, under ``--keep-going``."""
 _SAID_BY_DETAIL: Final = frozenset(
     {
         Reason.WAITING,
@@ -200,7 +202,7 @@ def because(reason: str, detail: str | None = None) -> str:
 
     ``detail`` is the explanation of an admission rule or a pause. It replaces a clause that says less.
     """
-    if detail and (reason in _SAID_BY_DETAIL or detail == IN_CHANGE):
+    if detail and (reason in _SAID_BY_DETAIL or detail in (IN_CHANGE, NOT_LOADED)):
         return detail
     clause = REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
     return f"{clause}: {detail}" if detail else clause

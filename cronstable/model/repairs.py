@@ -184,12 +184,7 @@ class RepairAdvisor:
             where = [] if address is None else ["--url", address]
         confirm = None
         if series.may_have_run and not obstacle:
-            options = [
-                *_build_time_options(job, series.first, series.first),
-                "--succeeded",
-                *_build_node_option(history.node),
-            ]
-            confirm = _format_command("dismiss", job, options)
+            confirm = format_confirmation(job, series.first, history.node)
         return Repair(
             repair.action,
             job.name,
@@ -305,7 +300,7 @@ class RepairAdvisor:
             times = history.get_version(series.first).job.schedule.fires(series.first - 1, last, MAX_BACKFILL)
             last = times[-1] if times else series.first
         children = ["--with-children"] if job.name in self._parents else []
-        span = ["--from", _format_local(job, series.first), "--to", _format_local(job, last)]
+        span = ["--from", format_local(job, series.first), "--to", format_local(job, last)]
         return _Command("backfill", [*span, *children], last, min(series.count, MAX_BACKFILL))
 
     def _may_be_trimmed(self, history: JobHistory, series: Series) -> bool:
@@ -394,8 +389,15 @@ def _note_dates(history: JobHistory, series: Series) -> str:
     return f"; the scheduled date is {' to '.join(dict.fromkeys(dates.values()))}"
 
 
-def _format_local(job: Job, at: int) -> str:
+def format_local(job: Job, at: int) -> str:
+    """Return a time for a command to paste, in the job's time zone."""
     return datetime.fromtimestamp(at, job.schedule.zone).isoformat()
+
+
+def format_confirmation(job: Job, at: int, node: str | None = None) -> str:
+    """Return the command that records an occurrence as succeeded."""
+    options = [*_build_time_options(job, at, at), "--succeeded", *_build_node_option(node)]
+    return _format_command("dismiss", job, options)
 
 
 def _build_node_option(node: str | None) -> list[str]:
@@ -403,8 +405,8 @@ def _build_node_option(node: str | None) -> list[str]:
 
 
 def _build_time_options(job: Job, first: int, last: int) -> list[str]:
-    begin = _format_local(job, first)
-    return ["--scheduled-at", begin] if first == last else ["--from", begin, "--to", _format_local(job, last)]
+    begin = format_local(job, first)
+    return ["--scheduled-at", begin] if first == last else ["--from", begin, "--to", format_local(job, last)]
 
 
 def _format_command(action: str, job: Job, options: list[str]) -> str:

@@ -62,8 +62,13 @@ _SKIP_STATES: Final[Mapping[str | None, State]] = {
     STUCK: State.STUCK,
 }
 """The skips whose reason says more than their kind."""
-_PARENT_NOT_OK: Final = re.compile(r" (failed|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)")
-"""Finds a parent without a success in a rule's explanation. The row has no other sign of what the rule refused."""
+_PARENT_NOT_OK: Final = re.compile(
+    r" (failed|did not run|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)"
+)
+"""Finds a parent without a success in a rule's explanation. The row has no other sign of what the rule refused.
+
+The rows of 2.8 say "was skipped" in place of "did not run".
+"""
 
 
 def name_state(state: str) -> str:

@@ -283,7 +283,8 @@ class NodeClient:
         if not isinstance(document, dict):
             raise self._explain_bad_response(status)
         if status == http.HTTPStatus.UNAUTHORIZED and self.token is not None and self.token_source:
-            raise ErrorResponse(f"{self.label}: the token in {self.token_source} was refused", status, document)
+            refusal = f"the token in {self.token_source} was refused; use one from the `web` section of that node"
+            raise ErrorResponse(f"{self.label}: {refusal}", status, document)
         if status != http.HTTPStatus.OK:
             refusal = str(document.get("error", f"status {status}"))
             message = reword(refusal, read_job(path))

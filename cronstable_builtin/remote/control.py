@@ -12,7 +12,7 @@ import click
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.schedule_tools import read_clock, read_iso
-from cronstable.cli.terminal import convert_times, format_time, sanitize, show_json
+from cronstable.cli.terminal import convert_times, format_time, is_terminal, sanitize, show_json
 from cronstable.cron.lengths import parse_length
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
@@ -20,11 +20,11 @@ from cronstable_builtin.answers.actions import DrainedJson, PausedJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
-from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.overlap import Declined, can_ask
 from cronstable_builtin.remote.pause_effects import list_effects, name_blocked, name_kept
 from cronstable_builtin.remote.polling import poll
 from cronstable_builtin.remote.selection import Selection
-from cronstable_builtin.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
+from cronstable_builtin.remote.time_of_day import choose_shown_zone, find_next, get_job_zone, parse_time_of_day
 
 MAX_OTHER_ANSWERS: Final = 150
 """How often in a row another node may answer while ``--wait`` looks for the drained one behind a load balancer."""
@@ -90,7 +90,7 @@ def pause_command(
     if length is not None:
         body["durationSeconds"] = _parse_for(length)
     selection = _select(node, jobs, tags, is_all)
-    zone: tzinfo | None = UTC
+    zone = choose_shown_zone(_fetch_shown_entry(node, jobs, selection))
     if until is not None:
         moment, is_local = _parse_until(node, None if selection else jobs[0], until)
         body["until"] = moment.astimezone(UTC).isoformat()
@@ -102,11 +102,21 @@ def pause_command(
     text = f"paused {_name_jobs(jobs, response)}"
     if end:
         text += f" until {end}"
+    if length is None and until is None and is_terminal():
+        text += " (one hour; --for sets another length)"
     _print(response, as_json, text)
     _show_other_pauses(response, "pause", accepted)
     if not as_json:
         _show_effects(node, Selection(jobs, tags), response)
     return _choose_exit_code(response, strict=strict)
+
+
+def _fetch_shown_entry(node: NodeClient, jobs: Sequence[str], selection: dict[str, Json]) -> JobJson:
+    """Fetch the entry of a single job for the text on a terminal. It is empty in each other case."""
+    if is_terminal() and not selection:
+        with suppress(NodeError):  # A token may be allowed to pause jobs, but not to view them.
+            return node.get(JobJson, build_job_path(jobs[0]))
+    return to_object(None)
 
 
 def _show_effects(node: NodeClient, selection: Selection, response: PausedJson) -> None:
@@ -152,8 +162,12 @@ def resume_command(
     Exit code: 0 even if a job was not paused, 1 if the request fails or a job is unknown, 2 for wrong usage.
     """
     selection = _select(node, jobs, tags, is_all)
+    entry = _fetch_shown_entry(node, jobs, selection)
     response, accepted = _send(node, "resume", jobs, selection, {}, yes=yes or not is_all)
-    _print(response, as_json, f"resumed {_name_jobs(jobs, response)}")
+    text = f"resumed {_name_jobs(jobs, response)}"
+    if entry and not entry.get("paused"):
+        text = f"{jobs[0]} was not paused"
+    _print(response, as_json, text)
     _show_other_pauses(response, "resume", accepted)
     return _choose_exit_code(response, strict=strict)
 
@@ -190,7 +204,7 @@ def _confirm_shortening(node: NodeClient, verb: str, body: dict[str, Json]) -> s
         return None
     _warn(plan)
     if not click.confirm("Shorten it?" if verb == "pause" else "Resume anyway?", err=True):
-        raise click.ClickException("nothing was changed")
+        raise Declined("nothing was changed")
     return plan.get("warning")
 
 

@@ -29,7 +29,7 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
-from cronstable.model.state_words import State, name_state, rank_state
+from cronstable.model.state_words import State, name_json_row, name_state, rank_state
 from cronstable_builtin.answers.job_state import (
     TROUBLE,
     JobPart,
@@ -46,7 +46,13 @@ from cronstable_builtin.remote.error_lines import fetch_error_lines
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option, tag_option
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
-from cronstable_builtin.remote.state_table import format_state, get_shown_run, name_job, show_with_verdict
+from cronstable_builtin.remote.state_table import (
+    describe_undone,
+    format_state,
+    get_shown_run,
+    name_job,
+    show_with_verdict,
+)
 from cronstable_builtin.remote.status_summary import format_summary
 from cronstable_builtin.remote.time_of_day import choose_shown_zone
 from cronstable_builtin.remote.waiting import (
@@ -336,7 +342,7 @@ def _build_status_table(
 def _format_status(entry: JobJson, now: float, errors: Mapping[str, str]) -> list[Cell]:
     state = entry["state"]
     run = get_shown_run(entry)
-    since = run.get("started_at") if state == "stuck" else run.get("finished_at")
+    since = run.get("started_at") if state == "stuck" else _choose_last_time(run)
     code = run.get("exit_code")
     note = _format_note(entry, run, now, errors.get(run.get("run_id") or "", ""))
     return [
@@ -348,6 +354,16 @@ def _format_status(entry: JobJson, now: float, errors: Mapping[str, str]) -> lis
         _format_next_start(entry, now),
         Cell(convert_times(sanitize(note), choose_shown_zone(entry)), WARNING),
     ]
+
+
+def _choose_last_time(run: RunJson) -> str | None:
+    """Return when a row has happened. A miss or an interruption has as its end the time at which it was noticed."""
+    state = name_json_row(run)
+    if state in (State.MISSED, State.MAY_HAVE_RUN):
+        return run.get("skipped_until") or run.get("scheduled_at") or run.get("finished_at")
+    if state == State.INTERRUPTED:
+        return run.get("started_at") or run.get("finished_at")
+    return run.get("finished_at")
 
 
 def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
@@ -367,7 +383,7 @@ def _describe_active(entry: JobJson, now: float) -> Iterator[str]:
 
 def _describe_undone(entry: JobJson) -> Iterator[str]:
     for undone in to_rows([entry.get("undone")]):
-        yield f"{undone.get('count')} to repair"
+        yield describe_undone(entry, undone["count"])
     if (count := count_doubtful(entry)) and name_job(entry) != State.MAY_HAVE_RUN:
         yield f"{count} may have run"
 
@@ -431,7 +447,8 @@ def _describe_cause(entry: JobJson, run: RunJson, error: str) -> Iterator[str]:
     elif run.get("skip_reason"):
         count = run.get("skipped_count")
         several = f"{count} occurrences: " if isinstance(count, int) and count > 1 else ""
-        yield several + explain_skip(run["skip_reason"], None)
+        ended_pause = "the job was paused at that time" if run["skip_reason"] == "paused" else None
+        yield several + explain_skip(run["skip_reason"], ended_pause)
     elif run.get("outcome") == "failure":
         is_exit_only = explain_run(run) == f"exit {run.get('exit_code')}"  # That has its own column.
         yield error if error and is_exit_only else explain_run(run, error)

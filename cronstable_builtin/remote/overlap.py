@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping
-from typing import Final, Literal
+from datetime import UTC, tzinfo
+from typing import IO, Final, Literal
 
 import click
 
@@ -16,7 +17,16 @@ _QUERIES: Final[Mapping[Literal["overlaps", "repeats"], str]] = {"overlaps": "on
 """The query parameter that causes each kind of refusal, by the field that marks it."""
 
 
-def start_with_consent(post: Callable[[dict[str, str]], StartedJson], *, yes: bool, once: bool = False) -> StartedJson:
+class Declined(click.ClickException):
+    """The user has answered a question with no. That ends the command with exit code 1, but is no error."""
+
+    def show(self, file: IO[str] | None = None) -> None:
+        click.echo(self.format_message(), file=file, err=True)
+
+
+def start_with_consent(
+    post: Callable[[dict[str, str]], StartedJson], *, yes: bool, once: bool = False, zone: tzinfo | None = UTC
+) -> StartedJson:
     """Return the response to a start. ``post`` sends the request with the given query.
 
     A user at a terminal is asked before an overlap or a repeat, unless ``yes`` is set. Anyone else gets a warning.
@@ -37,15 +47,15 @@ def start_with_consent(post: Callable[[dict[str, str]], StartedJson], *, yes: bo
             if not liftable:
                 raise
             answered.append(str(error.document.get("error")))
-            if not click.confirm(f"{reword(answered[-1])}. Start another run?", err=True):
-                raise click.ClickException("not started") from None
+            if not click.confirm(f"{reword(answered[-1], zone=zone)}. Start another run?", err=True):
+                raise Declined("not started") from None
             del query[liftable[0]]
             continue
         warning = str(response.get("warning") or "")
         for text in answered:
             warning = warning.replace(text, "").strip("; ")
         if warning:
-            click.echo(f"cronstable: warning: {reword(warning)}", err=True)
+            click.echo(f"cronstable: warning: {reword(warning, zone=zone)}", err=True)
         return response
 
 

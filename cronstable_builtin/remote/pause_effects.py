@@ -16,7 +16,7 @@ from cronstable_builtin.remote.client import NodeClient, build_job_path, to_obje
 from cronstable_builtin.remote.node_options import build_query
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_time
-from cronstable_builtin.remote.time_of_day import choose_shown_zone
+from cronstable_builtin.remote.time_of_day import choose_shown_zone, find_zone
 
 MAX_JOBS_NAMED: Final = 20
 MAX_JOBS_ASKED: Final = 3
@@ -125,7 +125,7 @@ def _warn_of_skips(
         return
     if len(times) > MAX_TIMES_NAMED:
         named = f"all from {format_time(times[0], zone)} until it ends"
-        last = format_iso_time(pause.get("until"))
+        last = format_iso_time(pause.get("until"), find_zone(entry))
     else:
         named = ", ".join(format_time(each, zone) for each in times)
         last = times[-1]

@@ -23,6 +23,7 @@ _IN_OPTIONS: Final = (
     (r"^scheduledAt (must be a time from \d+ to \d+).*", r"--scheduled-at \1"),
     (r"^(from|to) (must be a time from \d+ to \d+).*", r"--\1 \2"),
     (r"^(note|reason|node|since|limit) must be ", r"--\1 must be "),
+    (r"^the job is disabled$", "the job is disabled; to run it, remove `enabled: false` from its file"),
     (r"\bforce the (?:start|rerun|drain)\b(?: \(--force\))?", "use --force"),
 )
 """Patterns for the API's words, and what takes their place."""

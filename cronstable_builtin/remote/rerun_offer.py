@@ -14,6 +14,7 @@ from cronstable_builtin.answers.actions import RerunsJson
 from cronstable_builtin.answers.audit import AuditSeriesJson, RepairJson
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_object, to_rows
+from cronstable_builtin.remote.overlap import Declined
 from cronstable_builtin.remote.repair.rerun import RerunOptions, rerun_one
 from cronstable_builtin.remote.repair.rerun_list import rerun_listed
 from cronstable_builtin.remote.selection import Selection
@@ -24,7 +25,7 @@ def offer_rerun(node: NodeClient, job: str, entry: JobJson, *, wait: bool, as_js
     """Ask what to do if the job has work to repair. Return the exit code of a rerun, or None for the new run.
 
     The default answer is yes only for the job's own work that has certainly not been done. In each other case, the
-    default answers start nothing, and ``click.ClickException`` says so.
+    default answers start nothing, and ``Declined`` says so.
     """
     undone = to_rows(to_object(entry.get("undone")).get("series"))
     series = to_object(entry.get("next_repair") or next(iter(undone), None))
@@ -52,7 +53,7 @@ def offer_rerun(node: NodeClient, job: str, entry: JobJson, *, wait: bool, as_js
     elif _ask(_word_question(repair, is_doubtful=is_doubtful), default=False):
         return rerun()
     if not _ask(f"Start a new run of {job}?", default=False):
-        raise click.ClickException(f"{job} was not started")
+        raise Declined(f"{job} was not started")
     return None
 
 

@@ -113,7 +113,8 @@ def run_command(
         # Without a key of its own, a second start for the same time would count as a repeated delivery.
         key = SystemIds().token(16)
         started += f" for {format_time(at, choose_shown_zone(entry))}"
-    response = start_with_consent(partial(_post_start, node, job, body, key, force=force), yes=yes, once=repair)
+    post = partial(_post_start, node, job, body, key, force=force)
+    response = start_with_consent(post, yes=yes, once=repair, zone=choose_shown_zone(entry))
     run_id = response.get("run_id")
     if not (wait or repair):
         _print_result(response, as_json, f"{started}, run {run_id}" if run_id else started)

@@ -13,6 +13,7 @@ from cronstable.system.clock import SystemClock
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, to_object
 from cronstable_builtin.remote.date_check import resolve_moment
+from cronstable_builtin.remote.overlap import Declined
 from cronstable_builtin.remote.repair.backfill_account import OTHER_SCHEDULE, Account, Judged
 from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone
@@ -69,4 +70,4 @@ def _check_judgement(judged: Judged, shown: str, *, is_date: bool, ask: bool) ->
 def _warn(text: str, *, ask: bool) -> None:
     click.echo(f"cronstable: warning: {text}", err=True)
     if ask and not click.confirm("Run it for that time?", err=True):
-        raise click.ClickException("not started")
+        raise Declined("not started")

@@ -9,12 +9,13 @@ from typing import Final
 
 import click
 
-from cronstable.cli.terminal import BAD, BUSY, DIM, GOOD, WARNING, Cell, is_terminal, sanitize, show_table
+from cronstable.cli.terminal import BAD, BUSY, DIM, GOOD, WARNING, Cell, format_time, is_terminal, sanitize, show_table
 from cronstable.model.state_words import State, name_json_row, name_state, rank_state
 from cronstable_builtin.answers.job_state import BAD_STATES
 from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.answers.runs import RunJson
-from cronstable_builtin.remote.client import to_object
+from cronstable_builtin.remote.client import to_object, to_rows
+from cronstable_builtin.remote.time_of_day import choose_shown_zone
 
 _COLOURS: Final[dict[str, str]] = {
     **dict.fromkeys(map(name_state, BAD_STATES), BAD),
@@ -38,6 +39,17 @@ def get_shown_run(entry: JobJson) -> RunJson:
     if entry.get("health") == "undone":
         return to_object(last or incident)
     return to_object(incident or last)
+
+
+def describe_undone(entry: JobJson, count: int) -> str:
+    """Return how much of a job is to repair, with the oldest time if that is known."""
+    oldest = to_object(entry.get("next_repair"))
+    for series in to_rows(to_object(entry.get("undone")).get("series"))[:1]:
+        oldest = series
+    text = f"{count:,} to repair"
+    if not (due := format_time(oldest.get("first"), choose_shown_zone(entry))):
+        return text
+    return f"{text}: the run due at {due}" if count == 1 else f"{text}: runs due since {due}"
 
 
 def format_state(state: str) -> Cell:

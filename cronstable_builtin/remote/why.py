@@ -102,7 +102,7 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
     verdicts = judge_found(facts, found)
     _print_lines(_format_lines(facts, found, verdicts, moment), facts.zone, err=as_json)
     _print_lines(format_notes(facts, verdicts, conditions), facts.zone, err=as_json)
-    for line in format_repair(facts, verdicts, list_node_options(context.params, node)):
+    for line in format_repair(facts, verdicts, found.history, list_node_options(context.params, node)):
         click.echo(line, err=as_json)
     if not has_record:
         context.exit(1)

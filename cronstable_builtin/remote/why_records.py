@@ -12,7 +12,7 @@ from msgspec import Struct, structs
 from cronstable.cli.terminal import Moment, format_time
 from cronstable.model.decision import RULE_SKIPS, Reason
 from cronstable.model.job import Json
-from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, CommandJson, ToRepairJson
+from cronstable_builtin.answers.audit import AuditJobJson, AuditJson, AuditSeriesJson, CommandJson, ToRepairJson
 from cronstable_builtin.answers.cluster import ClusterJson
 from cronstable_builtin.answers.common import Answer, JsonObject
 from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson
@@ -34,6 +34,9 @@ FIRST_LIMIT: Final = 100
 DECISION_KEYS: Final = ("node", "scheduled_at", "decided_at", "verdict", "reason", "evidence", "run_id")
 RUN_KEYS: Final = ("run_id", "scheduled_at", "attempt", "outcome", "duration", "fail_reason")
 NODE_KEYS: Final = ("node", "host", "self", "answered", "problem")
+_EXPLAINED: Final = frozenset(
+    {*RULE_SKIPS, Reason.WAITING, Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.DISABLED, Reason.DOWNTIME}
+)
 
 _Answer = TypeVar("_Answer", bound=Answer)
 
@@ -157,8 +160,7 @@ def get_evidence(row: AnyDecision) -> JsonObject:
 
 def get_explanation(row: AnyDecision) -> Json:
     """Return the explanation of an admission rule or an edit. Other decisions may have a ``detail`` too."""
-    explained = {*RULE_SKIPS, Reason.WAITING, Reason.STARTING_DEADLINE, Reason.CANCELLED, Reason.DISABLED}
-    return get_evidence(row).get("detail") if str(row["reason"]) in explained else None
+    return get_evidence(row).get("detail") if str(row["reason"]) in _EXPLAINED else None
 
 
 def fetch_conditions(node: NodeClient) -> list[ConditionJson]:
@@ -171,13 +173,28 @@ def fetch_conditions(node: NodeClient) -> list[ConditionJson]:
 
 def fetch_account(facts: JobFacts, first: int, last: int) -> AuditJobJson:
     """Fetch the job's account of a period, which says where its history begins. It may be empty."""
+    jobs = to_rows(_fetch_audit(facts, first, last).get("jobs"))
+    return to_object(next((each for each in jobs if each.get("name") == facts.job), None))
+
+
+def fetch_undone(facts: JobFacts, due: str | None, node: str | None) -> AuditSeriesJson | None:
+    """Fetch what the audit says of an occurrence if it is not done. It need not be on the list to repair."""
+    if due is None:
+        return None
+    at = require_time(due)
+    for series in to_rows(_fetch_audit(facts, at, at).get("undone")):
+        if series["job"] == facts.job and series["node"] in (None, node):
+            return series
+    return None
+
+
+def _fetch_audit(facts: JobFacts, first: int, last: int) -> AuditJson:
     # With `each`, the period may be longer than a year.
     query = f"{build_query(job=facts.job)}&from={first}&to={last}&each=1"
     try:
-        jobs = to_rows(facts.node.get(AuditJson, f"/audit{query}").get("jobs"))
+        return facts.node.get(AuditJson, f"/audit{query}")
     except NodeError:
-        jobs = []
-    return to_object(next((each for each in jobs if each.get("name") == facts.job), None))
+        return to_object(None)
 
 
 class FoundRepair(NamedTuple):

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from cronstable.cli.terminal import format_duration, sanitize
+from cronstable.model.account.series import RULED_OUT
 from cronstable.model.decision import Reason
 from cronstable.model.printable import format_count
 from cronstable.model.state_words import State, name_json_row
@@ -16,6 +17,8 @@ from cronstable_builtin.answers.summary import ConditionJson
 from cronstable_builtin.remote.client import to_object, to_rows
 from cronstable_builtin.remote.error_lines import fetch_error_line
 from cronstable_builtin.remote.history.audit_text import Reach, format_command
+from cronstable_builtin.remote.start_options import read_time
+from cronstable_builtin.remote.state_table import describe_undone
 from cronstable_builtin.remote.waiting import (
     HistoryRow,
     explain_dismissal,
@@ -29,12 +32,15 @@ from cronstable_builtin.remote.waiting import (
 from cronstable_builtin.remote.why_not_due import format_exclusion
 from cronstable_builtin.remote.why_records import (
     FoundRecords,
+    FoundRepair,
     JobFacts,
     fetch_account,
     fetch_repair,
+    fetch_undone,
     get_evidence,
     get_explanation,
     group_by_time,
+    require_time,
 )
 from cronstable_builtin.remote.why_verdict import Verdict, judge_group, name_decision
 
@@ -57,6 +63,9 @@ _BREACHES: Final = {
     "minRuntime": "its last success took only",
 }
 """By ``sla`` check, the words before the observed time."""
+_NOT_DONE: Final = frozenset(
+    {State.FAILED, State.INTERRUPTED, State.MAY_HAVE_RUN, State.MISSED, State.BLOCKED, State.CANCELLED}
+)
 
 
 def format_present(facts: JobFacts) -> Iterator[str]:
@@ -125,6 +134,10 @@ def _explain(facts: JobFacts, verdict: Verdict) -> str:
         return ""
     if verdict.state == State.NOT_KNOWN_HERE:
         return "its result is not known here"
+    if verdict.skip[0] in RULED_OUT:
+        series = to_object(fetch_undone(facts, verdict.scheduled_at, verdict.node))
+        if series.get("blocked_by"):  # The audit names the ancestor that has failed, and the row only a parent.
+            return explain_skip(verdict.skip[0], series["text"].partition(": ")[2])
     if row is None or row["outcome"] == "skipped":
         return explain_skip(*verdict.skip)
     error = fetch_error_line(facts.node, facts.job, row["run_id"]) if verdict.state == State.FAILED else ""
@@ -154,8 +167,10 @@ def _format_details(facts: JobFacts, verdict: Verdict) -> Iterator[str]:
             yield f"decided by {verdict.node}"
     if not verdict.runs and (error := evidence.get("store_error")):
         yield f"the cluster's store failed: {error}"
-    if decision["verdict"] == "run" and decision["reason"] in (Reason.CATCH_UP, Reason.TAKEN_OVER):
+    if decision["verdict"] == "run" and decision["reason"] == Reason.TAKEN_OVER:
         yield explain_skip(decision["reason"], None)
+    elif decision["verdict"] == "run" and decision["reason"] == Reason.CATCH_UP and not verdict.runs:
+        yield explain_skip(decision["reason"], None)  # Otherwise the line of the run says which it was.
     if not verdict.runs and evidence.get("first") != evidence.get("last"):
         count = f"{evidence['count']} " if evidence.get("count") else ""
         first, last = facts.format_time(evidence.get("first")), facts.format_time(evidence.get("last"))
@@ -167,6 +182,8 @@ def _format_run(facts: JobFacts, run: HistoryRow, verdict: Verdict) -> str:
     notes = [name_run(run)]
     if run.get("trigger") == "reboot":
         notes.append("at boot")
+    elif run.get("trigger") == "catchup" and not run.get("attempt"):
+        notes.append("catch-up")
     if caller := name_caller(run.get("started_by")):
         notes.append(f"by {caller}")
     elif run.get("trigger") == "manual":
@@ -203,17 +220,46 @@ def format_notes(facts: JobFacts, verdicts: Sequence[Verdict], conditions: Itera
         yield "`cronstable rerun` starts the retry now, and `cronstable cancel` drops it."
 
 
-def format_repair(facts: JobFacts, verdicts: Sequence[Verdict], reach: Reach) -> Iterator[str]:
+def format_repair(
+    facts: JobFacts, verdicts: Sequence[Verdict], history: Sequence[HistoryRow], reach: Reach
+) -> Iterator[str]:
     """Yield the command that repairs the first verdict that needs one, or else the one that lists the job's repairs."""
-    count = facts.entry.get("to_repair")
-    if not count:
-        return
-    repair, confirm, covered, job = fetch_repair(facts, [(each.scheduled_at, each.node) for each in verdicts])
-    if count > covered:
+    count = facts.entry.get("to_repair") or 0
+    found = FoundRepair()
+    if count:
+        found = fetch_repair(facts, [(each.scheduled_at, each.node) for each in verdicts])
+    if count > found.covered:
         command = shlex.join(["cronstable", "audit", "--to-repair", facts.job])
-        yield f"{facts.job} has {count:,} to repair: {_format_command(command, None, reach)}"
-    if repair is None:
+        undone = describe_undone(facts.entry, count)
+        yield f"{facts.job} has {undone}. To list that: {_format_command(command, None, reach)}"
+    if found.repair is not None:
+        yield from _format_steps(facts, found.repair, found, reach)
+    elif verdicts:
+        yield from _format_optional_repair(facts, verdicts[0], history, reach)
+
+
+def _format_optional_repair(
+    facts: JobFacts, verdict: Verdict, history: Sequence[HistoryRow], reach: Reach
+) -> Iterator[str]:
+    """Yield the command for an occurrence that is not done, and that a later success has taken off the list."""
+    if verdict.state not in _NOT_DONE or verdict.dismissal is not None or verdict.scheduled_at is None:
         return
+    successes = (read_time(row.get("scheduled_at")) or 0 for row in history if row["outcome"] == "success")
+    if max(successes, default=0) <= require_time(verdict.scheduled_at):
+        return
+    if (series := fetch_undone(facts, verdict.scheduled_at, verdict.node)) is None:
+        return
+    yield f"{facts.job} has succeeded since, so that time is not on the list to repair."
+    repair = series["repair"]
+    found = FoundRepair(repair, repair.get("confirm"), 1, repair["job"])
+    yield from _format_steps(facts, repair, found, reach, purpose="To run it anyway")
+
+
+def _format_steps(
+    facts: JobFacts, repair: CommandJson, found: FoundRepair, reach: Reach, purpose: str = "To repair"
+) -> Iterator[str]:
+    """Yield the note and the commands of a repair."""
+    _, confirm, covered, job = found
     repaired = sanitize(job or facts.job)  # A child's repair begins with its parent.
     if note := repair.get("note"):
         yield f"{repaired}: {sanitize(note)}."
@@ -223,7 +269,9 @@ def format_repair(facts: JobFacts, verdicts: Sequence[Verdict], reach: Reach) ->
     elif repair["command"].startswith("cronstable dismiss"):
         label = "To dismiss it"
     else:
-        label = "To repair" if covered == 1 else f"To repair all {covered:,}"
+        label = purpose if covered == 1 else f"{purpose} all {covered:,}"
+        if job not in (None, facts.job):
+            label += f" ({repaired} runs first, and then {facts.job})"
     yield f"{label}: {_format_command(repair['command'], repair, reach)}"
 
 

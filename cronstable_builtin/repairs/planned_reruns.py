@@ -21,7 +21,7 @@ from cronstable.model.account import (
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.job import Job
 from cronstable.model.job_rules import JobRules
-from cronstable.model.repairs import advise_alone
+from cronstable.model.repairs import advise_alone, format_confirmation
 from cronstable.model.runs import INTERRUPTED, Outcome
 from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.repairs.rules.reruns import explain_pending
@@ -35,6 +35,7 @@ class PlannedRerun(Struct, frozen=True):
     series: Series | None
     has_joined_later: bool = False
     has_foreign_retry: bool = False  # the state store has a retry that this node has not taken over
+    is_before_job: bool = False  # the job was added after this time
 
     @property
     def is_dismissed(self) -> bool:
@@ -177,7 +178,8 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
         return f"{root.label} has succeeded; --force would do it twice, and `cronstable audit` lists what is not done"
     if not root.is_in_doubt:
         return None
-    remedy = "check its work; then confirm it (dismiss --succeeded), or force the rerun (--force)"
+    confirm = format_confirmation(root.job, root.rerun.scheduled_at)
+    remedy = f"check its work; if it has succeeded, use `{confirm}`; if not, force the rerun (--force)"
     if status is OccurrenceStatus.INTERRUPTED:
         return f"{root.label} was interrupted, so it may have succeeded; {remedy}"
     if root.series is not None and root.series.cause == Outcome.FAILURE:
@@ -185,6 +187,11 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
         return f"{root.label} has failed, but a later attempt may have succeeded; {remedy}"
     if root.rerun.standing is Standing.NOT_DONE:
         return f"{root.label} may have run; {remedy}"
+    if root.is_before_job:
+        remedy = "if nothing else has done that work, force the rerun (--force)"
+        return f"{root.label} was not due, because the job was added later; {remedy}"
+    if root.series is None and not root.job.options.enabled:
+        return f"{root.job.name} is disabled; to run it, remove `enabled: false` from its file"
     remedy = "check its work before you force the rerun (--force); to repeat a manual run, use `cronstable run`"
     return f"{root.label} may have run, and has no known result; {remedy}"
 

@@ -30,6 +30,7 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
 from cronstable.model.policies import read_retry_policy
+from cronstable.model.repairs import format_local
 from cronstable.model.results import is_done, name_occurrence
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.commands import Rerun
@@ -220,8 +221,10 @@ class RerunPlanner:
             return RerunPlan(refusal=f"{job.name} has no such past occurrence; `cronstable run` starts it now")
         if wanted is None:
             return at
-        hint = f"for the last one before it, use --scheduled-at {format_scheduled_at(at)}"
-        return RerunPlan(refusal=f"{job.name} has no past occurrence at {format_scheduled_at(wanted)}; {hint}")
+        hint = f"for the last occurrence before it, use --scheduled-at {format_local(job, at)}"
+        if wanted > now:
+            return RerunPlan(refusal=f"{format_scheduled_at(wanted)} is in the future; {hint}")
+        return RerunPlan(refusal=f"{job.name} was not due at {format_scheduled_at(wanted)}; {hint}")
 
     async def _was_due(self, job: Job, history: JobHistory, at: EpochSeconds) -> bool:
         """Return True if the history or the claim log knows a time, which may be one of an earlier schedule."""
@@ -246,7 +249,13 @@ class RerunPlanner:
                 series = find_series(histories[name], time)
                 rerun = self._describe(jobs[name], time, ending, series)
                 has_foreign_retry = ending.retry_at is not None
-                planned[name, time] = PlannedRerun(jobs[name], rerun, series, has_foreign_retry=has_foreign_retry)
+                is_unrecorded = series is None and ending.manual_run is None
+                is_too_early = is_unrecorded and time < histories[name].added_at
+                if is_too_early or (is_unrecorded and not jobs[name].options.enabled):
+                    rerun = _mark_unrecorded(rerun)
+                planned[name, time] = PlannedRerun(
+                    jobs[name], rerun, series, has_foreign_retry=has_foreign_retry, is_before_job=is_too_early
+                )
         return [planned[each] for each in occurrences]
 
     def _check(self, planned: Sequence[PlannedRerun], left: Sequence[PlannedRerun], *, force: bool) -> RerunPlan:
@@ -378,6 +387,13 @@ def _explain_never_due(root: PlannedRerun, history: JobHistory) -> str | None:
         return None
     moved = explain_moved(history, root.rerun.scheduled_at)
     return moved and f"{root.label} was never due: {moved}; name that time"
+
+
+def _mark_unrecorded(rerun: Rerun) -> Rerun:
+    """Give words to a time at which the job was not in force. Its status alone would be shown as "may have run"."""
+    if rerun.status is OccurrenceStatus.UNKNOWN and not rerun.text:
+        return replace(rerun, text="no run is recorded")
+    return rerun
 
 
 def _find_newest(job: Job, until: EpochSeconds) -> EpochSeconds | None:

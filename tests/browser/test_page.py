@@ -391,7 +391,13 @@ def test_the_header_has_no_word_for_a_usual_role(node: Any, open_page: Any, mock
 def test_the_page_names_each_row_as_the_commands_do(node: Any, open_page: Any) -> None:
     rows = [{"outcome": outcome} for outcome in ("success", "failure", "cancelled", "unknown")]
     rows += [{"outcome": "skipped", "skip_reason": reason, "missed": is_missed(reason)} for reason in SKIP_REASONS]
-    for detail in ("a failed", "a was skipped; b is paused", "a is disabled and b failed", "pool db is full"):
+    for detail in (
+        "a failed",
+        "a was skipped; b is paused",
+        "a did not run",
+        "a is disabled and b failed",
+        "pool db is full",
+    ):
         rows.append({"outcome": "skipped", "skip_reason": "not-admitted", "skip_detail": detail})
     script = "async (rows) => rows.map((await import('./ui/format.js')).getRunState)"
     words = open_page(node.url).evaluate(script, rows)

@@ -111,12 +111,26 @@ def _explain_skip(row: RunRecord, series: Series) -> str:
     if row.skip_reason == Reason.PAUSED and row.skip_detail:
         return row.skip_detail
     why = because(row.skip_reason or "", row.skip_detail)
+    if series.blocked_by is not None and series.cause in RULED_OUT:
+        why = _name_blocker(why, series.blocked_by)
     if name_record(row) == State.MAY_HAVE_RUN:
         return f"{State.MAY_HAVE_RUN}: {why}"
     is_owed_drop = series.standing is Standing.NOT_DONE and is_dropped(row)
     if row.missed or is_owed_drop:
         return f"missed: {why}"
     return f"skipped: {why}" if series.blocked_by is None else f"blocked: {why}"
+
+
+def _name_blocker(why: str, root: Series) -> str:
+    """Return a rule's explanation, or else the ancestor that needs the repair. A rule sees only the direct parents."""
+    state = State.MAY_HAVE_RUN if root.row is None else name_record(root.row)
+    if root.standing is not Standing.OPEN and state == State.MAY_HAVE_RUN:
+        return f"{root.job} {state}"  # The rule has taken that for a miss.
+    if f" {root.job} " in f" {why} ":
+        return why
+    if root.standing is Standing.OPEN:
+        return f"{root.job} has not succeeded yet"
+    return f"{root.job} {state}" if state == State.FAILED else f"{root.job} was {state}"
 
 
 def _explain_run(row: RunRecord) -> str:

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 import click
 from msgspec import Struct
 
-from cronstable.cli.terminal import Moment, convert_times, format_table_time, format_time, sanitize
+from cronstable.cli.terminal import Moment, convert_times, format_iso_time, format_table_time, format_time, sanitize
 from cronstable.model.account import DISMISSED
 from cronstable.model.printable import format_count
 from cronstable.model.repairs import CHECK_FIRST, FORCE_RISK
@@ -85,7 +85,7 @@ def format_account(
     for older in to_rows([account.get("older")]):
         count = f"{older['count']:,} older occurrences are" if older["count"] != 1 else "1 older occurrence is"
         yield click.style(f"{count} still not done", fg="red", bold=True)
-        command = ["cronstable", "audit", "--from", str(older.get("first")), *selection]
+        command = ["cronstable", "audit", "--from", format_iso_time(older.get("first"), zone), *selection]
         yield format_command(shlex.join(command), None, reach)
     yield from _format_left_out(to_rows(account.get("omitted")))
     yield from _format_holes(account)
@@ -216,6 +216,8 @@ def _format_beginnings(entries: Sequence[JobBeginningJson], zone: tzinfo | None)
 
 def _describe_beginning(group: _Beginnings, zone: tzinfo | None) -> str:
     text, reason = str(group.first.get("text")), str(group.first.get("reason"))
+    if reason == "disabled":
+        text = "disabled, so no run is expected"
     begins = group.first.get("begins")
     when = format_time(begins, zone)
     if group.last.get("begins") != begins:

@@ -210,24 +210,25 @@ def _mark_running(run: ActiveRunJson, usual: float | None, now: float) -> Runnin
 
 
 def _summarise(runs: Sequence[RunRowJson], stats: StatsJson | None) -> str:
-    """Return the line above a job's table. Scripts read the piped line, which therefore also has the average."""
+    """Return the line above a job's table. Scripts read the piped line, which therefore has the job's statistics."""
     # A refused manual start has no time, and is no occurrence. A dismissal repeats the times of other rows.
     skips = _count_states(row for row in runs if row["scheduled_at"] and row.get("skip_reason"))
     del skips[State.DISMISSED]
-    below = f"below: {format_sums(skips)}" if skips else ""
+    durations = (row.get("duration") for row in runs if row["outcome"] == "success")
+    seconds = [each for each in durations if isinstance(each, int | float)]
+    usual = [f"usually {format_duration(median(seconds))}"] if seconds else []
+    if is_terminal():
+        counts = skips + _count_states(row for row in runs if not row.get("skip_reason"))
+        return "; ".join([format_sums(counts), *usual])
     if not isinstance(stats, dict) or not stats.get("total"):
         return format_sums(skips)
     parts = [format_count(stats["total"], "run")]
     rate = stats.get("success_rate")
     if isinstance(rate, int | float):
         parts.append(f"{rate:.0%} ok")
-    if not is_terminal():
-        parts.append(f"average {format_duration(stats.get('avg_duration')) or '-'}")
-    durations = (row.get("duration") for row in runs if row["outcome"] == "success")
-    seconds = [each for each in durations if isinstance(each, int | float)]
-    if seconds:
-        parts.append(f"usually {format_duration(median(seconds))}")
-    return ", ".join(parts) + (f"; {below}" if below else "")
+    parts.append(f"average {format_duration(stats.get('avg_duration')) or '-'}")
+    text = ", ".join([*parts, *usual])
+    return f"{text}; also listed: {format_sums(skips)}" if skips else text
 
 
 def _count_states(rows: Iterable[HistoryRow]) -> Counter[str]:
@@ -263,17 +264,27 @@ def _list_request_columns(
 
 def _format_due(row: HistoryRow, zone: tzinfo | None) -> str:
     """Return the time that a row is for. A terminal gets it only if the first column does not tell it."""
-    if is_terminal() and is_on_time(row):
+    if is_terminal() and (is_on_time(row) or _is_shown_as_due(row)):
         return ""
     return format_table_time(row.get("scheduled_at"), zone)
+
+
+def _is_shown_as_due(row: HistoryRow) -> bool:
+    """Return True if the first column has the scheduled time. Nobody asks when a miss was noticed."""
+    is_miss = name_json_row(row) in (State.MISSED, State.MAY_HAVE_RUN)
+    return is_miss and is_terminal() and bool(row.get("scheduled_at")) and not row.get("attempt")
 
 
 def format_run(row: HistoryRow, zone: tzinfo | None) -> list[Cell]:
     """Return the cells that every list of runs has."""
     by = name_run(row) or str(row.get("trigger") or "")
+    if by == "catchup" and is_terminal():
+        by = "catch-up"
     if starter := name_caller(row.get("started_by")):
         by = f"{by} ({starter})" if by else starter
     when = format_table_time(row.get("started_at") or row.get("finished_at"), zone)  # A skip has no start.
+    if _is_shown_as_due(row):
+        when = format_time(row.get("scheduled_at"), zone)
     code = row.get("exit_code")
     return [
         Cell(when),

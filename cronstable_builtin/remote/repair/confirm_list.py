@@ -19,6 +19,7 @@ from cronstable_builtin.answers.audit import ConfirmPlanJson, PlannedConfirmatio
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable_builtin.remote.history.audit import INCOMPLETE
 from cronstable_builtin.remote.history.period import Query, find_common_zone
+from cronstable_builtin.remote.overlap import Declined
 from cronstable_builtin.remote.repair.listed_plans import choose_exit_code, fetch_plan, format_plan, name_span
 
 PATH: Final = "/audit/confirm-plan"
@@ -41,7 +42,7 @@ def confirm_listed(node: NodeClient, query: Query, reason: str, *, dry_run: bool
     sender = _ConfirmationSender(node, reason, len(planned), zone, as_json=as_json)
     if planned:
         if asks and not click.confirm("Has all of this work succeeded?", err=True):
-            raise click.ClickException("nothing was confirmed")
+            raise Declined("nothing was confirmed")
         sender.carry_out(plan)
         plan = _fetch_plan(node, query)
     if as_json:

@@ -23,8 +23,9 @@ from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_jo
 from cronstable_builtin.remote.date_check import check_period, resolve_moment
 from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, tag_option
-from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.overlap import Declined, can_ask
 from cronstable_builtin.remote.repair.confirm_list import confirm_listed
+from cronstable_builtin.remote.repair.listed_plans import omit_shown
 from cronstable_builtin.remote.selection import Selection
 from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment, parse_range
@@ -122,8 +123,8 @@ def dismiss_command(
     if succeeded:
         body["succeeded"] = True
     zone = get_job_zone(entry)
-    response = _close_occurrences(node, job, body, zone, asks=asks)
-    _show(response, _format(response, zone), as_json=as_json)
+    response, shown = _close_occurrences(node, job, body, zone, asks=asks)
+    _show(response, omit_shown(_format(response, zone), shown), as_json=as_json)
     return OK
 
 
@@ -176,17 +177,20 @@ def _build_query(node: NodeClient, selection: Selection, period: tuple[str, str]
 
 def _close_occurrences(
     node: NodeClient, job: str, body: dict[str, Json], zone: tzinfo | None, *, asks: bool
-) -> DismissedJson:
+) -> tuple[DismissedJson, str]:
+    """Return the answer, and the plan that the user has seen."""
     path = build_job_path(job, "/dismiss")
+    shown = ""
     if asks:
         plan = node.post(DismissedJson, path, body | {"dryRun": True})
-        click.echo(_format(plan, zone), err=True)
+        shown = _format(plan, zone)
+        click.echo(shown, err=True)
         question, done = ("Confirm?", "confirmed") if "succeeded" in body else ("Dismiss?", "dismissed")
         if not click.confirm(question, err=True):
-            raise click.ClickException(f"nothing was {done}")
+            raise Declined(f"nothing was {done}")
         # A newer occurrence may have failed during the question.
         body = body | {"to": to_rows(plan.get("dismissed"))[-1].get("last")}
-    return node.post(DismissedJson, path, body)
+    return node.post(DismissedJson, path, body), shown
 
 
 def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: bool) -> DismissedJson:
@@ -194,7 +198,7 @@ def _close_incident(node: NodeClient, job: str, body: dict[str, Json], *, asks: 
     if asks:
         click.echo(_format_incident(node.post(DismissedJson, path, body | {"dryRun": True})), err=True)
         if not click.confirm("Dismiss?", err=True):
-            raise click.ClickException("nothing was dismissed")
+            raise Declined("nothing was dismissed")
     return node.post(DismissedJson, path, body)
 
 

@@ -58,3 +58,11 @@ def format_plan(plan: PlanJson, steps: Sequence[str], zone: tzinfo | None, *, is
         if len(shown) < len(lines):
             yield f"  and {len(lines) - len(shown):,} more; --dry-run lists them"
     yield from (f"the list is incomplete: {sanitize(each)}" for each in plan["problems"])
+
+
+def omit_shown(text: str, shown: str) -> str:
+    """Return an answer without the lines that the user has just seen in its plan."""
+    seen = set(shown.splitlines())
+    heading, *lines = text.splitlines() or [""]
+    new = [line for line in lines if line not in seen]
+    return "\n".join([heading, *new]) if new else heading.removesuffix(":")

@@ -19,8 +19,9 @@ from cronstable_builtin.answers.jobs import JobJson
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.date_check import resolve_moment
 from cronstable_builtin.remote.node_options import EPILOG, JOB, is_pattern, node_options, reason_option, tag_option
-from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.overlap import Declined, can_ask
 from cronstable_builtin.remote.refusals import reword
+from cronstable_builtin.remote.repair.listed_plans import omit_shown
 from cronstable_builtin.remote.repair.rerun_list import rerun_listed
 from cronstable_builtin.remote.repair.rerun_plans import (
     RerunEnds,
@@ -126,17 +127,19 @@ def rerun_one(node: NodeClient, job: str, options: RerunOptions) -> int:
     if options.moment is not None:
         at, _ = resolve_moment(node, job, entry, options.moment, read_node_time(node))
         body["scheduledAt"] = format_rfc3339(at)
+    shown = ""
     if options.shows_plan:
         plan = node.post(RerunsJson, path, body | {"dryRun": True})
         refusal = plan.get("refusal")
-        _show_plan(plan, format_plans([plan], "the rerun covers" if refusal else "would rerun", zone), options)
+        shown = format_plans([plan], "the rerun covers" if refusal else "would rerun", zone)
+        _show_plan(plan, shown, options)
         if refusal:
             raise NodeError(reword(refusal, zone=zone))
         if not _confirm([plan], options):
             return OK
         body |= select_again(plan)
     response = node.post(RerunsJson, path, body)
-    _show_start(response, [response], format_plans([response], "rerunning", zone), options)
+    _show_start(response, [response], omit_shown(format_plans([response], "rerunning", zone), shown), options)
     if not options.wait:
         return OK
     ended = wait_for_ends(node, response, zone)
@@ -149,15 +152,18 @@ def _rerun_several(node: NodeClient, selection: Selection, options: RerunOptions
     zone = zones.pop() if len(zones) == 1 else UTC
     requested = list_requested(node, jobs, options.moment, options.ran_on)
     code = OK
+    shown = ""
     if options.shows_plan:
         answer = post_batch(node, requested, dry_run=True)
-        _show_plan(answer, _format_batch(answer, jobs, "would rerun", zone), options)
+        shown = _format_batch(answer, jobs, "would rerun", zone)
+        _show_plan(answer, shown, options)
         plans, code = _read_batch(answer)
         if not _confirm(plans, options):
             return code
         requested = [{"job": plan.get("job"), **select_again(plan)} for plan in plans]
     answer = post_batch(node, requested, dry_run=False)
-    _show_start(answer, to_rows(answer.get("reruns")), _format_batch(answer, jobs, "rerunning", zone), options)
+    text = omit_shown(_format_batch(answer, jobs, "rerunning", zone), shown)
+    _show_start(answer, to_rows(answer.get("reruns")), text, options)
     plans, start_code = _read_batch(answer)
     if options.wait:
         ended = [wait_for_ends(node, plan, zone) for plan in plans]
@@ -190,10 +196,10 @@ def _show_plan(document: Answer, text: str, options: RerunOptions) -> None:
 
 
 def _confirm(plans: Sequence[RerunsJson], options: RerunOptions) -> bool:
-    """Return False for a dry run. Raise ``ClickException`` if the user declines."""
+    """Return False for a dry run. Raise ``Declined`` if the user declines."""
     _warn(plans)
     if not (options.dry_run or click.confirm("Rerun?", err=True)):
-        raise click.ClickException("nothing was rerun")
+        raise Declined("nothing was rerun")
     return not options.dry_run
 
 

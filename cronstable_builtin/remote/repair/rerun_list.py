@@ -11,12 +11,13 @@ import click
 
 from cronstable.cli.registry import OK
 from cronstable.cli.terminal import format_time, sanitize, show_json
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
 from cronstable_builtin.answers.actions import RerunRowJson
 from cronstable_builtin.answers.audit import PlannedRepairJson, RepairPlanJson, RerunKeyJson
 from cronstable_builtin.answers.requests import RerunOccurrenceJson, RerunStepJson
 from cronstable_builtin.remote.client import NodeClient, NodeError
 from cronstable_builtin.remote.history.period import find_common_zone
+from cronstable_builtin.remote.overlap import Declined
 from cronstable_builtin.remote.polling import MIN_POLL, sleep
 from cronstable_builtin.remote.repair.listed_plans import choose_exit_code, fetch_plan, format_plan, name_span
 from cronstable_builtin.remote.repair.rerun_plans import (
@@ -30,6 +31,7 @@ from cronstable_builtin.remote.selection import Selection
 
 PATH: Final = "/audit/repair-plan"
 QUEUES_AT_ONCE: Final = 20
+MAX_NAMES: Final = 5
 
 _Key: TypeAlias = tuple[str, str, str | None]
 """A job, a time and a node."""
@@ -47,14 +49,14 @@ def rerun_listed(node: NodeClient, selection: Selection, *, dry_run: bool, asks:
     sender = _PlanSender(node, plan["generated_at"], zone, as_json=as_json)
     if plan["queues"] and not dry_run:
         if asks and not click.confirm("Rerun?", err=True):
-            raise click.ClickException("nothing was rerun")
+            raise Declined("nothing was rerun")
         # A repair can bring up another, as for a job with two parents. A long list also takes several plans.
         while sender.carry_out(plan):
             plan = _fetch_plan(node, selection)
     if as_json:
         show_json(plan if dry_run else {**plan, "occurrences": [*sender.ended.values()]})
     else:
-        scope = f" in {selected}" if selected else ""
+        scope = f" in {_name_scope(selection, plan)}" if selected else ""
         verdict = f"{plan['to_repair']:,} to repair{scope}"
         if selected and not dry_run and (others := _count_others(node, plan)):
             verdict += f"; {others:,} more to repair in other jobs, see `cronstable audit --to-repair`"
@@ -62,6 +64,14 @@ def rerun_listed(node: NodeClient, selection: Selection, *, dry_run: bool, asks:
             verdict += ", see `cronstable audit --to-repair`"
         click.echo(verdict)
     return OK if dry_run else choose_exit_code(plan)
+
+
+def _name_scope(selection: Selection, plan: RepairPlanJson) -> str:
+    """Return the selection in words. Of several names, return only those that still have work to repair."""
+    if len(selection.patterns) <= 1 or selection.tags:
+        return sanitize(selection.describe())
+    left = dict.fromkeys(each["job"] for each in (*_list_planned(plan), *plan["left_out"]))
+    return sanitize(format_names([*left], MAX_NAMES)) if left else "these jobs"
 
 
 def _fetch_plan(node: NodeClient, selection: Selection) -> RepairPlanJson:

@@ -118,6 +118,8 @@ def describe_status(row: RerunRowJson) -> str:
     status, detail = str(row.get("status")), row.get("detail")
     if row.get("text") and status != "success":
         return sanitize(row["text"])
+    if status == "pending" and not detail:
+        return State.RUNNING  # An attempt that waits says for what.
     word = _STATES.get(status, status)
     return sanitize(f"{word}: {detail}" if detail else word)
 

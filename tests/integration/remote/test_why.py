@@ -779,7 +779,11 @@ def test_a_failure_has_its_error_line_and_ends_with_a_command(served, first, has
     served.job |= {"to_repair": 1, "undone": [series], "error_line": "not found"}  # It answers all other routes.
     lines = why("backup", "--url", served.url).stdout.splitlines()
     assert lines[0] == "backup failed at 2026-01-01 02:30 UTC: not found (exit 127)."
-    last = "To repair: cronstable rerun" if has_repair else "backup has 1 to repair: cronstable audit --to-repair"
+    last = (
+        "To repair: cronstable rerun"
+        if has_repair
+        else "backup has 1 to repair. To list that: cronstable audit --to-repair"
+    )
     assert lines[2:] == [f"{last} backup --url {served.url}"]
 
 

@@ -217,7 +217,7 @@ async def test_a_rerun_that_fails_skips_the_descendants_that_had_succeeded(setup
         assert list_starts(fleet, before) == [("orders", 1), ("cleanup", 1), ("orders", 2), ("cleanup", 2)]
         leader = fleet.nodes[0]
         assert list_rows(leader, "report") == [(0, "success"), (1, "orders failed"), (2, "orders failed")]
-        assert list_rows(leader, "mail") == [(0, "success"), (1, "report was skipped"), (2, "report was skipped")]
+        assert list_rows(leader, "mail") == [(0, "success"), (1, "report did not run"), (2, "report did not run")]
         assert len(await leader.read_rows("mail")) == 3
         assert len(fleet.messages) == 2
 
@@ -295,8 +295,8 @@ async def test_a_rerun_is_refused_with_a_remedy():
         await node.do(Pause("orders", math.inf))
         for command, text in [
             (RerunOccurrence("orders"), "the job is paused"),
-            (RerunOccurrence("orders", DUE + 1), "the last one before it, use --scheduled-at 2027-01-15T08:00:00Z"),
-            (RerunOccurrence("orders", DUE + 3600), "no past occurrence"),
+            (RerunOccurrence("orders", DUE + 1), "before it, use --scheduled-at 2027-01-15T08:00:00+00:00"),
+            (RerunOccurrence("orders", DUE + 3600), "is in the future"),
             (RerunOccurrence("users", DUE - 3600), "may have run"),
             (RerunOccurrence("boot"), "`cronstable run` starts it now"),
         ]:
@@ -317,7 +317,7 @@ async def test_cancel_skips_the_waiting_attempts_and_their_children(setup):
         assert (await node.do(CancelRun("y"))).reason.startswith("the job is not running")
         await anyio.sleep(0.01)
         assert list_rows(fleet.nodes[0], "y") == [(0, "cancelled by operator")]
-        assert list_rows(fleet.nodes[0], "z") == [(0, "y was skipped")]
+        assert list_rows(fleet.nodes[0], "z") == [(0, "y did not run")]
         if fleet.election:
             await fail_over(fleet, "kill")
         await fleet.wait_until(40)

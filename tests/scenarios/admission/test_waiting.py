@@ -53,7 +53,7 @@ async def test_children_wait_for_retries_and_only_the_failed_job_alerts(election
         else:
             assert sorted(flow.timeline) == [("a", 0), ("a", 40), ("mend", 50), ("tidy", 50)]
             assert list_skips(node, "b") == [("not-admitted", "a failed")]
-            assert list_skips(node, "c") == [("not-admitted", "b was skipped")]
+            assert list_skips(node, "c") == [("not-admitted", "b did not run")]
         assert len(flow.messages) == (0 if recovers else 1)
         assert not node.logged("missed")
 

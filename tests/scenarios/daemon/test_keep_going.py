@@ -173,7 +173,9 @@ async def test_a_job_that_was_left_out_has_missed_its_times_and_keeps_its_histor
         await site.wait_until(330)
         rows = [(row.key.scheduled_at - DUE, row.skip_reason) for row in await node.read_rows(job)]
         assert rows == [(120, "downtime"), (0, None)]
-        assert "or its file had errors" in (await type_in(node, "audit")).text
+        for command in ("audit", f"why {job} 2027-01-15T08:02Z", f"runs {job}"):
+            text = (await type_in(node, command)).text
+            assert ("its file had errors" in text, "no daemon" in text) == (True, False)
 
 
 @virtual

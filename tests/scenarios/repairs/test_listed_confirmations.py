@@ -100,7 +100,7 @@ async def test_a_failure_in_memory_or_in_the_dump_is_left_out_with_its_children(
         assert (done, node.fleet.starts) == ([], [])
         assert re.search(r"not in the plan: invoice .*\(failed", text)
         assert re.search(r"not in the plan: invoice .*\(an attempt has failed", text)
-        assert "3 to repair; 1 may have run" in (await type_in(node, "status invoice")).text
+        assert re.search("3 to repair: [^;]*; 1 may have run", (await type_in(node, "status invoice")).text)
         await confirm(node, "invoice --scheduled-at 08:00 --succeeded")
         assert (await confirm(node, f"'*' {PERIOD}", code=1))[0] == [("charge", 0), ("receipts", 0)]
 

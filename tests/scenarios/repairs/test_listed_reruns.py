@@ -96,13 +96,33 @@ async def test_a_blocked_job_stays_listed_after_its_parent_has_recovered(setup, 
         audit = await expect(node, 1)
         assert audit.commands[0] == "rerun sync --scheduled-at 2027-01-15T08:00:00+00:00"
         assert ("blocked: sync failed (dump was called backup)" in audit.text) == (how == "rename")
-        assert re.search("1 to repair; .*sync failed", await succeed(node, "status"))
+        assert re.search("sync failed.*; 1 to repair: the run due at", await succeed(node, "status"))
         assert "the plan has 2 occurrences" in await succeed(node, "rerun --to-repair --dry-run")
         if " " in how:
             await succeed(node, how.replace("08:", "2027-01-15T08:"))
         else:
             assert await rerun(node) == [("sync", 0), (name, 0)]
         await expect(node, 0)
+
+
+@virtual
+async def test_a_blocked_grandchild_names_the_job_that_has_failed():
+    jobs = job("export", ONCE, **EACH), job("invoice", after="export"), job("mail", after="invoice")
+    async with running("alone", *jobs, failures={("export", 0)}) as (fleet, node):
+        await fleet.wait_until(20)
+        assert (await expect(node, 3)).text.count("blocked: export failed") == 2
+        first, *_, last = (await succeed(node, "why mail")).splitlines()
+        assert first.startswith("mail was blocked at 2027-01-15 08:00 UTC: export failed")
+        assert last.startswith("To repair (export runs first, and then mail): cronstable rerun export")
+
+
+@virtual
+async def test_why_has_the_command_for_a_time_that_a_later_success_has_taken_off_the_list():
+    async with running("alone", job("sync", THRICE), failures={("sync", 0)}) as (fleet, node):
+        await fleet.wait_until(70)
+        *_, fact, command = (await succeed(node, "why sync 2027-01-15T08:00Z")).splitlines()
+        assert fact == "sync has succeeded since, so that time is not on the list to repair."
+        assert command.startswith("To run it anyway: cronstable rerun sync --scheduled-at 2027-01-15T08:00:00")
 
 
 @virtual
@@ -271,7 +291,7 @@ async def test_status_shows_the_node_and_the_cause_of_what_is_to_repair():
         assert re.search(r"\nfailed +sync .* a +exit 3\n", await succeed(node, "status"))
         await succeed(node, "pause mail --for 40s")
         await fleet.wait_until(110)
-        assert re.search(r"\nblocked +mail .* 1 to repair; blocked: sync failed\n", await succeed(node, "status"))
+        assert re.search(r"\nblocked +mail .* blocked: sync failed; 1 to repair: ", await succeed(node, "status"))
 
 
 @virtual

@@ -245,7 +245,7 @@ async def test_a_time_of_an_earlier_schedule_can_be_rerun():
             await each.reload()
         done = await node.do(RerunOccurrence("pay", DUE))
         assert done.reruns[0].status is OccurrenceStatus.FAILURE
-        assert "no past occurrence" in (await node.do(RerunOccurrence("pay", DUE + 1))).reason
+        assert "was not due at" in (await node.do(RerunOccurrence("pay", DUE + 1))).reason
         await night.wait_until(100)
         assert night.list_runs()[1:] == [("catchup", "a", 0)]
 

@@ -17,7 +17,7 @@ from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, subtract
 from cronstable.engine.scope import JobScopes
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decision import ROLLED_BACK, Reason
+from cronstable.model.decision import NOT_LOADED, ROLLED_BACK, Reason
 from cronstable.model.job import Job
 
 
@@ -113,7 +113,10 @@ class GapDecider:
             down = clip(tail, self._seen_writes.up_until - int(REPLAY_LIMIT))
             holes = [*holes, *subtract(tail, down)]
             tail = down
-        self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, self._clock.now().wall, progress.window)
+        # If the daemon was also down for a part of the gap, the row names only the file.
+        detail = NOT_LOADED if presence.was_left_out else None
+        now = self._clock.now().wall
+        self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, now, progress.window, detail=detail)
         # A daemon was running at these times. It may have started them, and died before it stored their rows.
         self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
 

@@ -73,8 +73,9 @@ def test_an_interrupted_run_has_one_word_and_the_time_of_its_job():
         ({"running_on": [{"started_at": SOON}] * 2, "health": "failing"}, "running again for 1 min 30 s, and 1 more"),
         (
             {"health": "undone", "undone": {"count": 2, "series": [{"first": SOON}]}},
-            "2 to repair",
+            "2 to repair: runs due since 1970-01-01 00:01 UTC",
         ),
+        ({"last_run": {"outcome": "skipped", "skip_reason": "paused"}}, "the job was paused at that time (paused)"),
     ],
 )
 def test_the_note_has_active_and_undone_work(keys, note):

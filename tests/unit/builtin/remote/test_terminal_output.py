@@ -1,11 +1,13 @@
 """What `audit`, `runs`, `status`, `list` and `why` print on a terminal and into a pipe, for scripted answers."""
 
 import os
+import re
 
 import pytest
 from click.testing import CliRunner
 
 from cronstable.cli import terminal
+from cronstable.cli.job_names import suggest_job
 from cronstable_builtin.remote import list_status, node_options, time_of_day
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, create_client
 from cronstable_builtin.remote.history import audit, runs
@@ -136,7 +138,23 @@ def test_the_usual_duration_is_a_median_and_a_refused_start_is_no_occurrence(sen
     rows = [RUN | {"duration": each} for each in (2, 3, 50)] + [RUN | {"outcome": "failure", "duration": 900}]
     rows += [{"outcome": "skipped", "skip_reason": "concurrency-forbid", "scheduled_at": at} for at in (AT, None)]
     documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": rows, "stats": {"total": 4}}}
-    assert send(runs.runs_command, "a", documents, 200)[1].startswith("4 runs, usually 3.0 s; below: 1 skipped\n")
+    assert send(runs.runs_command, "a", documents, 200)[1].startswith("1 failed, 3 ok, 1 skipped; usually 3.0 s\n")
+
+
+@pytest.mark.parametrize(
+    "keys", [{"outcome": "skipped", "skip_reason": "downtime", "started_at": None}, {"outcome": "unknown"}]
+)
+def test_a_miss_and_an_interruption_do_not_show_when_they_were_noticed(send, keys):
+    row = RUN | {"finished_at": NOW} | keys
+    documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": [row]}}
+    assert re.findall(r"2026\S+ \S+ CET", send(runs.runs_command, "a", documents, 200)[1]) == [SHOWN]
+    entry = make_entry("a", state="missed", last_run=row)
+    assert list_status._format_status(entry, terminal.parse_time(NOW).timestamp(), {})[2].text == "5 h 30 min ago"
+
+
+@pytest.mark.parametrize(("typed", "meant"), [("stats", "daily-stats"), ("tat", None)])
+def test_a_word_of_a_name_suggests_that_name(typed, meant):
+    assert suggest_job(typed, ["backup", "daily-stats"]) == (f"; did you mean {meant!r}?" if meant else "")
 
 
 def test_status_and_list_have_one_line_for_each_job(send):

@@ -156,7 +156,7 @@ async def test_a_node_s_own_waits_are_in_its_status_and_metrics(host, serve, lea
         ("not-admitted", "orders failed", "blocked", "orders failed"),
         ("wait-expired", FULL, "missed", f"it waited for longer than allowed: {FULL}"),
         ("starting-deadline", "waits", "missed", "it was later than startingDeadlineSeconds allows: waits"),
-        ("downtime", None, "missed", "no daemon was running when it was due, or its file had errors"),
+        ("downtime", None, "missed", "no daemon was running when it was due"),
         ("paused", None, "skipped", "the job is paused"),
         ("missed-by-rule", "a\n\x1b[2Jb", "missed", "a\\nb"),
     ],
