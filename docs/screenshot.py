@@ -116,7 +116,7 @@ def take_pictures(url: str, folder: Path) -> None:
 
         page.locator(".grid .f-failed").click()
         expect(page.locator("#drawer .lines")).to_contain_text(ERROR)
-        expect(page.locator(".occurrence button")).to_contain_text(["Rerun", "Dismiss", "Done by hand"])
+        expect(page.locator(".occurrence button")).to_contain_text(["Rerun", "Dismiss", "Confirm as succeeded"])
         save(page, folder / "pictures/run.png", "#drawer .line")
         page.unroute_all(behavior="ignoreErrors")
 

@@ -59,7 +59,7 @@ def visit_sign_in(page):
 
 
 def visit_dialogs(page):
-    for name in ("Run held", "Cancel long", "Pause late", "ops", None, "Rerun…", "Dismiss…", "Done by hand…"):
+    for name in ("Run held", "Cancel long", "Pause late", "ops", None, "Rerun…", "Dismiss…", "Confirm as succeeded…"):
         if name == "Rerun…":
             page.locator('[data-job="bad"] .name').click()
         if name:

@@ -188,7 +188,7 @@ def test_a_person_can_close_each_kind_of_incident(daemons, open_page, page_error
     for name, button, title, left in [
         ("held", "Release the job", "Dismiss the failure", 3),
         ("manual", "Dismiss", "Dismiss the failure", 2),
-        ("finished", "Done by hand", "Has finished succeeded", 1),
+        ("finished", "Confirm as succeeded", "Has finished succeeded", 1),
         ("given-up", "Dismiss", "Dismiss 1 occurrence", 1),
         ("given-up", "Dismiss", "Dismiss the failure", 0),
     ]:

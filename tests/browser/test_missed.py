@@ -40,11 +40,15 @@ def test_downtime_is_shown_as_missed_in_the_history_and_the_decisions(restarted,
     expect(page.locator("#panel .bars .o-missed").first).to_be_visible()
     page.goto(f"{restarted.url}#/jobs/job/tick/why")
     expect(page.locator("#panel .decisions li", has_text=CLAUSE).first.locator(".chip.bad")).to_have_text("missed")
+    page.goto(f"{restarted.url}#/timeline")
+    expect(page.locator('[data-job="tick"] .fate').first).to_have_attribute("title", "nothing due")  # It is new.
 
 
 def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted, open_page, mock_response):
     missed = find_downtime(restarted.get("jobs/tick/runs?limit=1000"))
-    skipped = {key: value for key, value in missed.items() if key != "missed"} | {"skip_reason": "paused"}
+    missed |= {"scheduled_at": "2026-01-02T03:00:00+00:00", "started_at": None, "skipped_until": None}
+    skipped = {key: value for key, value in missed.items() if key != "missed"}
+    skipped |= {"skip_reason": "paused", "skip_detail": "paused by ops"}
     job = restarted.get("jobs/tick") | {"running": False, "running_on": None}
     rows = {"lost": missed, "spared": skipped, "doubtful": missed | {"skip_reason": "fate-unknown"}}
     late = {"job": "lost", "node": "node-b", "scheduled_at": missed["scheduled_at"], "count": 2, "missed": True}
@@ -54,6 +58,8 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
         job | {"name": name, "last_run": row, "history": [row], "health": health[name]} for name, row in rows.items()
     ]
     for entry in jobs:
+        if entry["health"] == "missed":
+            entry["incident"] = entry["last_run"]
         add_states(entry)
     mock_response(page, "jobs", jobs)
     for entry in jobs:  # The page fetches a job again when its next time has passed.
@@ -65,7 +71,12 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     expect(page.locator('[data-job="spared"] .chip.dim')).to_have_text("skipped")
     expect(page.locator('[data-job="doubtful"] .chip')).to_have_text("may have run")
     expect(page.locator('[data-job="lost"] .c-last')).to_contain_text(CLAUSE)
-    expect(page.locator('[data-job="lost"] .spark')).to_have_attribute("aria-label", "last 1: 1 missed")
+    expect(page.locator('[data-job="lost"] .spark')).to_have_attribute("aria-label", "last 1: 1 missed or may have run")
+    expect(page.locator('[data-job="spared"] .spark title')).to_have_text("without a recorded run")
+    due = page.locator('[data-job="lost"] .c-last time')
+    expect(due).to_have_attribute("datetime", "2026-01-02T03:00:00.000Z")
+    expect(page.locator('[data-job="spared"] .c-last .outcome')).to_have_text("paused by ops")
+    expect(page.locator("[data-filter=failing]")).to_have_text("may have run or missed2")
     assert page.evaluate(CHECKS) == []
     page.goto(f"{restarted.url}#/cluster")
     expect(page.locator(".transitions li", has_text="lost")).to_contain_text("2 occurrences missed: no leader could")

@@ -142,18 +142,18 @@ def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_facto
         node.wait_for("jobs/a-mail", lambda job: job and job.get("undone"))
         page = open_page(f"{node.url}#/jobs/job/z-charge")
         series = page.locator(".occurrence .series")
-        expect(series.get_by_role("button")).to_contain_text(["It succeeded…", "Rerun", "Dismiss…"])
+        expect(series.get_by_role("button")).to_contain_text(["Confirm as succeeded…", "Rerun", "Dismiss…"])
         expect(series.locator(".primary")).to_have_count(0)
-        series.get_by_role("button", name="It succeeded").click()
+        series.get_by_role("button", name="Confirm as succeeded").click()
         expect(page.get_by_role("dialog")).to_contain_text("then starts: a-mail.")
         page.get_by_label("What you have checked").fill(HOSTILE)
-        confirm(page, "It succeeded")
+        confirm(page, "Confirm as succeeded")
         node.wait_for("audit", lambda audit: audit["done"] == 2)
         expect(series).to_have_count(0)
         page.goto(f"{node.url}#/incidents")
         page.get_by_role("button", name="Confirm all").click()
         expect(page.get_by_role("dialog").get_by_role("listitem")).to_contain_text(["m-other", "n-other"])
-        confirm(page, "It succeeded")
+        confirm(page, "Confirm as succeeded")
         expect(page.locator("#toasts")).to_contain_text("Confirmed 2 occurrences")
         expect(page.get_by_role("button", name="Confirm all")).to_be_hidden()
         page.goto(f"{node.url}#/")
@@ -188,7 +188,7 @@ def test_rerun_all_waits_for_a_repair_that_is_under_way(tmp_path_factory, free_p
         page.close()  # It would outlive its node.
 
 
-def test_done_by_hand_confirms_the_child_and_never_its_parent(tmp_path_factory, free_ports, tmp_path, open_page):
+def test_a_confirmation_is_for_the_child_and_never_its_parent(tmp_path_factory, free_ports, tmp_path, open_page):
     night = (datetime.now(UTC) - timedelta(hours=12)).replace(second=0, microsecond=0)
     jobs = [
         {"name": "invoice", "command": "true", "onMissed": "run-all"},
@@ -207,9 +207,9 @@ def test_done_by_hand_confirms_the_child_and_never_its_parent(tmp_path_factory, 
         expect(series.get_by_role("button")).to_have_text(["Rerun…", "Dismiss…"])
         page.keyboard.press("Escape")
         page.locator('[data-job="charge"] .f-failed').click()
-        series.get_by_role("button", name="Done by hand").click()
+        series.get_by_role("button", name="Confirm as succeeded").click()
         page.get_by_label("What you have checked").fill("the payments")
-        confirm(page, "It succeeded")
+        confirm(page, "Confirm as succeeded")
         node.wait_for("audit", lambda audit: audit["done"] == 3)
         assert [step for step in STEPS if "the payments" in json.dumps(node.get(f"jobs/{step}/runs"))] == ["charge"]
         page.close()  # It would outlive its node.
@@ -232,7 +232,7 @@ def test_an_incident_is_dismissed_with_a_reason(nights, open_page):
     expect(nights.find_cell(page, "lost-mail")).to_have_class("fate f-spared")
     nights.find_cell(page, "lost-invoice").click()
     occurrence = page.get_by_role("group", name="This occurrence")
-    expect(occurrence).to_contain_text(f"{HOSTILE} (dismissed by anonymous)")
+    expect(occurrence).to_contain_text(f"Dismissed by anonymous: {HOSTILE}.")
     assert (nights.list_steps("lost"), injected(page)) == ([], [None, 0])
 
 
@@ -255,7 +255,7 @@ def test_the_grid_shows_a_chain_in_its_order_and_a_cell_opens_its_run(nights, op
     for job, fate in fates.items():
         expect(nights.find_cell(page, job)).to_have_class(f"fate f-{fate}")
         expect(nights.find_cell(page, job, 2)).to_have_class("fate f-repaired")  # `play` uses reruns.
-        expect(page.locator(f'[data-job="{job}"] .fate').first).to_have_class("fate f-unknown")
+        expect(page.locator(f'[data-job="{job}"] .fate').first).to_have_class("fate f-none")
     nights.find_cell(page, "seen-invoice").click()
     [failure] = nights.follower.get("runs?job=seen-invoice&outcome=failure")["runs"]
     assert f"/job/seen-invoice/log/{failure['run_id']}" in page.url

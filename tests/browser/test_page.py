@@ -158,6 +158,19 @@ def test_a_token_is_asked_for_kept_in_the_tab_and_its_scopes_are_respected(
     expect(page.locator('[data-job="a"]')).to_contain_text("ok in")
 
 
+def test_a_visitor_without_a_token_is_asked_to_sign_in(daemons: Any, open_page: Any) -> None:
+    web = {"authTokens": [{"value": "act", "scopes": ["control"], "label": "ops"}], "anonymousScopes": ["view"]}
+    node = daemons({"name": "a"}, name="public", web=web)
+    node.wait_until_ready()
+    page = open_page(f"{node.url}#/jobs/job/a")
+    drawer = page.locator("#drawer")
+    drawer.get_by_role("button", name="Sign in to run or repair jobs").click()
+    expect(page.get_by_role("dialog")).to_contain_text("cronstable.token")
+    page.get_by_label("Token for").fill("act")
+    page.keyboard.press("Enter")
+    expect(drawer.get_by_role("button", name="Run now")).to_be_visible()
+
+
 # -- recovery --
 
 

@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 from tests.browser.checks import CHECKS, injected
 from tests.browser.conftest import HOSTILE, confirm
 
-CONTROLS = re.compile(r"^(Rerun|Dismiss|Pause|Resume|Cancel|Done by hand|Release)")
+CONTROLS = re.compile(r"^(Rerun|Dismiss|Pause|Resume|Cancel|Confirm|Release)")
 
 
 @pytest.fixture(scope="module")

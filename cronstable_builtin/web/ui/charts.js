@@ -9,6 +9,8 @@ const MAX_CHARTED_RUNS = 3; // older runs appear only in the table
 const COLUMNS = ["When", "Took", "Processor time", "Peak memory", "Samples"];
 const BAR_WIDTH = 5;
 const SPARK_HEIGHT = 24;
+// A job's `history` lacks the reason of a skip, so these words must be true for every reason.
+const SKIP_WORDS = { missed: "missed or may have run", skipped: "without a recorded run" };
 
 /** Render the response of GET /jobs/{name}/resources. */
 export function renderResources({ monitored, interval, live, runs }) {
@@ -96,7 +98,8 @@ export function renderSparkline(history, limit = 20) {
 function renderBar(run, index, longest) {
   const kind = getRunState(run);
   const x = index * BAR_WIDTH;
-  const title = svg("title", {}, `${kind}${run.duration === null ? "" : `, ${formatDuration(run.duration)}`}`);
+  const took = run.duration === null ? "" : `, ${formatDuration(run.duration)}`;
+  const title = svg("title", {}, SKIP_WORDS[kind] ?? kind + took);
   if (kind === "skipped") return svg("circle", { class: `o-${kind}`, cx: x + 2, cy: SPARK_HEIGHT - 3, r: 1.5 }, title);
   if (kind === "missed") return svg("circle", { class: `o-${kind}`, cx: x + 2, cy: SPARK_HEIGHT / 2, r: 2 }, title);
   const barHeight = Math.max(3, (Math.log1p((run.duration ?? 0) * 1000) / longest) * (SPARK_HEIGHT - 7));
@@ -116,6 +119,6 @@ function describeRuns(runs) {
     const kind = getRunState(run);
     counts[kind] = (counts[kind] ?? 0) + 1;
   }
-  const parts = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
+  const parts = Object.entries(counts).map(([kind, count]) => `${count} ${SKIP_WORDS[kind] ?? kind}`);
   return `last ${runs.length}: ${parts.join(", ")}`;
 }

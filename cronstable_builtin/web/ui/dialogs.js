@@ -105,6 +105,10 @@ function renderRerunOffer({ job, first, timezone, text, repair }) {
   );
 }
 
+function renderWarning(text) {
+  return text ? h("p", { class: "error" }, renderMessage(`${capitalize(text)}.`)) : null;
+}
+
 /** Return a warning that work may be done twice, and a box without which the dialog cannot be confirmed. */
 function renderForce(warning) {
   const box = h("input", { type: "checkbox", required: true });
@@ -156,7 +160,7 @@ export function askRerun(name, { node, occurrences, spared = [], warning, repeat
         )
       : null,
     spared.map((each) => h("p", { class: "dim" }, "Not rerun: ", describe(each))),
-    warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
+    renderWarning(warning),
     mustForce ? renderForce(fact) : null,
     reason.elements,
   ];
@@ -212,7 +216,7 @@ export function askConfirmations(plan) {
       list,
       notes,
     ],
-    yes: "It succeeded",
+    yes: "Confirm as succeeded",
     cautious: true,
     answer: () => ({ queues: choose(), reason: reason.value.trim() }),
   });
@@ -273,7 +277,7 @@ function askReason(title, facts, warning, who) {
     title,
     body: [
       facts,
-      warning ? h("p", { class: "error" }, renderMessage(`${capitalize(warning)}.`)) : null,
+      renderWarning(warning),
       h("label", { for: "dismiss-reason" }, "Reason"),
       reason,
       h("p", { id: "dismiss-help", class: "dim" }, record),
@@ -290,17 +294,13 @@ export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning
     title: `Has ${name} succeeded?`,
     body: [
       h("p", {}, renderDue(first, zone), ` (${text})`),
-      h(
-        "p",
-        {},
-        `Confirm only if you have checked its work. It then counts as ok${who ? `, in the name of ${who}` : ""}.`,
-      ),
+      h("p", {}, `Check its work first. It then counts as ok${who ? `, in the name of ${who}` : ""}.`),
       blocks.length ? h("p", {}, `What it blocks then starts: ${blocks.join(", ")}.`) : null,
-      warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
+      renderWarning(warning),
       h("label", { for: "confirm-reason" }, "What you have checked (optional)"),
       reason,
     ],
-    yes: "It succeeded",
+    yes: "Confirm as succeeded",
     answer: () => ({ reason: reason.value.trim() }),
   });
 }

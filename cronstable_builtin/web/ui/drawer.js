@@ -4,13 +4,14 @@ import { renderActionList } from "./action-list.js";
 import { jobPath } from "./api.js";
 import { OccurrenceCard } from "./audit/occurrence.js";
 import { renderResources } from "./charts.js";
-import { h, renderButton, renderDim, renderHint, renderLink, setChildren, setText, updateTree } from "./dom.js";
+import { h, renderButton, renderDim, renderLink, setChildren, setText, updateTree } from "./dom.js";
 import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize } from "./format.js";
 import { canCancel, findOpenRepair, hasRuns } from "./health.js";
 import { renderAbout } from "./job/about.js";
 import { describeNodes, getFailure, summarizeJob } from "./job/summary.js";
 import { Log } from "./log/view.js";
+import { renderRefusal } from "./sign-in.js";
 import { renderChip } from "./table.js";
 import { renderDecisions, renderHistory, renderJobDetails, renderSchedule } from "./tabs.js";
 
@@ -153,10 +154,7 @@ export class Drawer {
     const first = this.#renderedKey === null;
     this.#renderedKey = key;
     setChildren(this.state, renderChip(job.state));
-    setChildren(
-      this.buttons,
-      rights.mayStart ? this.#renderActions(job) : renderHint(`${capitalize(rights.refusal)}.`),
-    );
+    setChildren(this.buttons, rights.mayStart ? this.#renderActions(job) : renderRefusal(rights, this.#actions.signIn));
     // A history that was drawn before the job was known lacks its buttons.
     if (this.#tab !== "log" && (!first || this.panel.textContent)) this.#loadTab();
   }
@@ -355,10 +353,10 @@ export class Drawer {
   async #fetchSection(section) {
     const name = this.#name;
     const get = (path) => this.#api.get(jobPath(name, path));
-    const explain = (reason, detail) => this.#model.explainReason(reason, detail);
     const entry = this.#model.jobs.get(name);
     if (entry?.removed && ["details", "schedule", "resources"].includes(section)) return null;
     if (section === "why") {
+      const explain = (reason, detail) => this.#model.explainReason(reason, detail);
       const [decided, { runs }] = await Promise.all([get("/decisions?limit=50&fleet=true"), get("/runs?limit=100")]);
       return renderDecisions(decided, runs, entry ?? (await get("")), explain);
     }
@@ -384,7 +382,7 @@ export class Drawer {
       const showLog = (run) => this.#actions.show(name, "log", run);
       const hasOlder = history.truncated && history.runs.length === this.#rowLimit;
       const older = hasOlder && renderOlder("Show older runs");
-      return [renderHistory(history, trends, { explain, showLog, runAgain, mayRunAgain }), older];
+      return [renderHistory(history, trends, { model: this.#model, showLog, runAgain, mayRunAgain }), older];
     }
     const job = entry ?? (await get(""));
     if (section === "details") return renderJobDetails(job, (await get("/definition")).jobs[0].keys);

@@ -1,7 +1,7 @@
 // What admission rules do: waiting attempts, the use of pools, and a job's parents and children.
 
 import { h, renderButton, renderDim, renderHidden, renderHint, renderIcon, renderLink } from "./dom.js";
-import { compareNames, formatAge, formatCount, formatExit, formatSpan, renderTime } from "./format.js";
+import { compareNames, formatAge, formatCount, formatExit, formatSpan, getRowTime, renderTime } from "./format.js";
 import { describeWait, getElapsed, nameAttempt } from "./health.js";
 import { getLook } from "./model.js";
 
@@ -84,7 +84,7 @@ function describeState(job, model) {
   if (!run || ["disabled", "paused", "waiting"].includes(job.state)) return "";
   const why = run.skip_reason ? model.explainReason(run.skip_reason, run.skip_detail) : null;
   const cause = why ?? (run.outcome === "failure" ? formatExit(run) : null);
-  return `${formatAge(run.finished_at)}${cause ? ` · ${cause}` : ""}`;
+  return `${formatAge(getRowTime(run))}${cause ? ` · ${cause}` : ""}`;
 }
 
 function renderAttempts(job) {

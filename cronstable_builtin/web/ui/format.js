@@ -128,6 +128,11 @@ export function formatDuration(seconds) {
   return formatSpan(seconds);
 }
 
+/** Format a limit, such as "30 s" or "500 ms". */
+export function formatLimit(seconds) {
+  return Number.isInteger(seconds) ? formatSpan(seconds) : formatDuration(seconds);
+}
+
 /** Format a past time as "5 s ago" or "3 min ago". After a minute it has no seconds, so that a list holds still. */
 export function formatAge(at) {
   const seconds = (now() - new Date(at).getTime()) / 1000;
@@ -159,6 +164,12 @@ export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
 /** Return true if the run's node died before the run ended. */
 export function isInterrupted(run) {
   return run.outcome === "unknown" && Boolean(run.fail_reason?.startsWith("interrupted"));
+}
+
+/** Return when a history row has happened. A skip or an interrupted run ends only when a node notices it. */
+export function getRowTime(row) {
+  if (!row.skip_reason && row.outcome !== "unknown") return row.finished_at;
+  return row.skipped_until ?? row.started_at ?? row.scheduled_at ?? row.finished_at;
 }
 
 const OUTCOMES = { success: "ok", failure: "failed", unknown: "interrupted" };
@@ -198,7 +209,7 @@ export function formatExit(run) {
   if (reason.startsWith("used more than")) return "out of memory";
   if (code === -100) {
     const limit = Number(reason.match(/executionTimeout of (\S+) s/)?.[1] ?? run.duration);
-    return `killed after ${Number.isInteger(limit) ? formatSpan(limit) : formatDuration(limit)}`;
+    return `killed after ${formatLimit(limit)}`;
   }
   const known = FAIL_REASONS.find(([pattern]) => pattern.test(reason));
   if (known) return known[1];

@@ -46,6 +46,7 @@ const actions = {
   navigate,
   close: () => navigate(current),
   show,
+  signIn: () => promptForToken(),
   chooseTag,
   tagMenu: tagMenu.element,
   getOpenJob: () => drawer.name,
@@ -111,7 +112,7 @@ function route() {
 function showObstacle() {
   current = null;
   drawer.close();
-  const content = renderObstacle(model, () => promptForToken());
+  const content = renderObstacle(model, actions.signIn);
   updateChildren(getElement("main"), [content]);
 }
 
@@ -441,7 +442,7 @@ getElement("zone").addEventListener("click", () => {
 getElement("theme").addEventListener("click", () =>
   applyTheme(THEMES[(THEMES.indexOf(document.documentElement.dataset.theme) + 1) % THEMES.length]),
 );
-getElement("access").addEventListener("click", () => promptForToken());
+getElement("access").addEventListener("click", actions.signIn);
 
 applyTheme();
 drawClock();

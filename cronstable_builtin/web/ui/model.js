@@ -16,7 +16,7 @@ const HANDOVER_WATCH_MS = 120_000; // late starts are collected for this long af
 const MAX_HANDOVER_ROWS = 100;
 
 // For these reasons, the detail says it all.
-const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule", "disabled", "fate-unknown", "stuck"]);
+const SAID_BY_DETAIL = "waiting not-admitted missed-by-rule disabled paused dismissed fate-unknown stuck".split(" ");
 const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded,remote";
 
 /** The icon and colour tone of each state of a job or a run. */
@@ -27,13 +27,13 @@ const STATES = {
   retrying: { icon: "waiting", tone: "bad" },
   ok: { icon: "ok", tone: "good" },
   cancelled: { icon: "cancelled", tone: "warn" },
-  skipped: { icon: "skipped", tone: "dim" },
-  missed: { icon: "skipped", tone: "bad" },
+  skipped: { icon: "off", tone: "dim" },
+  missed: { icon: "alert", tone: "bad" },
   "to repair": { icon: "warn", tone: "bad" },
   "may have run": { icon: "unknown", tone: "bad" },
   dismissed: { icon: "off", tone: "dim" },
   stuck: { icon: "warn", tone: "bad" },
-  blocked: { icon: "skipped", tone: "warn" },
+  blocked: { icon: "blocked", tone: "warn" },
   waiting: { icon: "waiting", tone: "run" },
   "no run yet": { icon: "waiting", tone: "dim" },
   "not known here": { icon: "unknown", tone: "dim" },
@@ -157,7 +157,7 @@ export class Model extends EventTarget {
 
   /** Return the explanation of a reason code. `detail` holds an admission rule's words. */
   explainReason(reason, detail) {
-    if (detail && SAID_BY_RULE.has(reason)) return detail;
+    if (detail && SAID_BY_DETAIL.includes(reason)) return detail;
     if (this.reasons === null) return "the explanation is still loading";
     return `${this.reasons[reason] ?? "unknown reason"}${detail ? `: ${detail}` : ""}`;
   }

@@ -5,6 +5,7 @@ export class Rights {
   constructor(caller = null) {
     const has = (scope) => caller?.scopes.includes(scope) ?? false;
     this.caller = caller;
+    this.isAnonymous = caller?.authenticated === false;
     /** Whether it may rerun, dismiss, cancel and pause jobs, and force a start. */
     this.mayControl = has("control");
     this.mayProtect = this.mayControl && !caller.jobs;
@@ -20,6 +21,7 @@ export class Rights {
   /** The reason why a missing right is missing. */
   get refusal() {
     if (this.caller === null) return "your permissions are still loading";
+    if (this.isAnonymous) return "sign in to run or repair jobs";
     return this.mayStart ? "your token may only start jobs" : "your token is read-only";
   }
 

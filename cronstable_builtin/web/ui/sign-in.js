@@ -1,11 +1,12 @@
 // The dialog that signs in and out, and the page for a caller who may see nothing.
 
 import { showDialog } from "./dialogs.js";
-import { h, renderButton, renderHint } from "./dom.js";
+import { h, renderButton, renderHint, renderMessage } from "./dom.js";
+import { capitalize } from "./format.js";
 
 const HELP =
-  "Enter a token from web.authToken or web.authTokens. It is kept in this tab only, unless you let the browser " +
-  "remember it until you sign out.";
+  "Paste a token of web.authToken or web.authTokens. `cronstable init` writes one to `cronstable.token`, beside " +
+  "the configuration. Only this tab keeps it, unless you remember the device.";
 
 /** Return what takes the place of the views while the model is not open. `signIn` opens the dialog. */
 export function renderObstacle({ locked, rights, contact }, signIn) {
@@ -15,6 +16,11 @@ export function renderObstacle({ locked, rights, contact }, signIn) {
   if (rights.mayView) return render(contact.isDenied ? "Nothing can be shown until access is granted." : "Loading…");
   const remedy = renderHint("Start a job with ", h("code", {}, "cronstable run JOB"), ", or use another token.");
   return render(`The dashboard needs a token with the scope view. ${rights.describe()}`, remedy, button);
+}
+
+/** Return what takes the place of a job's buttons. */
+export function renderRefusal({ isAnonymous, refusal }, signIn) {
+  return isAnonymous ? renderButton(null, capitalize(refusal), signIn) : renderHint(`${capitalize(refusal)}.`);
 }
 
 /** Say who is signed in, if a proxy adds the token. */
@@ -48,7 +54,7 @@ export function askToken(node, { refusal, rights, hasToken, isRemembered }) {
       h("label", { for: "token" }, `Token for ${node}`),
       token,
       h("label", { class: "check" }, remember, "Remember this device"),
-      h("p", { id: "token-help", class: "dim" }, HELP),
+      h("p", { id: "token-help", class: "dim" }, renderMessage(HELP)),
     ],
     yes: "Sign in",
     no: "Not now",

@@ -19,9 +19,11 @@ import { renderPoolButtons } from "./flow.js";
 import {
   compareNames,
   formatAge,
+  formatCount,
   formatDuration,
   formatExit,
   formatSpan,
+  getRowTime,
   getRunState,
   now,
   renderTime,
@@ -55,7 +57,7 @@ const FILTERS = [
   ["undone", "to repair", (job) => Boolean(job.to_repair)],
   ["blocked", "blocked", (job) => job.state === "blocked"],
 ];
-const getLastRunTime = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
+const getLastRunTime = (job) => (job.last_run ? Date.parse(getRowTime(getLastRun(job))) : 0);
 const COLUMNS = [
   ["state", "State", (a, b) => rank(a) - rank(b)],
   ["name", "Job", (a, b) => compareNames(a.name, b.name)],
@@ -317,14 +319,16 @@ export class JobsView {
     this.#drawCauses();
     if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
     FILTERS.forEach(([name, , predicate], index) => {
-      const count = name === "undone" ? this.#model.countToRepair() : jobs.filter(predicate).length;
+      const found = jobs.filter(predicate);
+      const count = name === "undone" ? this.#model.countToRepair() : found.length;
       const pill = this.pills.children[index];
+      if (name === "failing") setText(pill.firstChild, nameStates(found) || "failed");
       setText(pill.lastChild, this.#model.version ? String(count) : "");
       pill.hidden = !count && name !== this.#filter && name !== "all";
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
     const shown = this.#order.length;
-    const total = `${jobs.length} ${jobs.length === 1 ? "job" : "jobs"}`;
+    const total = formatCount(jobs.length, "job");
     setText(this.count, shown === jobs.length ? total : `${shown} of ${total}`);
   }
 
@@ -360,12 +364,12 @@ export class JobsView {
   #update(element, name, index) {
     const job = this.#model.jobs.get(name);
     element.setAttribute("aria-rowindex", index + 2);
-    element.classList.toggle("open", name === this.#actions.getOpenJob());
     element.querySelector("input").checked = this.#selection.has(name);
     if (!job) return;
     const { rights, reasons } = this.#model;
     const isCurrent = element.renderedJob === job && element.rights === rights && element.reasons === reasons;
     if (!isCurrent) this.#fill(element, job);
+    element.classList.toggle("open", name === this.#actions.getOpenJob());
     this.#drawTimes(element, job);
   }
 
@@ -377,7 +381,6 @@ export class JobsView {
     element.className = `row is-${getLook(job.state).tone}`;
     element.classList.toggle("dimmed", job.state === "disabled");
     element.classList.toggle("held", job.state === "waiting");
-    element.classList.toggle("open", job.name === this.#actions.getOpenJob());
     state.firstChild.hidden = !this.#model.rights.mayControl;
     setChildren(state.lastChild, renderChip(job.state));
     name.title = [job.name, job.description, job.command].filter(Boolean).join("\n");
@@ -433,7 +436,8 @@ export class JobsView {
     if (job.waiting) return [job.waiting[0].detail, describeWait(job.waiting[0])];
     const run = getLastRun(job);
     if (!run) return [job.runs_note ? "not known" : "never", null];
-    const age = [renderTime(run.finished_at, formatAge(run.finished_at)), on(run.node)];
+    const at = getRowTime(run);
+    const age = [renderTime(at, formatAge(at)), on(run.node)];
     const why = run.skip_detail ?? (run.skip_reason && this.#model.explainReason(run.skip_reason));
     if (why) return [getRunState(run) === job.state ? why : `${getRunState(run)}: ${why}`, age];
     if (job.late && job.state === "ok") return [h("span", { class: "exit o-late" }, job.late), age];
@@ -456,6 +460,12 @@ export class JobsView {
       setChildren(at, dueAt === null ? null : renderTime(dueAt));
     }
   }
+}
+
+/** Return the states of `jobs`, such as "failed or missed". */
+function nameStates(jobs) {
+  const states = new Set(jobs.map((job) => job.state));
+  return new Intl.ListFormat("en-GB", { type: "disjunction" }).format([...states].sort());
 }
 
 /** Return the part of a job's page that its name opens. */

@@ -1,5 +1,6 @@
 // The sections of a job's page: its history, schedule, decisions and settings.
 
+import { describeEnd } from "./audit/runs.js";
 import {
   h,
   renderButton,
@@ -14,9 +15,9 @@ import {
 } from "./dom.js";
 import {
   formatBytes,
-  formatDetail,
   formatDuration,
   formatExit,
+  formatLimit,
   formatSpan,
   formatTime,
   getLocalZone,
@@ -50,7 +51,7 @@ const DST_NOTES = {
 
 /** Render the responses of /runs and /trends.
  *
- * `explain` takes a reason code and a rule's words, and `showLog` a run id. `mayRunAgain` and `runAgain` take a row. */
+ * `callbacks` also has the `model`. `showLog` takes a run id. `mayRunAgain` and `runAgain` take a row. */
 export function renderHistory({ runs, stats }, trends, callbacks) {
   if (!runs.length) return h("p", { class: "empty" }, "No run is known.");
   const rows = runs.map((run) => renderRun(run, callbacks));
@@ -102,8 +103,7 @@ function renderTrends({ windows, source }, shown) {
   return table;
 }
 
-function renderRun(run, { explain, showLog, runAgain, mayRunAgain }) {
-  const failure = [run.outcome === "failure" && formatExit(run), formatDetail(run)].filter(Boolean).join(", ");
+function renderRun(run, { model, showLog, runAgain, mayRunAgain }) {
   const link = renderLink(run.run_id, () => showLog(run.run_id), { class: "name mono", title: "the log of this run" });
   const due = renderDue(run);
   const params = Object.entries(run.params ?? {}).map(([name, value]) => `${name}=${value}`);
@@ -126,15 +126,7 @@ function renderRun(run, { explain, showLog, runAgain, mayRunAgain }) {
     h("td", {}, renderChip(getRunState(run))),
     h("td", { class: "number" }, formatDuration(run.duration)),
     h("td", {}, nameAttempt(run) ?? run.trigger, h("div", { class: "dim where" }, run.node)),
-    h(
-      "td",
-      { class: "rest" },
-      again,
-      run.skip_reason ? explain(run.skip_reason, run.skip_detail) : failure,
-      renderGap(run),
-      facts,
-      renderHandle(run),
-    ),
+    h("td", { class: "rest" }, again, describeEnd(run, model), renderGap(run), facts, renderHandle(run)),
   );
 }
 
@@ -254,8 +246,8 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
     row.wait ? renderHint(row.wait) : null,
     renderGap(row),
     runs.map((run) => renderAttempt(run, row.node)),
-    (isOpen ? [row, ...others] : others).map((other) =>
-      renderHint(`${other.node}: ${explain(other.reason, other.detail)}`),
+    (isOpen ? [row, ...others] : others).map(({ node, reason, detail }) =>
+      renderHint(`${reason === "dismissed" ? reason : node}: ${explain(reason, detail)}`),
     ),
   );
 }
@@ -315,10 +307,6 @@ export function renderJobDetails(job, keys) {
 function describeOverlap(job, policy) {
   const scope = job.concurrencyScope === "cluster" ? ", in the whole cluster" : job.runs_source ? ", on each node" : "";
   return `${policy}: ${OVERLAP_POLICIES[policy]}${policy === "Allow" ? "" : scope}`;
-}
-
-function formatLimit(seconds) {
-  return Number.isInteger(seconds) ? formatSpan(seconds) : formatDuration(seconds);
 }
 
 function describeOnMissed({ onMissed = "skip", startingDeadlineSeconds: deadline }) {

@@ -7,11 +7,11 @@ import { getDate } from "./periods.js";
 /** The icon and the legend's text for each look of a cell. */
 const FATES = {
   done: ["ok", "ok"],
-  repaired: ["again", "repaired"],
+  repaired: ["again", "ok after a repair"],
   failed: ["failed", "failed or cancelled"],
   interrupted: ["unknown", "interrupted or may have run"],
   missed: ["alert", "missed"],
-  blocked: ["skipped", "blocked"],
+  blocked: ["blocked", "blocked"],
   open: ["waiting", "running or waiting"],
   spared: ["off", "skipped or dismissed"],
   unknown: [null, "not known"],
@@ -76,7 +76,8 @@ export function renderCell(account, index, start) {
   const props = { role: "gridcell", tabindex: "-1" };
   if (!account) return h("div", { ...props, class: "fate", "aria-label": "loading" });
   const [cell, history] = [account.cells.get(index), account.history];
-  const isUnknown = history && Date.parse(history.begins) > start;
+  // The reason "new" also stands for a changed schedule, before which times may have been due.
+  const isUnknown = history && history.text !== "the job is new" && Date.parse(history.begins) > start;
   const doubt = isUnknown && `not known before ${formatTime(history.begins)}: ${history.text}`;
   if (!cell) {
     const label = doubt || "nothing due";
@@ -88,7 +89,7 @@ export function renderCell(account, index, start) {
   const fate = shown === "done" && cell.repaired ? "repaired" : (BY_STANDING[shown] ?? BY_CAUSE[cause] ?? "missed");
   const counts = listCounts(cell).map(([, words]) => words);
   const lines = [`${formatTime(at)}${node ? ` on ${node}` : ""}: ${text}`, due > 1 && counts.join(", ")];
-  if (cell.repaired) lines.push(due > 1 ? `${cell.repaired} repaired by hand` : "repaired by hand");
+  if (cell.repaired) lines.push(due > 1 ? `${cell.repaired} after a repair` : "after a repair");
   // The node counts no occurrence from before its restart, although some may have been due.
   const isPartial = fate === "done" && isUnknown && history.reason === "restart";
   const label = [...lines, isPartial && doubt].filter(Boolean).join("\n");

@@ -80,7 +80,7 @@ export class OccurrenceCard {
       audit?.jobs.filter(isOwn).flatMap(({ node, cells: own }) => own.map((cell) => ({ ...cell, node }))) ?? [];
     const undone = audit?.undone.filter(isOwn) ?? [];
     const parts = [
-      this.#wanted.run ? this.#renderRun(row, cells[0]) : this.#renderOccurrence(at, cells, row),
+      this.#wanted.run ? this.#renderRun(row, cells[0]) : this.#renderOccurrence(at, cells),
       undone.map((series) => renderSeries(series, this.#model, this.#actions, { isOpen: true })),
       problems.map((problem) => h("p", { class: "error" }, `${capitalize(problem)}.`)),
     ];
@@ -120,17 +120,10 @@ export class OccurrenceCard {
     ];
   }
 
-  #renderOccurrence(at, cells, row) {
+  #renderOccurrence(at, cells) {
     const describe = (cell) => {
-      const who = cell.cause === "dismissed" && row ? listPeople(row).map((text) => ` (${text})`) : null;
-      return h(
-        "p",
-        {},
-        cell.node ? `${cell.node}: ${cell.text}` : capitalize(cell.text),
-        who,
-        ". ",
-        this.#renderRunLink(cell),
-      );
+      const text = cell.node ? `${cell.node}: ${cell.text}` : capitalize(cell.text);
+      return h("p", {}, `${text}. `, this.#renderRunLink(cell));
     };
     return [
       h("p", { class: "subject" }, this.#renderDue(at)),

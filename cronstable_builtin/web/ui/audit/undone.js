@@ -19,15 +19,16 @@ export function renderSeriesList(job, series, model, actions, cause) {
 
 /** Render one item of `undone`. `isOpen` leaves out what the drawer already shows. */
 export function renderSeries(series, model, actions, { cause = null, isOpen = false }) {
-  const { job, node, first, last, count, text, blocked_by: root, repair, run_id: run } = series;
-  const { timezone } = series;
+  const { job, node, first, last, count, text, timezone, blocked_by: root, repair, run_id: run } = series;
   const times = count > 1 ? [`${count} times, `, renderDue(first, timezone), " to ", renderDue(last, timezone)] : null;
   const blocked = listBlocked(series, model);
+  // The repair of a child may be that of its ancestor, which is then the job to check.
+  const subject = repair.job === job ? "It" : repair.job;
   const facts = [
     !isOpen && text !== cause && `${capitalize(text)}.`,
     root && `It needs a rerun of ${root.job}.`,
     blocked.length && `Blocks ${nameSome(blocked)}.`,
-    (repair.force || repair.confirm) && `${nameSubject(series)} may have succeeded, so check before you repeat it.`,
+    (repair.force || repair.confirm) && `${subject} may have succeeded, so check before you repeat it.`,
     (repair.action === "dismiss" || model.needsOtherTeam(series)) && `${capitalize(repair.note)}.`,
   ];
   const when = isOpen ? node && `On ${node}` : [times ?? renderDue(first, timezone), node && ` on ${node}`];
@@ -52,11 +53,6 @@ export function renderSeries(series, model, actions, { cause = null, isOpen = fa
   );
 }
 
-/** The repair of a child may be that of its ancestor, which is then the job to check. */
-function nameSubject({ job, repair }) {
-  return repair.job === job ? "It" : repair.job;
-}
-
 /** Return the buttons of a series. A manual run does not reach another node, so a link stands for it. */
 function renderRepairs(series, model, actions) {
   const { action, confirm, job, from, node, address } = series.repair;
@@ -69,13 +65,14 @@ function renderRepairs(series, model, actions) {
     const text = `Repair it on ${node}`;
     return [/^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text)];
   }
-  const markDone = () => actions.confirm({ job, at: from, node });
+  const label = job === series.job ? "Confirm as succeeded…" : `Confirm ${job} as succeeded…`;
+  const confirmation = renderButton("ok", label, () => actions.confirm({ job, at: from, node }), { quiet: !confirm });
   const isOneStep = series.count === 1 && job === series.job && action !== "dismiss";
   return [
-    confirm && renderButton("ok", `${nameSubject(series)} succeeded…`, markDone),
+    confirm && confirmation,
     rerun,
     renderButton(null, "Dismiss…", () => actions.dismiss({ ...series, node })),
-    !confirm && isOneStep && renderButton(null, "Done by hand…", markDone, { quiet: true }),
+    !confirm && isOneStep && confirmation,
   ].filter(Boolean);
 }
 

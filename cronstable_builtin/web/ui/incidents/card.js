@@ -69,17 +69,16 @@ function renderButtons(job, series, model, actions) {
     actions.dismiss({ job: name, first: at, last: last.skipped_until ?? at, node, orIncident: true });
   const close = () => actions.dismissIncident({ job: name, node });
   const confirm = () => actions.confirm({ job: name, at, node });
+  const confirmation = renderButton("ok", "Confirm as succeeded…", confirm, guard);
   const advised = last.missed && next?.node === node ? next : null;
   const rerun = () => (advised ? actions.repair(advised) : actions.rerun(name, last));
   const mayRerun = advised ? model.mayRepair(advised) : at ? mayControl : mayStart;
   const again = mayRerun && renderButton("again", at ? "Rerun…" : "Run now", rerun, guard);
   const repairs = [
-    isOccurrence && isInDoubt ? renderButton("ok", "It succeeded…", confirm, guard) : null,
+    isOccurrence && isInDoubt ? confirmation : null,
     again,
     !retry ? renderButton(null, "Dismiss…", isOccurrence ? dismiss : close, guard) : null,
-    isOccurrence && !isInDoubt && !retry && !(last.skipped_count > 1)
-      ? renderButton(null, "Done by hand…", confirm, guard)
-      : null,
+    isOccurrence && !isInDoubt && !retry && !(last.skipped_count > 1) ? confirmation : null,
   ];
   const controls = [
     isStuck ? renderButton("stop", "Cancel the run", () => actions.cancel(name), guard) : !isListed && repairs,

@@ -1,6 +1,6 @@
 // What the page knows of an incident: its cause, and the incidents with the same error.
 
-import { compareNames, formatExit, getRunState } from "../format.js";
+import { compareNames, formatExit, getRowTime, getRunState } from "../format.js";
 
 const MAX_STREAK = 1000; // the node stops counting here
 const MAX_COMPARED_LENGTH = 500;
@@ -27,7 +27,7 @@ function describeFailure({ incident: last, failure_streak: failures }) {
   return {
     last,
     cause: exit === state ? state : `${state}: ${exit}`,
-    since: streak?.since ?? (last.skip_reason ? (last.started_at ?? last.scheduled_at) : null) ?? last.finished_at,
+    since: streak?.since ?? (last.skipped_until ? last.scheduled_at : getRowTime(last)),
     count: `${count}${count >= MAX_STREAK ? " or more" : ""}`,
   };
 }

@@ -26,13 +26,14 @@ export class IncidentList {
     this.element = h("ol", { class: "decisions incidents" });
     const buttons = [
       ["again", "Rerun…", (...names) => this.#actions.rerunListed(names)],
-      ["ok", "Confirm…", (...names) => this.#actions.confirmListed(names)],
+      ["ok", "Confirm as succeeded…", (...names) => this.#actions.confirmListed(names)],
     ];
     this.#selection = new Selection(buttons, () => this.#drawCards());
     this.bar = this.#selection.bar;
     // Without names, the node repairs all jobs, also those that the chosen tag hides.
     const listAll = () => (model.tag ? listNames(model.listTagged().filter((job) => job.to_repair)) : []);
-    this.confirmAll = renderButton("ok", "Confirm all…", () => actions.confirmListed(listAll()), { hidden: true });
+    const confirmAll = () => actions.confirmListed(listAll());
+    this.confirmAll = renderButton("ok", "Confirm all as succeeded…", confirmAll, { hidden: true });
     this.rerunAll = renderButton("again", "Rerun all…", () => actions.rerunListed(listAll()), { hidden: true });
   }
 

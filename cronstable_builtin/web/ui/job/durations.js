@@ -1,7 +1,7 @@
 // The chart of the History tab: one bar for each run, above its date.
 
 import { h, renderIcon } from "../dom.js";
-import { formatCount, formatDuration, formatSpan, formatTime, getRunState } from "../format.js";
+import { formatCount, formatDuration, formatLimit, formatTime, getRunState } from "../format.js";
 import { getLook } from "../model.js";
 
 const MAX_BARS = 100;
@@ -47,8 +47,7 @@ function listTicks(longest) {
 }
 
 function formatTick(seconds) {
-  if (seconds === 0) return "0";
-  return Number.isInteger(seconds) ? formatSpan(seconds) : formatDuration(seconds);
+  return seconds === 0 ? "0" : formatLimit(seconds);
 }
 
 /** An icon repeats the colour of a bad result. The table below has the same links for the keyboard. */

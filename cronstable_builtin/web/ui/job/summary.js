@@ -1,6 +1,6 @@
 // The line about a job's present state, below its description.
 
-import { formatAge, formatExit, formatTime, getRunState } from "../format.js";
+import { formatAge, formatExit, formatTime, getRowTime, getRunState } from "../format.js";
 import { describeProgress, describeWait, getLastRun, readState } from "../health.js";
 
 /** Return the text of the line. With `hasCard`, it leaves the last result to the card of an occurrence. */
@@ -35,7 +35,7 @@ function describeResult(job) {
   }
   const run = getLastRun(job);
   if (!run || run.skip_reason || job.running_on) return null;
-  return `last run: ${formatExit(run)}, ${formatAge(run.finished_at)}`;
+  return `last run: ${formatExit(run)}, ${formatAge(getRowTime(run))}`;
 }
 
 function describeRuleSkip(run) {
