@@ -112,7 +112,7 @@ class CancelledJson(TypedDict):
 
 class PauseEffectsJson(TypedDict, total=False):
     shortens: Annotated[list[JobsPauseJson], Meta(description="The pauses that end sooner. A resume omits one's own.")]
-    keeps: Annotated[list[JobsPauseJson], Meta(description="The pauses that stay because of `keepLonger`.")]
+    keeps: Annotated[list[JobsPauseJson], Meta(description="The pauses that stay because of `keepOthers`.")]
     warning: str
     blocks: Annotated[list[str], Meta(description="The descendants that the pause stops too.")]
     hidden_blocks: Annotated[int, Meta(description="How many more it stops, which the token does not reach.")]

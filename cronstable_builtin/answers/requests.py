@@ -81,7 +81,7 @@ class ResumeJobsJson(ReasonJson, total=False):
     all: bool
     tags: Annotated[list[str], Meta(description="Only the jobs that now have one of these tags. It may stand alone.")]
     dryRun: bool
-    keepLonger: Annotated[bool, Meta(description="With `all`: a job keeps a longer pause.")]
+    keepOthers: Annotated[bool, Meta(description="With `all`: a job keeps its own pause.")]
 
 
 class PauseJobsJson(ResumeJobsJson, PauseJson):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -12,9 +13,9 @@ from msgspec import structs
 from cronstable.config.loaded import LoadedConfig
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.client import ClaimLogClient
-from cronstable.engine.gate.pauses import POLL_INTERVAL, PauseTracker
+from cronstable.engine.gate.pauses import POLL_INTERVAL, PauseTracker, make_pause
 from cronstable.engine.gate.rules.pause_set import CHANGE_BYTES, is_overtaken, measure
-from cronstable.engine.gate.rules.pauses import PROTECTED_MARK, KeepRule, PauseChange, PauseInterval
+from cronstable.engine.gate.rules.pauses import ALL_JOBS_LAYER, PROTECTED_MARK, PauseChange, PauseInterval
 from cronstable.engine.gate.rules.protection import is_forbidden
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
@@ -66,8 +67,8 @@ class PauseCommands:
             return Refused("only a caller with access to all jobs can protect a pause")
         await self._learn_of_pauses()
         change = _make_change(command, self._clock.now().wall, by)
-        if isinstance(command, PauseJobs | ResumeJobs) and command.keep_longer:
-            change = structs.replace(change, keep=self._make_keep_rule(change, by))
+        if isinstance(command, PauseJobs | ResumeJobs) and command.keep_others:
+            change = structs.replace(change, layer=self._choose_layer(change, by))
         is_group = isinstance(command, PauseJobs | ResumeJobs)
         if (refusal := self._check_selection(change, is_group=is_group)) is not None:
             return refusal
@@ -91,33 +92,19 @@ class PauseCommands:
                 await self._pauses.wait_restored()
         await self._status_exchange.refresh()
 
-    def _make_keep_rule(self, change: PauseChange, by: Actor) -> KeepRule | None:
-        """Return which pauses a change for all jobs keeps. A resume without a pause for all jobs keeps none.
+    def _choose_layer(self, change: PauseChange, by: Actor) -> str:
+        """Return the layer of a change for all jobs. A resume without a recent pause for all jobs has none.
 
-        The caller's own longer pauses of single jobs stay too, because many sites have only one token.
+        For a limited caller, "all" means its own jobs, so its pause gets a layer of its own.
         """
-        caller = by.label if change.pause is None else change.pause.by
-        earlier = self._list_pauses_for_all(caller, change.at)
+        own = f"by {by.label}" if by.limited else ALL_JOBS_LAYER
         if change.pause is not None:
-            until = change.pause.until
-        elif earlier:
-            until = earlier[-1].until
-        else:
-            return None
-        own_ends = (each.until for each in earlier if each.by == caller and each.until > until)
-        return KeepRule(until, tuple(own_ends))
-
-    def _list_pauses_for_all(self, caller: str, now: float) -> list[PauseInterval]:
-        """Return the recent pauses for all jobs, oldest first. Resumed ones count, as a script may resume twice."""
-        found = []
-        for change in self._pauses.list_shared():
-            if (pause := change.pause) is None or pause.until < now - LATE_RESUME:
-                continue
-            # For a limited caller, "all" has become its own names and patterns.
-            is_own_for_all = change.keep is not None and pause.by == caller
-            if "*" in change.patterns or is_own_for_all:
-                found.append(pause)
-        return found
+            return own
+        # Resumed pauses count too, as a script may resume twice.
+        recent = {each.pause_layer for each in self._pauses.list_shared() if each.is_in_force(change.at - LATE_RESUME)}
+        if own in recent:
+            return own
+        return ALL_JOBS_LAYER if ALL_JOBS_LAYER in recent else ""
 
     def _check_selection(self, change: PauseChange, *, is_group: bool) -> NoSuchJob | Refused | None:
         for name in change.names:
@@ -149,14 +136,26 @@ class PauseCommands:
         """Return the outcome of a change that is not yet applied."""
         paused = self._pauses.in_force
         jobs = self._pauses.select(change)
-        if change.keep is not None:
-            kept = {job for job, pause in paused.items() if change.keep.selects(pause.until)}
-            jobs = [job for job in jobs if job not in kept]
-        replaced = tuple(paused[job] for job in jobs if job in paused)
+        replaced = tuple(paused[job] for job in jobs if job in paused and self._is_shown_pause_replaced(job, change))
+        kept = self._predict_kept(jobs, change)
+        jobs = [job for job in jobs if job not in kept]
         is_resume = change.pause is None
         descendants = () if is_resume else self._loaded.config.rules.list_blocked(*jobs)
         blocked = tuple(name for name in descendants if self._loaded.jobs[name].options.enabled)
-        return Done(len(jobs) if is_group else None, replaced=replaced, blocked=blocked)
+        return Done(len(jobs) if is_group else None, replaced=replaced, blocked=blocked, kept=tuple(kept.values()))
+
+    def _is_shown_pause_replaced(self, job: str, change: PauseChange) -> bool:
+        layers = self._pauses.get_layers(job)
+        return not change.layer or layers.pauses.get(change.layer) is layers.longest
+
+    def _predict_kept(self, jobs: Iterable[str], change: PauseChange) -> dict[str, Pause]:
+        """Return the pause of each job that stays paused for longer than the change says."""
+        kept = {}
+        for job in jobs:
+            after = self._pauses.get_layers(job).apply(change)
+            if change.shortens(after.longest) and (pause := make_pause(job, after, change.at)):
+                kept[job] = pause
+        return kept
 
     def _stamp(self, change: PauseChange, *, protects: bool) -> PauseChange:
         key = self._ids.token(6)

@@ -46,7 +46,7 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print the r
 @click.option("--until", metavar="T", help="The end of the pause: a time of day, or a date and time.")
 @click.option("--note", "--reason", "note", metavar="TEXT", help="A reason to show with the pause.")
 @click.option("--protect", is_flag=True, help="Let only a token without `jobs` shorten or resume this pause.")
-@click.option("-y", "--yes", is_flag=True, help="Shorten other pauses without a question, also with --all.")
+@click.option("-y", "--yes", is_flag=True, help="Ask no question. With --all: replace the jobs' own pauses too.")
 @_strict_option
 @_json_option
 def pause_command(
@@ -69,7 +69,7 @@ def pause_command(
     names those of a job with `onMissed: run-all`.
 
     A pause takes the place of a job's earlier one. If that would last longer, a warning names it, and a terminal asks.
-    With --all, a job keeps a longer pause.
+    With --all, a job keeps its own pause.
 
     A pause lasts one hour by default and at most 30 days. T is in the job's time zone, and 23:00 means the next 23:00.
     For several jobs, give T an offset, as in 23:00Z.
@@ -138,7 +138,7 @@ def _choose_exit_code(response: PausedJson, *, strict: bool) -> int:
 @reason_option
 @_all_option
 @tag_option
-@click.option("-y", "--yes", is_flag=True, help="With --all: end longer pauses too, without a question.")
+@click.option("-y", "--yes", is_flag=True, help="With --all: end the jobs' own pauses too, without a question.")
 @_strict_option
 @_json_option
 def resume_command(
@@ -152,8 +152,8 @@ def resume_command(
 ) -> int:
     """Resume each JOB, in the whole cluster. JOB is a name, or a pattern with * and ?.
 
-    After `pause --all`, --all keeps the pauses that are longer. Before it ends any other pause of another caller, a
-    terminal asks. A script gets a warning.
+    After `pause --all`, --all ends only that pause, and each job keeps its own pause. Otherwise --all ends every pause.
+    Before it ends a pause of another caller, a terminal asks. A script gets a warning.
 
     \b
     cronstable resume sync --url http://node-a:8080
@@ -186,9 +186,9 @@ def _send(
 
     if selection.get("all") and not yes:
         try:
-            return send(body | {"keepLonger": True})
+            return send(body | {"keepOthers": True})
         except ErrorResponse as error:
-            if "unknown key 'keepLonger'" not in error.message:
+            if "unknown key 'keepOthers'" not in error.message:
                 raise
             # A node before 2.9 cannot keep a pause. It has changed nothing yet.
     return send(body)

@@ -26,7 +26,7 @@ MAX_TIMES_NAMED: Final = 10
 
 
 def name_kept(answer: PausedJson, *, with_remedy: bool) -> str | None:
-    """Return the note on the longer pauses that a command for all jobs has kept, if there are any."""
+    """Return the note on the pauses that a command for all jobs has kept, if there are any."""
     if not (pauses := to_rows(answer.get("keeps"))):
         return None
     text = "kept " + format_names([str(each.get("text")) for each in pauses], MAX_PAUSES_NAMED)

@@ -30,7 +30,7 @@ from cronstable.engine.gate.rules.pauses import (
     replay,
     sort_changes,
 )
-from cronstable.engine.gate.rules.protection import apply_protection
+from cronstable.engine.gate.rules.protection import PauseLayers, apply_protection
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.line_records import LineRecords
@@ -47,7 +47,7 @@ POLL_INTERVAL: Final[Seconds] = 15.0
 MIN_RETENTION: Final[Seconds] = pause_rules.KEPT_FOR
 """How long an ended pause is kept at least. The ``sla`` of a monthly job subtracts the pauses since its last run."""
 GROUP_STREAM: Final = "pauses"
-"""The stream of the changes that have a pattern or several names, or that concern a protected pause."""
+"""The stream of the changes that have a pattern, a layer or several names, or that concern a protected pause."""
 SET_STREAM: Final = "pause-set"
 """The stream of the latest pause set, in a store of one node. Its other streams lack the changes of other nodes."""
 CHANGES_KEPT: Final = 256
@@ -58,11 +58,21 @@ ORDER_STEP: Final = 0.001
 
 
 class _JobPauses(Struct, frozen=True):
-    """A job's pauses. The one ``in_force`` may start in the future if its node's clock is ahead."""
+    """A job's pauses. The latest may start in the future if its node's clock is ahead."""
 
     intervals: tuple[PauseInterval, ...]
-    in_force: PauseInterval | None
-    protected: PauseInterval | None
+    layers: PauseLayers
+
+
+def make_pause(job: str, layers: PauseLayers, now: float) -> Pause | None:
+    """Return the pause that is in force at the wall time ``now``, as a snapshot shows it."""
+    last = layers.longest
+    if last is None or last.until <= now:
+        return None
+    protected_until = 0.0
+    if (protected := layers.protected) is not None and protected.until > last.since:
+        protected_until = protected.until
+    return Pause(job, last.until, last.note, last.since, last.by, last.channel, protected_until=protected_until)
 
 
 class PauseTracker:
@@ -85,7 +95,7 @@ class PauseTracker:
         self._loaded = loaded
         self._clock = clock
         self._intervals: dict[str, tuple[PauseInterval, ...]] = {}
-        self._protected: dict[str, PauseInterval] = {}
+        self._layers: dict[str, PauseLayers] = {}  # only of the jobs in `active`
         self._stored: dict[str, tuple[PauseChange, ...]] = {}  # the changes in each job's stream
         self._written: dict[str, Mapping[str, Json]] = {}
         self._groups: dict[str, PauseChange] = {}  # the changes in GROUP_STREAM, by id
@@ -141,7 +151,11 @@ class PauseTracker:
 
     def get_protected(self, job: str) -> PauseInterval | None:
         """Return the job's protected pause. It may have expired, or a longer pause may have taken its place."""
-        return self._protected.get(job)
+        return self.get_layers(job).protected
+
+    def get_layers(self, job: str) -> PauseLayers:
+        """Return the job's pauses by layer."""
+        return self._layers.get(job) or PauseLayers()
 
     def list_shared(self) -> list[PauseChange]:
         """Return the changes that the cluster exchanges, and those for several jobs, in their order."""
@@ -178,7 +192,8 @@ class PauseTracker:
             self._store_set()
         # A job's own stream keeps only a few changes, so a team could push the protection out of it.
         lifts = any(change.shortens(self.get_protected(job)) for job in jobs)
-        if change.patterns or len(change.names) > 1 or change.is_protected or lifts:
+        is_group = bool(change.patterns or change.layer) or len(change.names) > 1
+        if is_group or change.is_protected or lifts:
             self._add_groups([change])
             self._state.write(WriteKind.PAUSE, GROUP_STREAM, to_builtins(change), keep=CHANGES_KEPT)
         elif not is_shared:
@@ -343,16 +358,13 @@ class PauseTracker:
     def _remember(self, job: str, found: _JobPauses) -> Pause | None:
         """Keep a job's pauses, and return the one in force."""
         self._intervals.pop(job, None)
-        self._protected.pop(job, None)
+        self._layers.pop(job, None)
         if found.intervals:
             self._intervals[job] = found.intervals
-        if (last := found.in_force) is None:
-            return None
-        protected_until = 0.0
-        if found.protected is not None and found.protected.until > last.since:
-            self._protected[job] = found.protected
-            protected_until = found.protected.until
-        return Pause(job, last.until, last.note, last.since, last.by, last.channel, protected_until=protected_until)
+        pause = make_pause(job, found.layers, self._clock.now().wall)
+        if pause is not None:
+            self._layers[job] = found.layers
+        return pause
 
     def _add_up(self, shared: Mapping[str, PauseChange], stored: Sequence[PauseChange]) -> _JobPauses:
         """Return the pauses that result from one job's ``shared`` changes, by id, and the changes in its stream."""
@@ -361,8 +373,7 @@ class PauseTracker:
         retention = MIN_RETENTION if policy is None else max(MIN_RETENTION, policy.gc_grace or 0)
         changes = sort_changes([*shared.values(), *(change for change in stored if change.id not in shared)])
         valid = apply_protection(changes)
-        last = valid.changes[-1].pause if valid.changes and valid.changes[-1].is_in_force(now) else None
-        return _JobPauses(drop_ended(add_up(valid.changes, now), now - retention), last, valid.protected)
+        return _JobPauses(drop_ended(add_up(valid.changes, now), now - retention), valid.layers)
 
     # -- the past and the state store ---------------------------------------------------------------------------------
 

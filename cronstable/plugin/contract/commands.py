@@ -178,7 +178,7 @@ class PauseJobs:
     """Like ``Pause``, for the named ``jobs`` and all that match a shell pattern, even those added later.
 
     ``dry_run`` changes nothing, and returns the same outcome without a confirmation.
-    With ``keep_longer``, a job keeps a longer pause, unless that is the same sender's pause for all jobs.
+    With ``keep_others``, it replaces only the earlier pause for all jobs, and a job keeps its other pauses.
     """
 
     jobs: tuple[str, ...]
@@ -190,20 +190,20 @@ class PauseJobs:
     channel: str = ""
     protect: bool = field(default=False, repr=False)
     dry_run: bool = field(default=False, repr=False)
-    keep_longer: bool = field(default=False, repr=False)
+    keep_others: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class ResumeJobs:
     """Like ``Resume``, for the named ``jobs`` and all that match a shell pattern.
 
-    With ``keep_longer``, a job keeps its pause if that is longer than the latest pause for all jobs.
+    With ``keep_others``, it ends only the pause for all jobs, if there was a recent one.
     """
 
     jobs: tuple[str, ...]
     patterns: tuple[str, ...]
     dry_run: bool = field(default=False, repr=False)
-    keep_longer: bool = field(default=False, repr=False)
+    keep_others: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,6 +249,7 @@ class Done:
     After a pause or resume in a cluster, ``confirmed`` says whether the leader has acknowledged it. For several jobs,
     ``detail`` is their number. ``message`` describes the result for people. After a start, it is a warning.
     ``replaced`` has the pauses that the jobs had before, and ``blocked`` the descendants that a pause stops too.
+    With ``keep_others``, ``kept`` has the pauses that last beyond the new pause or the resume.
 
     After a ``RerunOccurrence``, ``reruns`` lists the occurrences, the named one first. In a dry run, ``message`` says
     why the command would be refused, and ``repeats`` is as in ``Refused``. ``spared`` lists the descendants that are
@@ -275,6 +276,7 @@ class Done:
     spared: tuple[Rerun, ...] = field(default=(), repr=False)
     outcomes: tuple[CommandOutcome, ...] = field(default=(), repr=False)
     replaced: tuple[Pause, ...] = field(default=(), repr=False, compare=False)
+    kept: tuple[Pause, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,8 @@ def describe_effects(snapshot: HostSnapshot, done: Done, until: float | None, by
         warnings = [*_warn("shortens", shortened), *_warn("takes the place of", covered)]
     if shortened:
         effects["shortens"] = shortened
+    if done.kept:
+        effects["keeps"] = _describe_groups(done.kept)
     if warnings:
         effects["warning"] = "; ".join(warnings)
     visible = [name for name in done.blocked if name in snapshot.jobs]
@@ -37,13 +39,6 @@ def describe_effects(snapshot: HostSnapshot, done: Done, until: float | None, by
     if hidden := len(done.blocked) - len(visible):
         effects["hidden_blocks"] = hidden
     return effects
-
-
-def list_kept(snapshot: HostSnapshot, done: Done, until: float | None) -> list[JobsPauseJson]:
-    """Return the pauses that a command for all jobs has not replaced. ``until`` is None for a resume."""
-    replaced = {each.job for each in done.replaced}
-    others = (each for job, each in snapshot.paused.items() if job in snapshot.jobs and job not in replaced)
-    return _describe_groups(each for each in others if until is None or each.until > until)
 
 
 def list_paused_ancestors(snapshot: HostSnapshot, job: str) -> list[JobsPauseJson]:

@@ -24,7 +24,7 @@ from cronstable_builtin.answers.requests import (
     ResumeJobsJson,
 )
 from cronstable_builtin.web.documents.jobs import describe_pause, join_names
-from cronstable_builtin.web.documents.pauses import describe_effects, list_kept
+from cronstable_builtin.web.documents.pauses import describe_effects
 from cronstable_builtin.web.endpoints.job_tags import find_tagged
 from cronstable_builtin.web.endpoints.pause_parts import run_in_parts
 from cronstable_builtin.web.server.context import ApiContext, get_count
@@ -33,7 +33,7 @@ from cronstable_builtin.web.server.routes import get, post
 
 DEFAULT_PAUSE_SECONDS: Final = 3600
 _PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by", "protect")
-_SELECTION_KEYS: Final = ("jobs", "patterns", "all", "tags", "dryRun", "keepLonger")
+_SELECTION_KEYS: Final = ("jobs", "patterns", "all", "tags", "dryRun", "keepOthers")
 
 
 class ControlEndpoints:
@@ -72,10 +72,10 @@ class ControlEndpoints:
     async def _run_for_jobs(
         self, request: web.Request, body: Mapping[str, Json], command: PauseJobs | ResumeJobs, alias: str
     ) -> Done:
-        """Run the command with the ``dryRun``, the ``keepLonger`` and the ``tags`` of the body."""
-        command = replace(command, dry_run=_parse_flag(body, "dryRun"), keep_longer=_parse_flag(body, "keepLonger"))
-        if command.keep_longer and not body.get("all"):
-            fail(400, 'keepLonger needs "all": true')
+        """Run the command with the ``dryRun``, the ``keepOthers`` and the ``tags`` of the body."""
+        command = replace(command, dry_run=_parse_flag(body, "dryRun"), keep_others=_parse_flag(body, "keepOthers"))
+        if command.keep_others and not body.get("all"):
+            fail(400, 'keepOthers needs "all": true')
         run = partial(self._context.run_command, request, alias=alias)
         if not (tags := _parse_names(body, "tags")):
             return await run(command)
@@ -95,9 +95,6 @@ class ControlEndpoints:
             answer = PausedJson(paused=state, **describe_effects(snapshot, done, pause.until, pause.by))
         if selection is not None:
             answer["count"] = get_count(done)
-            until = None if pause is None else pause.until
-            if selection.get("keepLonger") and (kept := list_kept(snapshot, done, until)):
-                answer["keeps"] = kept
         if done.confirmed is not None:
             answer["confirmed"] = done.confirmed
         if done.message is not None:

@@ -100,19 +100,21 @@ async def test_only_a_terminal_asks_and_only_before_it_shortens():
 @pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", IN_CI)
 @virtual
-async def test_maintenance_of_all_jobs_keeps_the_longer_pause_of_a_team(setup):
+async def test_maintenance_of_all_jobs_keeps_the_own_pause_of_each_job(setup):
     async with setup(*JOBS, job("own", "0 8 * * *")).running() as site:
         await site.start_all()
         node = await site.wait_for_leader()
         await node.host.do(Pause("web-sync", DUE + 9000, "bank", by="web"), TEAM)
-        await type_in(node, "pause own --for 1d")
-        await type_in(node, "pause --all --for 2h")  # The same caller's next pause for all jobs replaces it.
+        await type_in(node, "pause own --for 30m")
+        await type_in(node, "pause --all --for 8h")  # The next pause for all jobs replaces it.
         code, text = await type_in(node, "pause --all --protect --for 1h")
-        assert (code, "paused 1 of 3 jobs" in text, "the pause of web-sync by web" in text) == (0, True, True)
+        assert (code, "paused 2 of 3 jobs" in text, "the pause of web-sync by web" in text) == (0, True, True)
+        await site.restart(node)
+        node = await site.wait_for_leader()
         assert isinstance(await node.host.do(Resume("web-sync"), TEAM), Refused)
         for _ in range(2):  # A script may repeat a resume that was not confirmed.
             code, text = await type_in(node, "resume --all")
-            assert (code, "`cronstable resume own web-sync`" in text) == (0, True), text
+            assert (code, "resumed 1 of 3 jobs" in text, "`cronstable resume web-sync own`" in text) == (0, True, True)
         await site.restart(node)
         await site.wait_until(40)
         for each in site.running_nodes:
@@ -149,10 +151,13 @@ async def test_a_team_that_pauses_all_its_jobs_keeps_a_longer_pause_and_hears_on
         node = await site.start()
         await site.ask(node, "ops", "/pause", FREEZE)
         for path in ("/pause", "/resume"):
-            answer = await site.ask(node, "web", path, {"all": True, "keepLonger": True})
+            answer = await site.ask(node, "web", path, {"all": True, "keepOthers": True})
             assert [each["jobs"] for each in answer.json["keeps"]] == [["web-sync"]]
+        await site.ask(node, "web", "/pause", {"all": True, "keepOthers": True})
+        plan = await site.ask(node, "ops", "/resume", {"all": True, "keepOthers": True, "dryRun": True})
+        assert [(each["jobs"], each["by"]) for each in plan.json["keeps"]] == [(["web-sync"], "web")]
         assert {each.by for each in node.snapshot().paused.values()} == {"ops"}
-        assert (await site.ask(node, "ops", "/resume", {"jobs": ["zebra"], "keepLonger": True})).status == 400
+        assert (await site.ask(node, "ops", "/resume", {"jobs": ["zebra"], "keepOthers": True})).status == 400
 
 
 @virtual

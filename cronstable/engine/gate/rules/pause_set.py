@@ -90,15 +90,7 @@ def _is_replaced(change: PauseChange, earlier: Sequence[PauseChange], later: Seq
     lifted = (each for each in protected if change.shortens(each.pause))
     if change.is_protected or any(may_overlap(each, change) for each in lifted):
         later = [each for each in later if _resets_protection(each)]
-    return any(_replaces(each, change) and not _depends_on(each, change, earlier) for each in later)
-
-
-def _depends_on(later: PauseChange, change: PauseChange, earlier: Sequence[PauseChange]) -> bool:
-    """Return True if ``later`` keeps the pause of ``change``, or would keep one that ``change`` has ended."""
-    if later.keep is None:
-        return False
-    ended = (each for each in earlier if may_overlap(each, change) and not change.keeps(each.pause))
-    return any(later.keeps(each.pause) for each in (change, *ended))
+    return any(_replaces(each, change) for each in later)
 
 
 def _resets_protection(change: PauseChange) -> bool:
@@ -108,7 +100,9 @@ def _resets_protection(change: PauseChange) -> bool:
 
 
 def _replaces(later: PauseChange, change: PauseChange) -> bool:
-    """Return True if ``later`` applies to every job that ``change`` can apply to."""
+    """Return True if ``later`` applies to every job that ``change`` can apply to, and to each of its layers."""
+    if later.layer and later.layer != change.layer:
+        return False
     has_patterns = "*" in later.patterns or all(pattern in later.patterns for pattern in change.patterns)
     has_lines = "*" in later.patterns or set(change.lines) <= {"", *later.lines}
     return has_patterns and has_lines and all(applies_to(later, name) for name in change.names)

@@ -15,6 +15,8 @@ from cronstable.model.job import Json
 
 PROTECTED_MARK: Final = "-protected"
 """Ends the id of a protected pause. A node before 2.8 would drop a field when it passes the change on."""
+ALL_JOBS_LAYER: Final = "*"
+"""The layer of the pause for all jobs. The layer of a job's own pause is the empty text."""
 
 
 class PauseInterval(Struct, frozen=True):
@@ -31,18 +33,7 @@ class PauseInterval(Struct, frozen=True):
         return self.since <= at < self.until
 
 
-class KeepRule(Struct, frozen=True, array_like=True):
-    """Selects the pauses that last beyond the wall time ``until``, but none with an end in ``replaced``."""
-
-    until: float
-    replaced: tuple[float, ...] = ()
-
-    def selects(self, until: float) -> bool:
-        """Return True for a pause with this end."""
-        return until > self.until and until not in self.replaced
-
-
-_SHORT_KEYS: Final = {"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l", "former": "f", "keep": "k"}
+_SHORT_KEYS: Final = {"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l", "former": "f", "layer": "y"}
 
 
 class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
@@ -52,7 +43,7 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
     ``lines`` is empty, or has the line key of each name. That is an empty text unless the job is in a crontab.
     ``limited``: the caller reaches only some jobs.
     ``former``: those of the ``names`` that are only there for the nodes that still lack a rename.
-    ``keep``: the earlier pauses that stay as they are. A node of release 2.8 ignores it.
+    ``layer``: if set, the change replaces only a job's pause in this layer. A node of release 2.8 ignores it.
     """
 
     id: str
@@ -64,23 +55,24 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
     lines: tuple[str, ...] = ()
     limited: bool = False
     former: tuple[str, ...] = ()
-    keep: KeepRule | None = None
+    layer: str = ""
 
     @property
     def is_protected(self) -> bool:
         """True for a pause that a ``limited`` change cannot shorten."""
         return self.id.endswith(PROTECTED_MARK)
 
+    @property
+    def pause_layer(self) -> str:
+        """The layer that gets the pause. One for all jobs has its layer even if it has replaced every other pause."""
+        if not self.layer and "*" in self.patterns:
+            return ALL_JOBS_LAYER
+        return self.layer
+
     def shortens(self, earlier: PauseInterval | None) -> bool:
         """Return True if this change lets a job run before the end of its ``earlier`` pause."""
         end = self.at if self.pause is None else self.pause.until
         return earlier is not None and end < earlier.until
-
-    def keeps(self, earlier: PauseInterval | None) -> bool:
-        """Return True if this change leaves a job's ``earlier`` pause as it is."""
-        if self.keep is None or earlier is None:
-            return False
-        return self.keep.selects(earlier.until)
 
     def is_in_force(self, at: float) -> bool:
         """Return True for a pause that has not expired by the wall time ``at``."""
@@ -125,8 +117,10 @@ def encode_change(change: PauseChange) -> dict[str, Json]:
         record["lineKey"] = change.lines[0]
     if change.limited:
         record["limited"] = True
-    if change.keep is not None:
-        record["keep"] = [change.keep.until, [*change.keep.replaced]]
+    if change.layer:
+        record["layer"] = change.layer
+    if "*" in change.patterns:
+        record["all"] = True
     return record
 
 
@@ -144,9 +138,12 @@ def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[PauseChange, 
             line_key = decode_as(str, data.get("lineKey"))
             lines = (line_key,) if line_key else ()
             limited = data.get("limited") is True
-            keep = decode_as(KeepRule, data.get("keep"))
+            layer = decode_as(str, data.get("layer")) or ""
+            patterns = ("*",) if data.get("all") is True else ()
             order = order if key else highest
-            changes.append(PauseChange(key, order, at, pause, lines=lines, limited=limited, keep=keep))
+            changes.append(
+                PauseChange(key, order, at, pause, patterns=patterns, lines=lines, limited=limited, layer=layer)
+            )
     return tuple(changes)
 
 

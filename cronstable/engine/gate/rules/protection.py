@@ -1,7 +1,7 @@
 """The two cases in which a later change does not win.
 
-A protected pause holds against the changes of callers that are limited to some jobs. And a change for all jobs may ask
-to keep longer pauses.
+A protected pause holds against the changes of callers that are limited to some jobs. And a change with a ``layer``
+leaves a job's pauses in the other layers as they are, so that a job's own pause outlasts a maintenance of all jobs.
 
 Each node applies these rules to a job's changes. So they also hold if the node that took a change had not heard of the
 earlier pause.
@@ -9,7 +9,7 @@ earlier pause.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,11 +17,58 @@ from msgspec.structs import replace
 from cronstable.engine.gate.rules.pauses import PauseChange, PauseInterval
 
 
+class PauseLayers(Struct, frozen=True):
+    """A job's pauses and its protected pauses, by layer. Any of them may have expired.
+
+    They are kept apart, because a protection goes on when a longer pause takes the place of the protected one.
+    """
+
+    pauses: Mapping[str, PauseInterval] = {}
+    protections: Mapping[str, PauseInterval] = {}
+
+    @property
+    def longest(self) -> PauseInterval | None:
+        """The pause that ends last, which is the one that the job shows."""
+        return _find_longest(self.pauses)
+
+    @property
+    def protected(self) -> PauseInterval | None:
+        """The protected pause that ends last."""
+        return _find_longest(self.protections)
+
+    def apply(self, change: PauseChange) -> PauseLayers:
+        """Return the layers after a change that is not forbidden."""
+        pauses = _list_untouched(self.pauses, change)
+        protections = dict(self.protections)
+        if change.is_protected or change.pause is None:
+            protections = _list_untouched(self.protections, change)
+        if change.pause is not None:
+            pauses[change.pause_layer] = change.pause
+            if change.is_protected:
+                protections[change.pause_layer] = change.pause
+        if (longest := _find_longest(pauses)) is None:
+            return PauseLayers()
+        # A protection never lasts longer than the job is paused.
+        for layer, each in protections.items():
+            protections[layer] = replace(each, until=min(each.until, longest.until))
+        return PauseLayers(pauses, protections)
+
+
+def _find_longest(pauses: Mapping[str, PauseInterval]) -> PauseInterval | None:
+    return max(pauses.values(), key=lambda each: each.until, default=None)
+
+
+def _list_untouched(pauses: Mapping[str, PauseInterval], change: PauseChange) -> dict[str, PauseInterval]:
+    if not change.layer:
+        return {}
+    return {layer: each for layer, each in pauses.items() if layer != change.layer}
+
+
 class ValidChanges(Struct, frozen=True):
-    """The changes that take effect on a job. ``protected`` is its last protected pause, which may have expired."""
+    """The changes of the pause that a job shows, and its ``layers`` after the last one."""
 
     changes: list[PauseChange]
-    protected: PauseInterval | None
+    layers: PauseLayers
 
 
 def is_forbidden(change: PauseChange, protected: PauseInterval | None) -> bool:
@@ -30,20 +77,18 @@ def is_forbidden(change: PauseChange, protected: PauseInterval | None) -> bool:
 
 
 def apply_protection(changes: Iterable[PauseChange]) -> ValidChanges:
-    """Return those of a job's sorted changes that take effect. A longer pause does not end the protection."""
+    """Apply a job's sorted changes, except for the forbidden ones."""
     valid: list[PauseChange] = []
-    protected = None
+    layers = PauseLayers()
     for change in changes:
-        if is_forbidden(change, protected):
+        if is_forbidden(change, layers.protected):
             continue
-        present = valid[-1].pause if valid else None
-        if not change.keeps(present):
+        before = layers.longest
+        layers = layers.apply(change)
+        after = layers.longest
+        if after is None or after is change.pause:
             valid.append(change)
-        elif change.keeps(protected):
-            continue
-        # A protected pause for all jobs also protects a longer pause that it keeps, until its own end.
-        if change.is_protected or change.pause is None:
-            protected = change.pause
-        elif protected is not None:
-            protected = replace(protected, until=min(protected.until, change.pause.until))
-    return ValidChanges(valid, protected)
+        elif after is not before:
+            # The pause of another layer goes on. It begins anew here, so that no time counts as paused twice.
+            valid.append(replace(change, pause=replace(after, since=change.at)))
+    return ValidChanges(valid, layers)

@@ -1,9 +1,10 @@
 import random
 
+import pytest
 from msgspec.structs import replace
 
 from cronstable.engine.gate.rules.pause_set import KEPT_FOR, PAUSE_SET_BYTES, PauseSet, applies_to, measure, merge
-from cronstable.engine.gate.rules.pauses import PROTECTED_MARK, KeepRule, PauseChange, PauseInterval
+from cronstable.engine.gate.rules.pauses import ALL_JOBS_LAYER, PROTECTED_MARK, PauseChange, PauseInterval
 from cronstable.engine.gate.rules.protection import apply_protection
 
 
@@ -54,25 +55,24 @@ def test_shrinking_neither_ends_a_protection_nor_brings_one_back():
             change = replace(make_change(now, "job", 7000 + now), limited=True)
         everything.append(change)
         pause_set = merge(pause_set, PauseSet((change,)), now)
-        assert apply_protection(pause_set.changes).protected == apply_protection(everything).protected, now
+        assert apply_protection(pause_set.changes).layers == apply_protection(everything).layers, now
         assert sum(map(measure, pause_set.changes)) <= PAUSE_SET_BYTES
 
 
-def test_shrinking_keeps_the_result_of_changes_that_keep_longer_pauses():
-    rng, pause_set, everything = random.Random(2), PauseSet(), []
+@pytest.mark.parametrize("seed", range(3))
+def test_shrinking_keeps_the_pauses_of_each_layer(seed):
+    rng, pause_set, everything = random.Random(seed), PauseSet(), []
 
-    def find_pause(changes, job):
-        valid = apply_protection(each for each in changes if applies_to(each, job)).changes
-        return valid[-1].pause if valid and valid[-1].is_in_force(now) else None
+    def find_layers(changes, job):
+        return apply_protection(each for each in changes if applies_to(each, job)).layers
 
-    for now in range(1, 300):
-        job = rng.choice(["*", "*", "a", "b", "c*"])
-        change = make_change(now, job, rng.choice([None, now + 1000, now + 10_000]))
-        if job == "*":
-            change = make_change(now, job, rng.choice([None, now + 5000]))
-            change = replace(change, keep=KeepRule(now + 5000))
+    for now in range(1, 200):
+        job, layer = rng.choice([*[("*", ALL_JOBS_LAYER)] * 4, ("c*", "by team"), ("a", ""), ("b", ""), ("c*", "")])
+        change = replace(make_change(now, job, rng.choice([None, now + 1000, now + 10_000])), layer=layer)
+        if change.pause is not None and rng.random() < 0.2:
+            change = replace(change, id=f"{now}{PROTECTED_MARK}")
         everything.append(change)
         pause_set = merge(pause_set, PauseSet((change,)), now)
         assert sum(map(measure, pause_set.changes)) <= PAUSE_SET_BYTES
         for name in "abcd":
-            assert find_pause(pause_set.changes, name) == find_pause(everything, name), (now, name)
+            assert find_layers(pause_set.changes, name) == find_layers(everything, name), (now, name)
