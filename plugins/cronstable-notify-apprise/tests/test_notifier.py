@@ -11,7 +11,9 @@ from urllib.parse import parse_qs
 
 import pytest
 import requests
+from apprise import Apprise
 from cronstable_notify_apprise.settings import parse
+from cronstable_notify_apprise.text import compose
 
 from cronstable.api import (
     Alert,
@@ -26,6 +28,7 @@ from cronstable.api import (
     RunKey,
     RunRecord,
     Schedule,
+    template_variables,
 )
 
 # Apprise imports this module to see whether it exists.
@@ -137,6 +140,24 @@ def test_a_long_alert_keeps_its_error_and_its_command(open_sender, network):
     )
     text = read_shown(network, 1000)
     assert f"error: {error}\nto repair: cronstable rerun export --scheduled-at 1970-01-01T00:01:00" in text
+
+
+@pytest.mark.parametrize("limit", range(160, 1600, 120))
+def test_a_long_alert_loses_output_first_and_then_whole_lines(limit):
+    alert = fail("export", "Error: no rows\n" + "    at main (export.js:1:7)\n" * 19)
+    record = replace(alert.record, stdout="reading a page of the catalogue\n" * 30)
+    message = template_variables(replace(alert, record=record, url="https://cron.invalid/" + "x" * 200))[
+        "short_message"
+    ]
+    service = Apprise.instantiate(JSON)
+    service.body_maxlen = limit
+    _, text = compose(service, "failed", message)
+    facts = text.partition("\n\n")[0]
+    assert len(text) <= limit
+    assert "error: Error: no rows\nto repair: cronstable rerun export" in facts
+    assert set(text.splitlines()) <= {*message.splitlines(), "[...]"}
+    assert text == facts or "\nto read the log: " in facts
+    assert limit < 800 or ("\nstderr:\n" in text and "\nstdout:\n" in text)
 
 
 def test_the_event_sets_the_severity(open_sender, network):

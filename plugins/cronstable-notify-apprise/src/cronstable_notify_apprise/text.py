@@ -14,13 +14,19 @@ _MAX_BYTES: Final = 4000
 _TITLE_MARKUP: Final = 16
 """The bytes reserved for the characters that Apprise adds when it joins the title and the body."""
 _MIN_OUTPUT: Final = 60
-"""The characters that a shortened report keeps for the ends of its streams."""
+"""A stream is left out if it would get fewer characters."""
 _ALWAYS_MARKDOWN: Final = frozenset({"Discord", "Fluxer", "Guilded", "Mattermost", "Zulip"})
 """Services that render Markdown even in what Apprise sends as plain text."""
 
-_STDERR_HEADING: Final = "\n\nstderr:\n"
+_CUT: Final = "[...]"
+_FIRST_FACTS: Final = ("job: ", "not done: ")
+"""How a report with labelled facts begins. A job's own message and a node's event have none."""
 _STDOUT_HEADING: Final = "\n\nstdout:\n"
-_ESSENTIAL_LINE: Final = re.compile(r"^(error|to repair): .*", re.MULTILINE)
+_KEPT_LONGEST: Final = (("error: ", "  "), ("reason: ", "not done: "), ("note: ",), ("to ", "if "))
+"""The beginnings of the facts that matter most, in their order. A group indents its errors.
+
+A note warns of a command's risk, so it stays longer than the commands.
+"""
 _CONTROL: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 _MENTION: Final = re.compile(r"@(?=\S)|<(?=[!@#]|users/|at\b)", re.IGNORECASE)
 """The start of a mention. Mail addresses count too, because Apprise reads their domain as a mention on Discord."""
@@ -29,8 +35,9 @@ _MENTION: Final = re.compile(r"@(?=\S)|<(?=[!@#]|users/|at\b)", re.IGNORECASE)
 def compose(
     service: NotifyBase, subject: str, message: str, rewrite: Callable[[int], str | None] | None = None
 ) -> tuple[str, str]:
-    """Return the title and the body as plain text. A long body loses its middle, because errors come last.
+    """Return the title and the body as plain text. A long report loses output first, and then whole lines of its facts.
 
+    Any other text loses its middle.
     ``rewrite`` returns a text for a smaller number of characters, or None. That is tried before anything is cut.
     """
     title = _break_mentions(_CONTROL.sub("", subject))
@@ -48,6 +55,7 @@ def compose(
         body = _break_mentions(plain).replace("\n", line_end)
         return "```\n" + re.sub(r"`(?=`)", "`\u200b", body) + "\n```" if fenced else body
 
+    shorten = _shorten_report if text.startswith(_FIRST_FACTS) else _cut_middle
     # Escapes and characters of several bytes make the size unknown in advance.
     length = min(len(text), room)
     while rewrite is not None and _measure(wrap(text), target) > room:
@@ -55,13 +63,14 @@ def compose(
         if shorter is None:
             break
         text = _CONTROL.sub("", shorter).strip()
+        shorten = _shorten_report
         if len(shorter) > length:  # There is no shorter text.
             break
         length = min(len(text), length * 19 // 20)
     keep = min(len(text), max(room, 0))
-    while keep > 0 and _measure(wrap(_shorten(text, keep)), target) > room:
-        keep = keep * 9 // 10
-    return title, wrap(_shorten(text, keep))
+    while keep > 0 and _measure(wrap(shorten(text, keep)), target) > room:
+        keep = keep * 19 // 20
+    return title, wrap(shorten(text, keep))
 
 
 def _break_mentions(text: str) -> str:
@@ -69,29 +78,56 @@ def _break_mentions(text: str) -> str:
     return _MENTION.sub("\\g<0>\u200b", text)
 
 
-def _shorten(text: str, keep: int) -> str:
-    """Return the start of a report, and the end of each of its streams, in about ``keep`` characters."""
+def _shorten_report(text: str, keep: int) -> str:
+    """Return the facts of a report, and the end of each of its streams, in about ``keep`` characters."""
     if keep >= len(text):
         return text
-    rest, heading, stdout = text.partition(_STDOUT_HEADING)
+    facts, _, output = text.partition("\n\n")
+    room = keep - len(facts)
+    if room < 0:
+        return _drop_facts(facts.split("\n"), keep)
+    first, heading, stdout = output.partition(_STDOUT_HEADING)
+    if not heading or room < 2 * _MIN_OUTPUT:
+        return facts + _keep_end(first, room)
+    # stderr gets half or more, unless it needs less.
+    stderr = _keep_end(first, max(room // 2, room - len(heading + stdout)))
+    return facts + stderr + _keep_end(heading.lstrip() + stdout, room - len(stderr))
+
+
+def _drop_facts(lines: list[str], keep: int) -> str:
+    """Leave out whole lines, the least important and the last first. Only a single line that is too long is cut."""
+    while len(lines) > 1 and len("\n".join(lines)) > keep:
+        lines.remove(max(reversed(lines), key=_rank_fact))
+    return _cut_middle("\n".join(lines), keep)
+
+
+def _rank_fact(line: str) -> int:
+    """Return a number that is lower for a more important line."""
+    for rank, beginnings in enumerate(_KEPT_LONGEST):
+        if line.startswith(beginnings):
+            return rank
+    return len(_KEPT_LONGEST)
+
+
+def _keep_end(stream: str, keep: int) -> str:
+    """Return a paragraph of about ``keep`` characters with the heading of a stream and its last lines, or nothing."""
+    if keep >= len(stream):
+        return f"\n\n{stream}"
+    if keep < _MIN_OUTPUT:
+        return ""
+    heading, _, lines = stream.partition("\n")
+    start = f"\n\n{heading}\n{_CUT}\n"
+    end = lines[len(start) - keep :]
+    _, _, whole_lines = end.partition("\n")
+    return start + (whole_lines or end)
+
+
+def _cut_middle(text: str, keep: int) -> str:
+    """Return about ``keep`` characters of a text. Most are from its end, because errors come last."""
+    if keep >= len(text):
+        return text
     head = keep // 3
-    essentials = _find_end_of_essentials(text)
-    if essentials + _MIN_OUTPUT <= keep:  # An SMS has no room for them, and the end of the output says more.
-        head = max(head, essentials)
-    if _STDERR_HEADING not in rest or not heading:
-        return _cut_middle(text, keep, head)
-    share = min(len(stdout), max((keep - head) // 2, keep - len(rest)))
-    return _cut_middle(rest, keep - share, head) + heading + _cut_middle(stdout, share, 0)
-
-
-def _find_end_of_essentials(text: str) -> int:
-    """Return the length of the start of a report that has its error and its repair."""
-    facts, _, _ = text.partition("\n\n")
-    return max((line.end() for line in _ESSENTIAL_LINE.finditer(facts)), default=0)
-
-
-def _cut_middle(text: str, keep: int, head: int) -> str:
-    return text if keep >= len(text) else f"{text[:head]}\n[...]\n{text[len(text) - keep + head :]}"
+    return f"{text[:head]}\n{_CUT}\n{text[len(text) - keep + head :]}"
 
 
 def _measure(text: str, target: NotifyFormat) -> int:
