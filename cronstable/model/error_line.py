@@ -58,7 +58,7 @@ _NOISE: Final = _compile_any(
     r"^#\d+ +(\{main\}|0x|\[internal|\S+\(\d+\): )",  # PHP, debuggers
     r"^\s*\.\.\. \d+ ",
     r"(traceback|stack ?trace|backtrace|stack)( \(.*\))?:$",
-    r"^Emitted .* at:$",  # Node.js
+    r"^(Emitted .* at:|node:[\w/]+:\d+)$",  # Node.js
     r"^(during handling of )?the above exception",
     r"^[\s|]*[~^]+(-+ .*)?$",  # points into the line above
     r"^[a-z][\w.]* (version |v)\d+(\.\d+)+( \(.*\))?$",
@@ -96,6 +96,7 @@ _CONSEQUENCE: Final = _compile_any(
     r"\b(broken pipe|unexpectedly closed|hung up unexpectedly|unexpected EOF in archive)\b",
     r"\bcould not (read from remote repository|create the Java Virtual Machine)\b",
     r"\b(lifecycle script|failed at the \S+ script)\b",  # npm
+    r"(?-i:Error: Command failed)( with exit code \d+)?: ",  # Node.js names a child, whose own error comes before
     r"^Aborted \(core dumped\)$",
 )
 _FAILURE: Final = _compile_words(
