@@ -13,7 +13,7 @@ import click
 from msgspec import Struct
 
 from cronstable.model.job import Json
-from cronstable.model.printable import ESCAPE, format_moment, is_printable, strip_controls
+from cronstable.model.printable import ESCAPE, format_moment, format_span, is_printable, strip_controls
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -31,7 +31,6 @@ _COMMAND_OR_TIME: Final = re.compile(
     """,
     re.MULTILINE | re.VERBOSE,
 )
-_UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 GOOD: Final = "green"
 BAD: Final = "bold red"
@@ -118,20 +117,6 @@ def sanitize(text: object) -> str:
 def sanitize_output(text: str) -> str:
     """Remove control sequences from a line of job output. Keep its colours if stdout is a terminal."""
     return text if text.isprintable() else strip_controls(text, keep_colours=is_terminal())
-
-
-def format_span(seconds: float) -> str:
-    """Format seconds in their two largest units, such as "45 s", "3 min 20 s" or "3 d 4 h"."""
-    whole = max(0, int(seconds))
-    for index, (size, unit) in enumerate(_UNITS):
-        if whole >= size:
-            words = f"{whole // size} {unit}"
-            if index + 1 < len(_UNITS):
-                smaller, smaller_unit = _UNITS[index + 1]
-                rest = whole % size // smaller
-                words += f" {rest} {smaller_unit}" if rest else ""
-            return words
-    return "0 s"
 
 
 def format_duration(seconds: Json) -> str:

@@ -16,6 +16,7 @@ ESCAPE: Final = re.compile(
 )
 _CONTROL: Final = re.compile(rf"{ESCAPE.pattern}|[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
+_UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
 def is_printable(text: str) -> bool:
@@ -64,6 +65,20 @@ def format_moment(moment: datetime) -> str:
     if not (name.isalpha() and name.isupper()):
         name = f"{moment:%z}" if moment.utcoffset() else "UTC"
     return f"{wall} {name}"
+
+
+def format_span(seconds: float) -> str:
+    """Format seconds in their two largest units, such as "45 s", "3 min 20 s" or "3 d 4 h"."""
+    whole = max(0, int(seconds))
+    for index, (size, unit) in enumerate(_UNITS):
+        if whole >= size:
+            words = f"{whole // size} {unit}"
+            if index + 1 < len(_UNITS):
+                smaller, smaller_unit = _UNITS[index + 1]
+                rest = whole % size // smaller
+                words += f" {rest} {smaller_unit}" if rest else ""
+            return words
+    return "0 s"
 
 
 def format_count(count: object, noun: str) -> str:

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.model.account import is_dropped
-from cronstable.model.decision import STUCK, because
+from cronstable.model.decision import STUCK
 from cronstable.model.error_line import find_error_line
 from cronstable.model.output import explain_missing_output, split_lines
 from cronstable.model.printable import cut_middle, format_count, format_names, strip_controls
@@ -22,11 +22,13 @@ from cronstable.model.runs import Outcome, RowKind, RunRecord
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, AlertGroup, Report
 from cronstable.plugin.report_text import (
     CHAT_LINE_LENGTH,
-    LOST_NODE_TEXTS,
     NAMED_JOBS,
+    count_streaks,
+    explain_row,
     find_error,
     find_own_node,
     format_short_time,
+    list_keys_to_change,
     name_key_to_change,
 )
 
@@ -177,7 +179,7 @@ def _find_cause(reports: Sequence[Report]) -> _Cause:
             return _Cause(news)
         news = _News.MISSED_AND_OK if _is_miss(record) else _News.PASSED
     error = identify_error(record.key.job, find_error(record))
-    return _Cause(news, _make_line(_explain(record)), error)
+    return _Cause(news, _make_line(explain_row(record)), error)
 
 
 def identify_error(name: str, error: str) -> str:
@@ -204,7 +206,7 @@ def _classify(report: Report) -> _News:
         return _News.MISSED
     if record.kind is RowKind.CANCELLED:
         return _News.HELD
-    return _News.INTERRUPTED if record.interrupted else _News.FAILED
+    return _News.INTERRUPTED if record.outcome is Outcome.UNKNOWN else _News.FAILED
 
 
 def _is_miss(record: RunRecord) -> bool:
@@ -212,15 +214,6 @@ def _is_miss(record: RunRecord) -> bool:
     if record.skip_reason == STUCK:
         return False
     return record.outcome is Outcome.SKIPPED or is_dropped(record)
-
-
-def _explain(record: RunRecord) -> str:
-    if record.skip_reason == STUCK:
-        return record.skip_detail or STUCK
-    if record.skip_reason is not None:
-        return because(record.skip_reason, record.skip_detail)
-    reason = record.fail_text or ""
-    return LOST_NODE_TEXTS.get(reason, reason)
 
 
 def _make_entry(cause: _Cause, reports: Sequence[Report], *, names_dates: bool) -> _Entry:
@@ -317,7 +310,7 @@ def _format_brief_entry(entry: _Entry, detail: _Detail) -> str:
         label += f" ({entry.dates})"
     reason = entry.cause.reason
     if key := name_key_to_change(entry.reports[0].record):
-        reason += f" (`{key}`)"
+        reason += f" (`failsWhen.{key}`)"
     if entry.error and re.fullmatch(r"exit \d+", reason):
         reason = ""  # The error says more than the exit code.
     return "  " + ": ".join(part for part in (label, reason, entry.error) if part)
@@ -326,11 +319,8 @@ def _format_brief_entry(entry: _Entry, detail: _Detail) -> str:
 def _format_recoveries(reports: Sequence[Report], detail: _Detail) -> str:
     """Return the one line for a group that has only recoveries. An ordinary entry would repeat the subject."""
     alerts = [each.alert for each in reports if each.alert is not None]
-    count = sum(alert.streak - alert.retries for alert in alerts)
-    is_all_missed = count == sum(alert.missed for alert in alerts)
-    failures = format_count(count, "missed run" if is_all_missed else "failure")
     names = _name_jobs(reports, detail.names)
-    return f"Recovered after {failures} in all since {_format_beginning(reports)}: {names}"
+    return f"Recovered after {count_streaks(alerts)} in all since {_format_beginning(reports)}: {names}"
 
 
 def _describe_entry(entry: _Entry, limit: int) -> dict[str, str]:
@@ -343,8 +333,7 @@ def _describe_entry(entry: _Entry, limit: int) -> dict[str, str]:
     facts[label] = entry.error
     if cause.news is _News.FAILED and not entry.error and reports[0].job.name != SAMPLE_NAME:
         facts["output"] = explain_missing_output(reports[0].job.options, is_empty=True) or ""
-    if key := name_key_to_change(reports[0].record):
-        facts["if that is no failure"] = f"set `{key}: false`"
+    facts.update(list_keys_to_change(reports))
     facts["scheduled for"] = entry.dates
     if cause.news is _News.CHILD_UNDONE:
         entries = [each for report in reports for each in list_undone_descendants(report)]

@@ -12,7 +12,8 @@ from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.cluster_runs import UNENDED
 from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.error_line import find_error_line
-from cronstable.model.hooks import Alert
+from cronstable.model.hooks import FAILURE_EVENTS, Alert
+from cronstable.model.job import Job
 from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
 from cronstable.model.policies import ClusterPolicy
@@ -34,10 +35,18 @@ _EVENT_PHRASES: Final = {
     "onPermanentFailure": "failed for good",
     "onLate": "is late",
 }
-LOST_NODE_TEXTS: Final = {
+_SHORT_RUN: Final = "minRuntime"
+"""The one check of ``sla`` that is not about being late."""
+_LOST_NODE_TEXTS: Final = {
     INTERRUPTED: "interrupted: its node went down, and the run has no known result",
     f"{INTERRUPTED}: may have started": "interrupted: its node went down, and the run may have started",
 }
+_QUOTED: Final = re.compile(
+    r"\\."  # an escaped character of a shell command
+    r"|'[^']*'"
+    r'|"(\\.|[^"\\])*"'
+)
+_PIPE: Final = re.compile(r"(?<![|>])\|(?!\|)")
 
 _Line: TypeAlias = tuple[str, str]
 """A label and its text. A line without text is left out."""
@@ -62,8 +71,17 @@ def format_subject(report: Report) -> str:
     if report.record.skip_reason == UNSTORED:
         phrase = "may run twice"
     else:
-        phrase = _EVENT_PHRASES[report.event] if report.alert is None else _name_alert(report.record, report.alert)
+        phrase = _name_event(report) if report.alert is None else _name_alert(report.record, report.alert)
     return f"Cron job '{report.job.name}' {phrase}"
+
+
+def _name_event(report: Report) -> str:
+    """Return the words that follow the job's name in the subject of a hook's report."""
+    if report.facts is not None and report.facts.check == _SHORT_RUN:
+        return "has ended too soon"
+    if report.record.outcome is Outcome.UNKNOWN and report.event in FAILURE_EVENTS:
+        return "was interrupted" if report.event == "onFailure" else "was interrupted, and no retry follows"
+    return _EVENT_PHRASES[report.event]
 
 
 def _name_alert(record: RunRecord, alert: Alert) -> str:
@@ -84,7 +102,7 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
         return f"missed {runs}" if is_first else "has not succeeded since it missed a run"
     if record.kind is RowKind.CANCELLED:
         return "is held after a cancelled run" if is_first else "is still held"
-    if record.interrupted:
+    if record.outcome is Outcome.UNKNOWN:
         return "was interrupted" if is_first else "has not succeeded since it was interrupted"
     return "has failed" if is_first else "still needs a repair"
 
@@ -105,17 +123,35 @@ def _count_undone(listed: Sequence[Series]) -> str:
     return f"{format_count(count, 'occurrence')} {'is' if count == 1 else 'are'} not done"
 
 
-def describe_missed(record: RunRecord, zone: tzinfo | None = UTC) -> str:
-    """Return the reason of an alert about a skip, or about a run that was replaced."""
+def describe_missed(record: RunRecord) -> str:
+    """Return the ``fail_reason`` of an alert about a skip. It is read alone, so it has the times and the code."""
+    if record.skip_reason == STUCK:
+        return explain_row(record)
+    first, last = (format_time(at, UTC) for at in (record.key.scheduled_at, record.skipped_until))
+    due = f"at {first}" if last in ("", first) else f"from {first} to {last}"
+    return f"missed {format_count(record.occurrences, 'run')}, due {due}: {explain_row(record)} ({record.skip_reason})"
+
+
+def _explain_missed(record: RunRecord, zone: tzinfo | None) -> str:
+    """Return the reason in the message about a skip or a replaced run. Another line has its first time."""
+    missed = f"missed {format_count(record.occurrences, 'run')}"
+    if record.skipped_until not in (None, record.key.scheduled_at):
+        missed += f", the last one due at {format_time(record.skipped_until, zone)}"
+    if record.skip_reason is None:
+        return f"{missed}: {record.fail_text}, because its concurrencyPolicy is Replace"
+    return f"{missed}: {explain_row(record)}"
+
+
+def explain_row(record: RunRecord) -> str:
+    """Say why a run has failed, or why it has not started."""
     if record.skip_reason == STUCK:
         return record.skip_detail or STUCK
-    first, last = (format_time(at, zone) for at in (record.key.scheduled_at, record.skipped_until))
-    due = f"at {first}" if last in ("", first) else f"from {first} to {last}"
-    runs = format_count(record.occurrences, "run")
-    reason = record.skip_reason
-    if reason is None:
-        return f"missed {runs}, due {due}: {record.fail_text}, because its concurrencyPolicy is Replace"
-    return f"missed {runs}, due {due}: {because(reason, record.skip_detail)} ({reason})"
+    if record.skip_reason is not None:
+        return because(record.skip_reason, record.skip_detail)
+    reason = record.fail_text or ""
+    if name_key_to_change(record) and record.exit_code is not None:
+        return f"exit {record.exit_code}, but {reason}"
+    return _LOST_NODE_TEXTS.get(reason, reason)
 
 
 def format_short_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
@@ -154,9 +190,7 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
     streams = {name: text.rstrip() for name, text in (("stderr", stderr), ("stdout", stdout)) if text}
     if report.event == "onSuccess" and not streams:
         return ""
-    lines = [*_list_cause(report, reason), ("error", error)]
-    if key := name_key_to_change(record):
-        lines.append(("if that is no failure", f"set `{key}: false`"))
+    lines = [*_list_cause(report, reason), ("error", error), *list_keys_to_change([report])]
     if record.skip_reason == UNSTORED:
         lines += [*_list_context(report), ("run", record.key.run_id)]
     else:
@@ -180,8 +214,10 @@ def _list_cause(report: Report, reason: str) -> Iterator[_Line]:
     if report.alert is not None and record.key.nominal_time is None:
         yield "started", format_time(record.started_at, zone)
     if report.alert is not None and (record.missed or is_dropped(record)):
-        reason = describe_missed(record, zone)
-    yield "reason", LOST_NODE_TEXTS.get(reason, reason)
+        reason = _explain_missed(record, zone)
+    elif name_key_to_change(record) or (report.facts is not None and record.fail_reason):
+        reason = explain_row(record)  # It says more than the variable `fail_text`, which has to stay as it is.
+    yield "reason", _LOST_NODE_TEXTS.get(reason, reason)
 
 
 def find_error(record: RunRecord) -> str:
@@ -190,10 +226,30 @@ def find_error(record: RunRecord) -> str:
 
 
 def name_key_to_change(record: RunRecord) -> str | None:
-    """Return the key that has made a run fail only because the run wrote output."""
+    """Return the key of ``failsWhen`` that has made a run fail only because the run wrote output."""
     # After a timeout, the reason has a detail in parentheses, and another value of the key would not help.
     found = re.fullmatch(r"failsWhen=(producesStd\w+) and \w+ is not empty", record.fail_reason or "")
-    return None if found is None else f"failsWhen.{found[1]}"
+    return None if found is None else found[1]
+
+
+def list_keys_to_change(reports: Sequence[Report]) -> Iterator[_Line]:
+    """Yield the advice for runs with one reason, if they have failed only because they wrote output."""
+    key = name_key_to_change(reports[0].record)
+    if key is None:
+        return
+    if piped := [each.job for each in reports if _hides_exit_codes(each.job)]:
+        remedy = "begin the command with `set -o pipefail;`"
+        if not all(job.options.shell.endswith("bash") for job in piped):
+            remedy += " and set `shell: /bin/bash`"  # Debian's /bin/sh lacks that option.
+        yield "pipe", f"only its last program gives the exit code; to count all, {remedy}"
+    yield "only if that output is harmless", f"set `failsWhen: {{{key}: false}}`"
+
+
+def _hides_exit_codes(job: Job) -> bool:
+    """Return True if the job's shell runs a pipe without ``pipefail``."""
+    if not isinstance(job.command, str) or "pipefail" in job.command:
+        return False
+    return _PIPE.search(_QUOTED.sub("", job.command)) is not None
 
 
 def _list_context(report: Report) -> Iterator[_Line]:
@@ -275,6 +331,8 @@ def _list_run(report: Report) -> Iterator[_Line]:
         yield "took", "" if record.duration is None else f"{record.duration:.1f} s"
         yield "retry", str(record.key.attempt) if record.key.trigger is Trigger.RETRY else ""
         yield "run", record.key.run_id
+    if report.facts is not None:
+        yield "last success", format_time(report.facts.last_success_at, report.job.schedule.zone)
 
 
 def _list_output_advice(report: Report, output: str, *, is_cut: bool) -> Iterator[_Line]:
@@ -303,11 +361,20 @@ def _format_end(report: Report, alert: Alert) -> str:
         times = " to ".join(format_short_time(at, zone) for at in ends if at)
         what = f"dismissed {record.key.job} for {times}" if times else f"dismissed the failure of {name}"
         return f"{record.key.started_by} has {what}: {record.skip_detail}"
-    failures = format_count(alert.streak - alert.retries, "failure")
-    text = f"{name} has recovered after {failures} since {format_short_time(alert.since, zone)}."
+    text = f"{name} has recovered after {count_streaks([alert])} since {format_short_time(alert.since, zone)}."
     if record.confirmed and (at := record.key.nominal_time) is not None:
         text += f" {record.key.started_by} has confirmed the run of {format_short_time(at, zone)}: {record.skip_detail}"
     return text
+
+
+def count_streaks(alerts: Sequence[Alert]) -> str:
+    """Return a text such as "2 failures and 1 missed run". Retries do not count."""
+    missed = sum(alert.missed for alert in alerts)
+    failed = sum(alert.streak - alert.retries for alert in alerts) - missed
+    failures, misses = format_count(failed, "failure"), format_count(missed, "missed run")
+    if not missed:
+        return failures
+    return f"{failures} and {misses}" if failed > 0 else misses
 
 
 def _list_undone(report: Report, listed: Sequence[RepairEntry], error: str) -> Iterator[_Line]:

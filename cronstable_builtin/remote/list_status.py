@@ -19,7 +19,6 @@ from cronstable.cli.terminal import (
     convert_times,
     format_age,
     format_duration,
-    format_span,
     format_time,
     insert_column,
     is_terminal,
@@ -29,6 +28,7 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
+from cronstable.model.printable import format_span
 from cronstable.model.state_words import State, name_json_row, name_state, rank_state
 from cronstable_builtin.answers.job_state import (
     TROUBLE,

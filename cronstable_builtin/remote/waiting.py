@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, NotRequired, TypeAlias
 
-from cronstable.cli.terminal import format_duration, format_span, format_time, is_terminal, parse_time, sanitize
+from cronstable.cli.terminal import format_duration, format_time, is_terminal, parse_time, sanitize
 from cronstable.model.decision import because
 from cronstable.model.job import Json
+from cronstable.model.printable import format_span
 from cronstable.model.runs import explain_failure
 from cronstable.model.state_words import State, name_json_row
 from cronstable_builtin.answers.jobs import JobJson, WaitingAttemptJson

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
+from cronstable.model.printable import format_span
 
 
 class Check(StrEnum):
@@ -68,20 +69,26 @@ class Breach(Struct, frozen=True):
     @property
     def description(self) -> str:
         """A description of the breach for logs and reports."""
-        seen, limit = f"{self.observed:.0f} s", f"{self.check.key}={self.threshold:g}"
+        seen = _format_seconds(self.observed)
+        limit = f"the limit is {_format_seconds(self.threshold)} (sla.{self.check.key})"
         match self.check:
             case Check.LATE_START if self.past:
-                return f"a run has started {seen} after its scheduled time ({limit})"
+                return f"a run has started {seen} after its scheduled time; {limit}"
             case Check.LATE_START:
-                return f"no run has started {seen} after the scheduled time ({limit})"
+                return f"a run was due {seen} ago, and has not started; {limit}"
             case Check.LONG_RUN if self.past:
-                return f"a run took {seen} ({limit})"
+                return f"a run took {seen}; {limit}"
             case Check.LONG_RUN:
-                return f"a run takes {seen} so far ({limit})"
+                return f"a run is still running after {seen}; {limit}"
             case Check.NO_SUCCESS:
-                return f"no success for {seen} ({limit})"
+                return f"no run has succeeded for {seen}; {limit}"
             case Check.SHORT_RUN:
-                return f"the last success took only {self.observed:g} s ({limit})"
+                return f"a run has succeeded, but took only {seen}; {limit}"
+
+
+def _format_seconds(seconds: Seconds) -> str:
+    """Format a span. Only a short one keeps its fraction."""
+    return f"{round(seconds, 2):g} s" if seconds < 10 else format_span(seconds)
 
 
 def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:

@@ -48,7 +48,7 @@ async def test_missed_runs_are_counted_and_alert_only_on_request(on_missed):
     assert [(each["alert"], each["streak"]) for each in sent] == [("failing", 5), ("recovered", 5)] * on_missed
     if on_missed:
         assert sent[0]["subject"] == "Cron job 'job' missed 5 runs"
-        due = "due from 2027-01-15T08:10:00+00:00 to 2027-01-15T08:50:00+00:00"
+        due = "the last one due at 2027-01-15T08:50:00+00:00"
         assert f"reason: missed 5 runs, {due}: no leader could start it in time" in sent[0]["message"]
 
 

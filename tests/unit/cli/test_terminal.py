@@ -12,12 +12,12 @@ from cronstable.cli.terminal import (
     convert_times,
     format_duration,
     format_iso_time,
-    format_span,
     format_time,
     sanitize,
     sanitize_output,
     show_table,
 )
+from cronstable.model.printable import format_span
 
 
 @pytest.mark.parametrize(

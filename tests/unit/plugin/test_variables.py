@@ -155,13 +155,40 @@ def test_sampled_resource_usage_is_included() -> None:
     assert [found[key] for key in keys] == [1.5, 1.0, 0.5, 4096]
 
 
-def test_a_late_report_names_the_exceeded_limit() -> None:
-    found = template_variables(report("onLate", facts=Lateness("lateAfterSeconds", 60, 600, WALL)))
-    assert found["subject"] == "Cron job 'backup' is late"
-    assert found["sla_check"] == "lateAfterSeconds"
-    assert (found["threshold_seconds"], found["observed_seconds"]) == (60, 600)
+@pytest.mark.parametrize(("check", "news"), [("lateAfter", "is late"), ("minRuntime", "has ended too soon")])
+def test_a_late_report_has_plain_words_and_the_last_success_and_keeps_its_variables(check: str, news: str) -> None:
+    record = RunRecord(RunKey("", "backup", None), Outcome.FAILURE, None, None, WALL, None, "in plain words")
+    found = template_variables(report("onLate", record, Lateness(check, 60, 600, WALL)))
+    assert found["subject"] == f"Cron job 'backup' {news}"
+    assert found["message"] == (
+        "job: backup\nreason: in plain words\nhost: host-1\nlast success: 2026-01-01T00:00:00+00:00\n"
+    )
+    assert (found["sla_check"], found["threshold_seconds"], found["observed_seconds"]) == (check, 60, 600)
     assert found["last_success_at"] == "2026-01-01T00:00:00+00:00"
-    assert "reason: lateAfterSeconds: 600 s, the limit is 60 s" in str(found["message"])
+    assert found["fail_reason"] == found["fail_text"] == f"{check}: 600 s, the limit is 60 s"
+
+
+@pytest.mark.parametrize("reason", [INTERRUPTED, "how it ended is not known"])
+def test_a_run_without_a_result_was_interrupted(reason: str) -> None:
+    hook = report(record=replace(RECORD, outcome=Outcome.UNKNOWN, exit_code=None, fail_reason=reason))
+    for each in hook, replace(hook, event="onPermanentFailure"), replace(hook, alert=Alert("failing", 1, WALL)):
+        assert str(template_variables(each)["subject"]).startswith("Cron job 'backup' was interrupted")
+
+
+def test_a_miss_has_its_time_once_and_its_code_only_in_the_variable() -> None:
+    record = RunRecord(RunKey("", "backup", int(WALL)), Outcome.SKIPPED, None, None, WALL, None, None, "stopping")
+    found = template_variables(replace(report(record=record), alert=Alert("failing", 1, WALL, missed=1)))
+    assert "\nreason: missed 1 run: the daemon was stopping\n" in str(found["message"])
+    assert found["fail_reason"] == "missed 1 run, due at 2026-01-01T00:00:00+00:00: the daemon was stopping (stopping)"
+
+
+@pytest.mark.parametrize(
+    ("missed", "counted"), [(0, "3 failures"), (1, "2 failures and 1 missed run"), (3, "3 missed runs")]
+)
+def test_a_recovery_counts_failures_and_missed_runs_apart(missed: int, counted: str) -> None:
+    success = report("onSuccess", replace(RECORD, outcome=Outcome.SUCCESS, fail_reason=None))
+    found = template_variables(replace(success, alert=Alert("recovered", 4, WALL, retries=1, missed=missed)))
+    assert found["message"] == f"backup has recovered after {counted} since 2026-01-01 00:00 UTC.\n"
 
 
 def test_a_success_without_output_has_an_empty_message() -> None:

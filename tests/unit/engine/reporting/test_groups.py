@@ -140,9 +140,28 @@ def test_a_miss_is_no_failure_and_has_the_time_at_which_it_was_due():
 @pytest.mark.parametrize(("detail", "is_named"), [("", True), (" (executionTimeout of 1 s expired)", False)])
 def test_a_failure_for_output_alone_names_the_key(detail, is_named):
     reports = [fail(name, fail_reason=f"failsWhen=producesStderr and stderr is not empty{detail}") for name in "ab"]
-    advice = "if that is no failure: set `failsWhen.producesStderr: false`\n"
+    advice = "only if that output is harmless: set `failsWhen: {producesStderr: false}`\n"
     for variables in template_variables(reports[0]), read(reports):
         assert (advice in variables["short_message"]) == is_named
+
+
+@pytest.mark.parametrize(
+    ("command", "shell", "advice"),
+    [
+        ("pg_dump shop | gzip > shop.gz", "/bin/sh", ["`set -o pipefail;` and set `shell: /bin/bash`"]),
+        ("pg_dump 'shop'|gzip > 'shop.gz'", "/bin/bash", ["`set -o pipefail;`"]),
+        ("set -o pipefail; pg_dump shop | gzip", "/bin/bash", []),
+        ("grep 'a|b' \"c|d\" e\\|f || true", "/bin/sh", []),
+        (("echo", "|"), "/bin/sh", []),
+    ],
+)
+def test_a_failure_for_output_alone_has_the_exit_code_and_warns_of_a_pipe(command, shell, advice):
+    plain = fail("a", exit_code=0, fail_reason="failsWhen=producesStderr and stderr is not empty")
+    piped = replace(plain, job=replace(make_job("b", shell=shell), command=command))
+    for variables in template_variables(piped), read([plain, piped]):
+        assert "reason: exit 0, but wrote to stderr\n" in variables["message"]
+        assert re.findall("pipe: .* begin the command with (.*)", variables["message"]) == advice
+        assert variables["fail_text"] == "wrote to stderr"
 
 
 def test_the_dashboard_ignores_the_same_parts_of_an_error():
@@ -150,8 +169,9 @@ def test_the_dashboard_ignores_the_same_parts_of_an_error():
     assert f"const INCIDENTAL = /{INCIDENTAL.pattern}/g;" in script
 
 
-def test_the_command_leaves_out_a_run_that_may_have_succeeded():
-    lost = fail("pay", outcome=Outcome.UNKNOWN, fail_reason=INTERRUPTED, exit_code=None)
+@pytest.mark.parametrize("reason", [INTERRUPTED, "how it ended is not known"])
+def test_the_command_leaves_out_a_run_that_may_have_succeeded(reason):
+    lost = fail("pay", outcome=Outcome.UNKNOWN, fail_reason=reason, exit_code=None)
     variables = read([fail("backup"), lost])
     assert variables["subject"] == "1 cron job has failed; 1 job was interrupted"
     assert variables["message"].splitlines()[-2:] == [

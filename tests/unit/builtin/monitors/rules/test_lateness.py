@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable_builtin.monitors.rules.lateness import Check, SlaFacts, find_breaches, read_limits
+from cronstable_builtin.monitors.rules.lateness import Breach, Check, SlaFacts, find_breaches, read_limits
 
 ALL = {Check.LATE_START: 60.0, Check.LONG_RUN: 100.0, Check.NO_SUCCESS: 1000.0, Check.SHORT_RUN: 10.0}
 NOW = 10_000.0
@@ -47,7 +47,11 @@ def test_description_names_the_key_and_observed_value() -> None:
     found = find_breaches(ALL, SlaFacts(NOW, due=9_900, oldest_start=9_800.0, success_since=1.0, last_duration=1.0))
     assert [b.check for b in found] == list(Check)
     for breach in found:
-        assert f"{breach.check.key}={breach.threshold:g}" in breach.description
+        assert breach.description.endswith(f" (sla.{breach.check.key})")
+    assert Breach(Check.NO_SUCCESS, 93_600, 183_600.454).description.startswith(
+        "no run has succeeded for 2 d 3 h; the limit is 1 d 2 h "
+    )
+    assert "took only 0.03 s; the limit is 5 s " in Breach(Check.SHORT_RUN, 5, 0.0299446).description
 
 
 def test_limits_are_read_from_the_job() -> None:
@@ -58,6 +62,6 @@ def test_limits_are_read_from_the_job() -> None:
 def test_description_distinguishes_past_and_ongoing_breaches() -> None:
     over = [b.description for b in find_breaches(ALL, SlaFacts(NOW, late_start=61.0, long_run=101.0))]
     assert over == [
-        "a run has started 61 s after its scheduled time (lateAfterSeconds=60)",
-        "a run took 101 s (maxRuntimeSeconds=100)",
+        "a run has started 1 min 1 s after its scheduled time; the limit is 1 min (sla.lateAfterSeconds)",
+        "a run took 1 min 41 s; the limit is 1 min 40 s (sla.maxRuntimeSeconds)",
     ]
