@@ -5,13 +5,16 @@ In each function, ``at`` is the wall time of the row, its ``finished_at``. The s
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 BY_EDIT: Final = "an edit of the configuration"
+
+Edit: TypeAlias = Literal["disabled", "edited", "removed"]
+"""What has happened to a job whose alert ends. An edited job has lost only the reporters of that alert."""
 
 
 def make_skipped_row(
@@ -40,14 +43,13 @@ def make_skipped_row(
     )
 
 
-def make_edit_row(job: str, *, at: float, is_removed: bool) -> RunRecord:
-    """Return the row of the last message about a job that was removed or disabled. It goes into no history.
+def make_edit_row(job: str, *, at: float, edit: Edit) -> RunRecord:
+    """Return the row of the last message about a job whose alert an edit has ended. It goes into no history.
 
     It is a dismissal, so that receivers which know the end of an alert without a success need no new case.
     """
     key = RunKey("", job, None, started_by=BY_EDIT)
-    detail = "removed" if is_removed else "disabled"
-    return make_skipped_row(key, at=at, reason=Reason.DISMISSED.value, detail=detail)
+    return make_skipped_row(key, at=at, reason=Reason.DISMISSED.value, detail=edit)
 
 
 def is_edit_row(row: RunRecord) -> bool:

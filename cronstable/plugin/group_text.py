@@ -80,6 +80,7 @@ class _News(Enum):
     MISSED_AND_OK = "missed a run and is ok again", "missed a run and are ok again"
     DISMISSED = "needs no repair any more", "need no repair any more"
     DISABLED = "was disabled, so its alert ends", "were disabled, so their alerts end"
+    EDITED = "was edited, so its alert ends", "were edited, so their alerts end"
     REMOVED = "was removed, so its alert ends", "were removed, so their alerts end"
     RECOVERED = "has recovered", "have recovered"
 
@@ -88,7 +89,7 @@ class _News(Enum):
         return f"{format_count(number, noun)} {singular if number == 1 else plural}"
 
 
-_EDITS: Final[dict[str | None, _News]] = {"disabled": _News.DISABLED, "removed": _News.REMOVED}
+_EDITS: Final[dict[str | None, _News]] = {"disabled": _News.DISABLED, "edited": _News.EDITED, "removed": _News.REMOVED}
 """The news for each ``skip_detail`` of an edit's row."""
 _ENDS: Final = (_News.DISMISSED, _News.RECOVERED, *_EDITS.values())
 """The news of an alert that is over. Its entry has no error."""

@@ -1,4 +1,4 @@
-"""Finds the reporters of a job that is gone from the configuration.
+"""Finds the reporters that an edit has taken from a job, or removed with it.
 
 A reporter's settings can hold secrets and commands, so they never go into the store. An incident keeps a short hash of
 each ``report`` block that it has used. The block itself comes from this daemon's memory, or from another job.
@@ -6,9 +6,11 @@ each ``report`` block that it has used. The block itself comes from this daemon'
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import json
 from collections.abc import Iterable, Mapping
+from types import MappingProxyType
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,7 +18,7 @@ from msgspec.structs import replace
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.reporting.rules.alerts import ALERT, Incident
 from cronstable.model.hooks import FAILURE_EVENTS
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Job, Json, get_alert_policy
 
 HOOKS: Final = (ALERT, "onLate", *FAILURE_EVENTS)
 _DELIVERY_KEYS: Final = ("report", "groupInterval")
@@ -31,23 +33,39 @@ class Destinations:
         self._searched: Mapping[str, Job] | None = None
 
     def note(self, incident: Incident, job: Job, hooks: Iterable[str]) -> Incident:
-        """Return the incident with the hashes of these hooks. A disabled job adds none, so no edit ends its alert."""
+        """Return the incident with a hash for each of these hooks. One that it has stays, for ``moved_pages.py``.
+
+        A job or an alert that is off adds none, so no edit ends that alert.
+        """
         if not job.options.enabled:
             return incident
-        hashes = {hook: found for hook in hooks if (found := self._add(job, hook))}
+        hashes = {}
+        for hook in hooks:
+            is_off = hook == ALERT and get_alert_policy(job.options) is None
+            present = None if is_off else self._add(job, hook)
+            if digest := incident.destinations.get(hook, present):
+                hashes[hook] = digest
         return replace(incident, destinations=hashes)
+
+    def list_changed(self, incident: Incident, job: Job) -> list[str]:
+        """Return the incident's hooks for which the job now has other reporters, or none."""
+        return [hook for hook, digest in incident.destinations.items() if digest != self._add(job, hook)]
+
+    def find_section(self, incident: Incident, hook: str) -> dict[str, Json] | None:
+        """Return the section that a hook of the incident has used, if it is still known."""
+        if self._searched is not self._loaded.jobs:
+            self._searched = self._loaded.jobs
+            for each in reversed(HOOKS):  # An alert's section wins, because it may have a `groupInterval`.
+                for job in self._searched.values():
+                    self._add(job, each)
+        return self._sections.get(incident.destinations[hook])
 
     def find_sections(self, incident: Incident) -> dict[str, Json]:
         """Return the sections of the incident's hooks that are still known. An alert falls back on the shared one."""
-        if self._searched is not self._loaded.jobs:
-            self._searched = self._loaded.jobs
-            for hook in reversed(HOOKS):  # An alert's section wins, because it may have a `groupInterval`.
-                for job in self._searched.values():
-                    self._add(job, hook)
         found: dict[str, Json] = {}
-        for hook, digest in incident.destinations.items():
-            if digest in self._sections:
-                found[hook] = self._sections[digest]
+        for hook in incident.destinations:
+            if (section := self.find_section(incident, hook)) is not None:
+                found[hook] = section
             elif hook == ALERT and self._loaded.config.shared_reporters:
                 found[hook] = {"report": dict(self._loaded.config.shared_reporters)}
         return found
@@ -61,3 +79,9 @@ class Destinations:
         digest = hashlib.blake2b(text.encode("ascii"), digest_size=3).hexdigest()
         self._sections[digest] = {key: section[key] for key in _DELIVERY_KEYS if key in section}
         return digest
+
+
+def replace_sections(job: Job, sections: Mapping[str, Json]) -> Job:
+    """Return a stand-in for the job that has these sections, by hook."""
+    raw = MappingProxyType({**job.options.raw, **sections})
+    return dataclasses.replace(job, options=dataclasses.replace(job.options, raw=raw))

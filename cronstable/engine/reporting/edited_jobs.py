@@ -1,19 +1,22 @@
-"""Follows the edits of jobs that have an incident: a rename moves the incident, and disabling or removing ends it."""
+"""Follows the edits of jobs that have an incident: a rename moves the incident, and disabling or removing ends it.
+
+Turning the job's ``alert`` off ends it too. ``moved_pages.py`` follows the other edits of reporters.
+"""
 
 from __future__ import annotations
 
 import dataclasses
 from collections.abc import Awaitable, Callable
-from types import MappingProxyType
 from typing import Final
 
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.reporting.destinations import Destinations
+from cronstable.engine.reporting.destinations import Destinations, replace_sections
 from cronstable.engine.reporting.incident_queue import IncidentQueue, if_present
 from cronstable.engine.reporting.incidents import IncidentStore, is_for_hooks, is_of_a_node, is_of_node
+from cronstable.engine.reporting.moved_pages import PageMover
 from cronstable.engine.reporting.rules.alerts import ALERT, Incident
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
@@ -21,8 +24,8 @@ from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.rollouts import ROLLOUT_TIME
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.decision import Verdict
-from cronstable.model.job import Job
-from cronstable.model.rows import make_edit_row
+from cronstable.model.job import Job, get_alert_policy
+from cronstable.model.rows import Edit, make_edit_row
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.system.wakeup import EventWakeup
@@ -48,6 +51,7 @@ class EditFollower:
     _incidents: IncidentStore
     _queue: IncidentQueue
     _destinations: Destinations
+    _mover: PageMover
     _read_new: Callable[[], Awaitable[None]]
     _end: Callable[[str, Job, RunRecord], None]
     _host: Host
@@ -88,7 +92,7 @@ class EditFollower:
             await self._woken.wait(timeout)
 
     async def _check(self) -> bool:
-        """Queue the changes that edits call for. Return True if the job of some incident is disabled or gone."""
+        """Queue the changes that edits call for. Return True if some incident is about to end."""
         is_store_away = self._state.configured and not self._state.is_open
         if is_store_away or not self._incidents.known:
             return False
@@ -101,7 +105,7 @@ class EditFollower:
             job = self._gate.configured.get(owner or "")
             if job is not None and job.name != incident.job:
                 self._move(name, incident, job)
-            elif job is not None and job.options.enabled:
+            elif job is not None and job.options.enabled and not _is_muted(incident, job):
                 self._note_destinations(name, incident, job)
             elif incident.is_open and incident.destinations:
                 ending.append(name)
@@ -123,31 +127,40 @@ class EditFollower:
 
         if note(incident) != incident and self.is_responsible(name, incident, job):
             self._queue.submit(name, if_present(note))
+        is_changed = bool(self._destinations.list_changed(incident, job))
+        if is_changed and self.is_responsible(name, incident, job) and not self._is_of_another_daemon(incident, job):
+            self._mover.follow(name, job)
 
     def _end_if_certain(self, name: str) -> None:
         if (incident := self._incidents.known.get(name)) is None or (job := self.find_ended_job(incident)) is None:
             return
         if not self.is_responsible(name, incident, job):
             return
-        is_disabled = job is self._gate.configured.get(job.name)
-        if not is_of_a_node(name) and not self._is_cluster_edit(incident, job, is_disabled=is_disabled):
+        edit = self._name_edit(incident)
+        if not is_of_a_node(name) and not self._is_cluster_edit(incident, job, edit):
             return
-        if not is_disabled and not incident.destinations.keys() <= job.options.raw.keys():
-            text = "job %s was removed, and no other job has its reporters; close its open alert or page by hand"
-            self._host.log.warning(text, job.name)
-        self._end(name, job, make_edit_row(job.name, at=self._host.clock.now().wall, is_removed=not is_disabled))
+        if incident.destinations.keys() - self._destinations.find_sections(incident).keys():
+            text = "job %s was %s, and no other job has its reporters; close its open alert or page by hand"
+            self._host.log.warning(text, job.name, edit)
+        self._end(name, job, make_edit_row(job.name, at=self._host.clock.now().wall, edit=edit))
+
+    def _name_edit(self, incident: Incident) -> Edit:
+        """Return the edit that ends an incident."""
+        job = self._gate.configured.get(self._queue.find_owner(incident) or "")
+        if job is None:
+            return "removed"
+        return "edited" if job.options.enabled else "disabled"
 
     def find_ended_job(self, incident: Incident) -> Job | None:
-        """Return the incident's job if this node has it disabled, or a stand-in with its reporters if it is gone."""
+        """Return a stand-in with the incident's reporters, if its job is gone or disabled, or has no alert any more."""
         owner = self._queue.find_owner(incident)
-        if (job := self._gate.configured.get(owner or "")) is not None:
-            return None if job.options.enabled else job
-        name = owner or incident.job
-        if self._loaded.config.lacks_jobs or (version := self._versions.find_stored(name)) is None:
+        if (job := self._gate.configured.get(owner or "")) is None:
+            if self._loaded.config.lacks_jobs or (version := self._versions.find_stored(owner or incident.job)) is None:
+                return None
+            job = dataclasses.replace(self._versions.make_job(version), name=incident.job)
+        elif job.options.enabled and not _is_muted(incident, job):
             return None
-        job = self._versions.make_job(version)
-        raw = MappingProxyType({**job.options.raw, **self._destinations.find_sections(incident)})
-        return dataclasses.replace(job, name=incident.job, options=dataclasses.replace(job.options, raw=raw))
+        return replace_sections(job, self._destinations.find_sections(incident))
 
     def is_responsible(self, name: str, incident: Incident, job: Job) -> bool:
         """Return True if this node changes the incident. It need not be able to run the job."""
@@ -155,18 +168,30 @@ class EditFollower:
             return is_of_node(name, self._loaded.node, incident.job)
         return not self._state.shared or self._gate.check_leadership(job).verdict is Verdict.RUN
 
-    def _is_cluster_edit(self, incident: Incident, job: Job, *, is_disabled: bool) -> bool:
+    def _is_cluster_edit(self, incident: Incident, job: Job, edit: Edit) -> bool:
         """Return True if the job has ended for all nodes, and not only in this node's files."""
         owner = self._queue.find_owner(incident)
         version = self._versions.find_stored(owner or "")
         # A replaced line of a crontab has no owner, and the version under its name belongs to the new line.
-        if version is not None and version.until is None and not (is_disabled and version.is_disabled):
-            return False
+        if version is not None and version.until is None:
+            is_stored = edit == "edited" or (edit == "disabled" and version.is_disabled)  # No version has reporters.
+            if not is_stored:
+                return False
         if self._state.shared and not self._scopes.is_elected(job):
-            return incident.run.get("node") == self._loaded.node  # The daemons of one store may have different jobs.
+            return not self._is_of_another_daemon(incident, job)
         if self._loaded.config.cluster is None:
             return True
         return self._measure_compare_time() <= 0 and not self._host.snapshot().different_jobs
 
+    def _is_of_another_daemon(self, incident: Incident, job: Job) -> bool:
+        """Return True if another daemon follows the edits. Without an election, those of one store may differ."""
+        is_shared = self._state.shared and not self._scopes.is_elected(job)
+        return is_shared and incident.run.get("node") != self._loaded.node
+
     def _measure_compare_time(self) -> Seconds:
         return self._loaded_at + COMPARE_TIME - self._host.clock.now().boot
+
+
+def _is_muted(incident: Incident, job: Job) -> bool:
+    """Return True if the incident is that of an ``alert`` which the job has turned off or lost."""
+    return ALERT in incident.destinations and get_alert_policy(job.options) is None

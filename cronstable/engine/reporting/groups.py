@@ -26,6 +26,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, Json, get_alert_policy
 from cronstable.model.output import choose_output
 from cronstable.model.policies import AlertPolicy
+from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome
 from cronstable.plugin.contract.notifier import Report
 from cronstable.plugin.report_text import find_error
@@ -174,7 +175,8 @@ class AlertGrouper:
     def _route(self, destination: _Destination, alert: WaitingAlert) -> list[_Destination]:
         """Return where the present configuration sends an alert that has waited for ``destination``."""
         former = alert.reports[-1].job
-        job = self._loaded.find_job(former.name) or former
+        is_ended = is_edit_row(alert.reports[-1].record)  # The last message belongs to the former reporters.
+        job = former if is_ended else self._loaded.find_job(former.name) or former
         before = get_alert_policy(former.options)
         policy = get_alert_policy(job.options)
         if before is None or policy is None:

@@ -18,10 +18,10 @@ from cronstable.engine.reporting.incident_queue import IncidentQueue, if_present
 from cronstable.engine.reporting.incidents import IncidentStore, is_of_a_node
 from cronstable.engine.reporting.job_runs import select_runs
 from cronstable.engine.reporting.reports import ReportSender
-from cronstable.engine.reporting.rules.alerts import Incident, Page, add_page, keep_if_needed, remove_pages
+from cronstable.engine.reporting.rules.alerts import ALERT, Incident, Page, add_page, keep_if_needed, remove_pages
 from cronstable.engine.state.rules.records import encode_run
 from cronstable.model.hooks import Alert
-from cronstable.model.job import Job
+from cronstable.model.job import Job, get_alert_policy
 from cronstable.model.job_state import CLOSING
 from cronstable.model.rows import make_skipped_row
 from cronstable.model.runs import RunKey, RunRecord
@@ -152,17 +152,28 @@ class HookIncidents:
         """Delete the incident of a job that an edit has disabled or removed, and close its pages."""
 
         async def close(before: Incident | None, after: Incident | None) -> None:
-            if before is None:
-                return  # Another node has ended it.
-            report = Report("onSuccess", job, edit, self._loaded.hostname, alert=Alert("recovered", 0, before.since))
-            pages = list(before.pages)
-            if (late_page := Page(job.name, "onLate")) in pages:
-                pages.remove(late_page)  # The last message closes it.
-            if any(page.hook == "onLate" for page in before.pages):
-                self._reports.send_to_pagers(report, "onLate")
-            self.close_pages(report, pages)
+            if before is not None:  # Otherwise another node has ended it.
+                self.close_by_edit(job, before.pages, edit, since=before.since)
 
         self._queue.submit_for_any_job(name, if_present(lambda _: None), close)
+
+    def close_by_edit(self, job: Job, pages: Sequence[Page], edit: RunRecord, *, since: float) -> None:
+        """Close pages at the reporters of ``job``. Those of ``onLate`` and ``alert`` get a last message."""
+        report = Report("onSuccess", job, edit, self._loaded.hostname, alert=Alert("recovered", 0, since))
+        told = [hook for hook in ("onLate", ALERT) if any(page.hook == hook for page in pages)]
+        for hook in told:
+            self._reports.send_to_pagers(report, hook)
+        # The last message closes the page under the present name.
+        self.close_pages(report, [page for page in pages if page.hook not in told or page.job != job.name])
+
+    def list_open_hooks(self, job: Job) -> list[str]:
+        """Return the job's hooks that have a page open, and ``alert`` if that has told of an open failure."""
+        own = self._incidents.known.get(self._name(job))
+        hooks = [] if own is None else [page.hook for page in own.pages]
+        alert = self._incidents.known.get(self._queue.name_incident(job))
+        if alert is not None and alert.is_open and alert.messages and get_alert_policy(job.options):
+            hooks.append(ALERT)
+        return hooks
 
     def close_pages(self, report: Report, pages: Sequence[Page]) -> None:
         """Close pages of the report's job, unless their name has passed to a job that has paged since."""

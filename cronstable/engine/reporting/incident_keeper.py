@@ -29,6 +29,7 @@ from cronstable.engine.reporting.incident_queue import (
     if_present,
 )
 from cronstable.engine.reporting.incidents import Change, IncidentStore, is_for_hooks, is_of_a_node
+from cronstable.engine.reporting.moved_pages import PageMover
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.reporting.rules.alerts import (
     ALERT,
@@ -36,6 +37,7 @@ from cronstable.engine.reporting.rules.alerts import (
     add_recovery,
     confirm,
     note_waits,
+    remind,
     resend_if_lost,
     send_if_due,
 )
@@ -107,6 +109,15 @@ class IncidentKeeper:
             host=self._host,
         )
         self._reports.has_late_page = self.hooks.has_late_page
+        mover = PageMover(
+            loaded=self._loaded,
+            queue=self.updates,
+            destinations=self._destinations,
+            hooks=self.hooks,
+            reports=self._reports,
+            remind=self._remind,
+            host=self._host,
+        )
         self.edits = EditFollower(
             loaded=self._loaded,
             gate=self._gate,
@@ -116,6 +127,7 @@ class IncidentKeeper:
             incidents=self._incidents,
             queue=self.updates,
             destinations=self._destinations,
+            mover=mover,
             read_new=self._read_new,
             end=self._end,
             host=self._host,
@@ -217,7 +229,7 @@ class IncidentKeeper:
         return self.edits.find_ended_job(incident) if row is not None and is_edit_row(row) else None
 
     def _end(self, name: str, job: Job, edit: RunRecord) -> None:
-        """End an incident of a job that the row ``edit`` shows as disabled or removed."""
+        """End an incident with the row of the ``edit`` that has ended it."""
         if is_for_hooks(name):
             self.hooks.end(name, job, edit)
             return
@@ -232,6 +244,10 @@ class IncidentKeeper:
             return add_recovery(incident, row, policy, self._now(), has_undone=False)
 
         self.updates.submit_for_any_job(name, if_present(end), partial(self._send_if_new, name, edit, job))
+
+    def _remind(self, name: str, job: Job) -> None:
+        if (policy := self.find_policy(job)) is not None:
+            self._submit_upkeep(name, lambda incident: remind(incident, policy, self._now()))
 
     def _find_line_key(self, incident: Incident) -> str | None:
         row = decode_run(incident.job, incident.run)

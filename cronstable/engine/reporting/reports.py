@@ -83,9 +83,13 @@ class ReportSender(RunObserver):
         if report.event == "onSuccess":
             self.close_incidents(report, self.pages.close(report.record))
 
-    def has_pager(self, job: Job, events: Sequence[JobEvent] = FAILURE_EVENTS) -> bool:
+    def has_pager(self, job: Job, events: Sequence[str] = FAILURE_EVENTS) -> bool:
         """Return True if one of these hooks has a reporter that closes incidents."""
         return bool(self._sections.list_pagers(job, events))
+
+    def list_pagers(self, job: Job, hooks: Sequence[str]) -> dict[tuple[str, str], Mapping[str, Json]]:
+        """Return the distinct sections of these hooks that close incidents. See ``identify_section`` for the keys."""
+        return self._sections.list_pagers(job, hooks)
 
     def close_incidents(self, success: Report, events: Sequence[JobEvent]) -> None:
         """Queue the closing of the incidents that these hooks may have opened, unless an occurrence is undone."""
@@ -116,7 +120,7 @@ class ReportSender(RunObserver):
         entry = QueuedMessage(report, chain, lambda: None, self._clock.now().boot, is_closing=True)
         self._deliverer.add(entry, section)
 
-    def send_to_pagers(self, report: Report, hook: JobEvent) -> None:
+    def send_to_pagers(self, report: Report, hook: str) -> None:
         """Queue a message for those reporters of a hook that close incidents. The others expect no end."""
         for (reporter, _), section in self._sections.list_pagers(report.job, [hook]).items():
             self._submit(report, {reporter: dict(section)}, report.job.name)

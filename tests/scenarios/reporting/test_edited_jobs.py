@@ -70,6 +70,66 @@ async def test_a_renamed_job_closes_the_page_under_its_old_name(alarm, way):
     assert site.pages.count(("pay", "close")) == 1
 
 
+@pytest.mark.rotate("way")
+@pytest.mark.parametrize("way", WAYS, ids=lambda way: f"{way[0].__name__}-{way[1]}")
+@pytest.mark.parametrize(
+    ("alarm", "left"),
+    [*((alarm, {}) for alarm in ALARMS), ("alert", {"alert": {**PAGER, "enabled": False}})],
+    ids=[*ALARMS, "muted"],
+)
+@virtual
+async def test_a_job_that_loses_its_alarm_closes_the_page_once(alarm, left, way):
+    (keys, first), (setup, by) = ALARMS[alarm], way
+    async with run_with_pager(setup({**PAY, **keys}, OTHER)) as site:
+        site.failing = {"pay"}
+        await site.wait_until(70)
+        await edit_all(site, {**PAY, **left}, OTHER, by=by)
+        await site.wait_until(190)
+    last = [] if alarm == "onFailure" else ["'pay' was edited, so its alert ends"]
+    assert list_subjects(site) == [first, *last]
+    assert site.pages == [("pay", "open"), ("pay", "close")]
+
+
+@pytest.mark.parametrize("by", ["reload", "down"])
+@pytest.mark.parametrize("alarm", ALARMS)
+@virtual
+async def test_a_page_moves_to_the_new_pager_if_the_former_one_is_known(alarm, by):
+    job = {**PAY, **ALARMS[alarm][0]}
+    async with run_with_pager(OneMachine(job)) as site:
+        site.failing = {"pay"}
+        await site.wait_until(70)
+        await edit_all(
+            site, {**job, alarm: {"report": {"apprise": {"url": {"fromEnvVar": "PAGER"}, "timeout": 5}}}}, by=by
+        )
+        await site.wait_until(190)
+    moves = ["close", "open"] if by == "reload" else []
+    assert [action for _, action in site.pages] == ["open", *moves]
+    assert len(site.nodes[-1].logged("close any page there by hand")) == (by == "down")
+
+
+@virtual
+async def test_the_removal_of_on_late_leaves_the_page_of_the_alert_open():
+    job = {**PAY, "alert": PAGER}
+    async with run_with_pager(OneMachine({**job, **ALARMS["onLate"][0]})) as site:
+        site.failing = {"pay"}
+        await site.wait_until(70)
+        await edit_all(site, job)
+        await site.wait_until(130)
+    assert site.pages == [("pay", "open")] * 2
+
+
+@virtual
+async def test_muted_jobs_end_their_alerts_in_one_group():
+    alert = {"report": {"webhook": {"url": {"value": "http://chat.test"}}}, "groupInterval": 30}
+    jobs = [{**PAY, "name": name, "command": name, "alert": alert} for name in ("a", "b")]
+    async with run_with_pager(OneMachine(*jobs)) as site:
+        site.failing = {"a", "b"}
+        await site.wait_until(70)
+        await edit_all(site, *({**job, "alert": {**alert, "enabled": False}} for job in jobs))
+        await site.wait_until(130)
+    assert list_subjects(site)[2:] == ["2 cron jobs were edited, so their alerts end: a, b"]
+
+
 @pytest.mark.parametrize("edit", [[], [{**PAY, "alert": PAGER, "enabled": False}]], ids=["removed", "disabled"])
 @virtual
 async def test_an_edit_of_only_the_leader_ends_nothing(edit):

@@ -223,12 +223,17 @@ def send_if_due(incident: Incident, policy: AlertPolicy, now: float) -> Incident
     # A clock that was set back a long way must not silence the reminders.
     waited = abs(now - incident.sent_at)
     if incident.kind is not None and incident.is_open and 0 < policy.repeat_after <= waited:
-        return _send(replace(incident, kind="reminder"), policy, now)
+        return remind(incident, policy, now)
     delay = RESEND_DELAY * 2**incident.resends
     is_overdue = any(_measure_delay(incident, reporter, now) >= delay for reporter in incident.undelivered)
     if is_overdue and incident.resends < MAX_RESENDS:
         return replace(incident, resends=incident.resends + 1)
     return incident
+
+
+def remind(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
+    """Send a reminder now, unless the incident has ended."""
+    return _send(replace(incident, kind="reminder"), policy, now) if incident.is_open else incident
 
 
 def resend_if_lost(incident: Incident, now: float) -> Incident:
