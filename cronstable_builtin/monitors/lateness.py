@@ -161,30 +161,24 @@ class LatenessWatch(RunObserver):
         runs = select_runs(self._cluster_runs, job, self._loaded.node)
         told = self._hooks.get_breaches(job)
         has_all_runs = coverage.source != "none"
-        is_complete = self._facts.is_complete(job)
-        known_since = 0.0 if is_complete else self._began
-        if not has_all_runs and not is_every_node(job):
-            known_since = max(known_since, self._owned_since.get(job.name, now))
-        facts = self._facts.read(job, runs, known_since=known_since, watched_since=self._began, now=now)
-        facts = self._add_run_facts(job, facts, runs, told)
+        facts = self._read_facts(job, runs, now, has_all_runs=has_all_runs)
         if is_paused:
             facts = replace(facts, late_start=None, long_run=None)  # What has ended keeps no page open.
         tripped = find_breaches(read_limits(job.options.raw), facts)
-        # In a shared store, another node than the owner may lag behind, unless it has the latest run itself.
+        # In a shared store, a node that is not the owner may lag behind, unless it has the latest run itself.
         is_current = is_owner or not self._state.shared or (has_succeeded and has_all_runs)
-        ended = told.keys() - {each.check.value for each in tripped} if is_complete and is_current else set()
+        ended = self._list_ended(job, tripped) if is_current else set()
         if is_paused:  # Nothing new is told, but the page closes once its breaches have ended.
             if ended:
                 self._store(job, {}, ended, {}, now)
             return
         own = [each for each in tripped if self._is_own(job, each, runs, facts, is_owner=is_owner)]
-        if found := _describe(tripped if is_owner else own, runs, told, now):
-            self._found[job.name] = found
+        answered = tripped if is_owner else own
+        if answered:
+            self._found[job.name] = _describe(answered, runs, told, now)
         elsewhere = select_told(self._peers.get_told(job), tripped, now)
         all_told = {**elsewhere, **told}
-        # A node that may lack some runs shows only what it or another node has reported.
-        is_sure = is_owner or (has_all_runs and coverage.note is None)
-        if shown := [each for each in tripped if is_sure or each in own or each.check in all_told]:
+        if shown := _select_shown(tripped, answered, all_told, coverage):
             self._shown[job.name] = _describe(shown, runs, all_told, now)
         # This node's copy of the incident may be outdated, so a breach that is new here is always looked up.
         settled = told.keys() & {each.check for each in found_before}
@@ -192,6 +186,19 @@ class LatenessWatch(RunObserver):
         if ended or has_news:
             reports = {each.check.value: self._make_report(job, each, facts, runs) for each in own}
             self._store(job, reports, ended, elsewhere, now)
+
+    def _read_facts(self, job: Job, runs: JobRuns, now: float, *, has_all_runs: bool) -> SlaFacts:
+        known_since = 0.0 if self._facts.is_complete(job) else self._began
+        if not has_all_runs and not is_every_node(job):
+            known_since = max(known_since, self._owned_since.get(job.name, now))
+        facts = self._facts.read(job, runs, known_since=known_since, watched_since=self._began, now=now)
+        return self._add_run_facts(job, facts, runs, self._hooks.get_breaches(job))
+
+    def _list_ended(self, job: Job, tripped: Sequence[Breach]) -> set[str]:
+        """Return the checks whose breaches were told, and are over."""
+        if not self._facts.is_complete(job):
+            return set()
+        return self._hooks.get_breaches(job).keys() - {each.check.value for each in tripped}
 
     def _owns(self, job: Job, now: float) -> bool:
         if self._gate.check_leadership(job).verdict is Verdict.RUN:
@@ -251,6 +258,15 @@ class LatenessWatch(RunObserver):
         for check in sorted(ended):
             self._log.info("job %s: %sSeconds is met again", job.name, check)
         self._hooks.update_breaches(job, dict.fromkeys(reports, now), ended=ended, told_elsewhere=elsewhere, tell=tell)
+
+
+def _select_shown(
+    tripped: Sequence[Breach], answered: Sequence[Breach], told: Mapping[str, float], coverage: Coverage
+) -> Sequence[Breach]:
+    """Return the breaches to show. A node that may lack runs adds to its own only those that a node has told."""
+    if coverage.source != "none" and coverage.note is None:
+        return tripped
+    return [each for each in tripped if each in answered or each.check in told]
 
 
 def _describe(breaches: Sequence[Breach], runs: JobRuns, told: Mapping[str, float], now: float) -> tuple[Lateness, ...]:

@@ -28,6 +28,7 @@ class PageMover:
     """Follows the edits of ``report`` blocks. ``remind`` sends the reminder of an incident now.
 
     Two sections that differ may still name one pager. The page is therefore closed first, and then opened again.
+    Only messages to the same receiver keep that order, so two URLs of one service can leave the page closed.
     """
 
     _loaded: LoadedConfig
