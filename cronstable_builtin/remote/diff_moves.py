@@ -15,7 +15,7 @@ from cronstable.model.move_advice import Advice, MoveAdvisor
 from cronstable.model.schedule_moves import MAX_PAST, PAST_SECONDS, Move, PastOccurrence, Stop, format_utc, sort_checked
 from cronstable_builtin.answers.audit import AuditJobJson, AuditJson
 from cronstable_builtin.answers.jobs import DefinitionJson, DefinitionsJson, JobJson, PauseStateJson
-from cronstable_builtin.remote.client import NodeClient, to_object, to_rows
+from cronstable_builtin.remote.client import NodeClient, build_job_path, to_object, to_rows
 from cronstable_builtin.remote.diff_renames import read_old_schedule, to_mapping
 from cronstable_builtin.remote.history.period import Query, fetch_period
 from cronstable_builtin.remote.start_options import read_node_time, read_time
@@ -68,6 +68,10 @@ def list_moves(
         if (entry := entries.get(str(row.get("name")))) is not None:
             move = _add_past(move, entry)
         moves[job.name] = move
+    if running.get("limited_to"):
+        children = [str(row.get("name")) for name, row in rows.items() if config.rules.list_required([name])]
+        # Only the answer for a single job has the pauses of the ancestors that the token does not reach.
+        statuses = [*statuses, *(node.get(JobJson, build_job_path(name)) for name in children[:MAX_PASTS_ASKED])]
     advisor = MoveAdvisor(jobs, config.rules, moves, _read_pauses(statuses, new_names))
     for name, move in moves.items():
         if (advice := advisor.advise(name)) is not None:
@@ -103,7 +107,7 @@ def _add_past(move: Move, entry: AuditJobJson) -> Move:
 
 
 def _read_pauses(entries: Sequence[JobJson], new_names: Mapping[str, str]) -> dict[str, Stop]:
-    """Return the present pauses by the jobs' new names. A token may see an ancestor's pause only in its child."""
+    """Return the present pauses by the jobs' new names."""
     pauses: dict[str, PauseStateJson] = {}
     for entry in entries:
         for inherited in to_rows(entry.get("paused_ancestors")):

@@ -160,6 +160,19 @@ async def test_diff_compares_only_the_tokens_jobs():
         assert (changed.code, "~ web-report" in changed.text, "billing" in changed.text) == (3, True, False)
 
 
+@pytest.mark.parametrize("is_paused", [False, True])
+@virtual
+async def test_diff_knows_the_pause_of_another_teams_parent(is_paused):
+    jobs = job("billing-invoice", "10 8 * * *"), job("web-report", "30 8 * * *", after="billing-invoice")
+    async with StoreSite(*jobs, tokens=TOKENS).running() as site:
+        node, path = await site.start(), site.directory / "a.yaml"
+        if is_paused:
+            await site.ask(node, "admin", "/jobs/billing-invoice/pause", {})
+        path.write_text(path.read_text().replace("30 8 * * *", "30 7 * * *"))
+        said = await type_as("web", node, f"diff {path}")
+        assert (said.code, "web-report: if deployed now, it gets no run" in said.text) == (3, not is_paused), said.text
+
+
 @virtual
 async def test_a_shared_pool_shows_its_holders_and_another_pool_is_hidden():
     jobs = job("billing-a", pool="db"), job("web-a", pool="db"), job("billing-b", pool="bank")
