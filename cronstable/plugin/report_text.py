@@ -18,7 +18,7 @@ from cronstable.model.job_state import explain_release
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines, truncate_output
 from cronstable.model.policies import ClusterPolicy
 from cronstable.model.printable import cut_middle, format_count, format_moment, format_names, strip_controls
-from cronstable.model.repairs import Repair, RepairEntry, advise_alone
+from cronstable.model.repairs import Repair, RepairEntry, advise_alone, format_run_again
 from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
@@ -298,6 +298,8 @@ def _list_advice(report: Report) -> Iterator[_Line]:
             at = format_time(record.key.scheduled_at, job.schedule.zone)
             yield "to list all", f"cronstable audit {name} --from {at}"
     elif report.alert is not None and job.name != SAMPLE_NAME and not job.options.only_if_last_succeeded:
+        if node is None:  # `run` reaches another node only by its address, which the report lacks.
+            yield "to repair", format_run_again(job, record) or ""
         yield "to close the alert", f"cronstable dismiss {target} --reason WHY"
     if is_final and job.options.only_if_last_succeeded and record.outcome is not Outcome.SKIPPED:
         yield "held", f"onlyIfLastSucceeded skips the job {explain_release(job.name, node)}"

@@ -175,6 +175,13 @@ def test_a_run_without_a_result_was_interrupted(reason: str) -> None:
         assert str(template_variables(each)["subject"]).startswith("Cron job 'backup' was interrupted")
 
 
+@pytest.mark.parametrize("requested_for", [None, int(WALL)])
+def test_the_alert_of_a_manual_run_for_a_time_has_the_command_that_repeats_it(requested_for: int | None) -> None:
+    record = replace(RECORD, key=RunKey("r1", "backup", None, trigger=Trigger.MANUAL, requested_for=requested_for))
+    message = str(template_variables(replace(report(record=record), alert=Alert("failing", 1, WALL)))["message"])
+    assert ("\nto repair: cronstable run backup --scheduled-at 2026-01-01T00:00" in message) == bool(requested_for)
+
+
 def test_a_miss_has_its_time_once_and_its_code_only_in_the_variable() -> None:
     record = RunRecord(RunKey("", "backup", int(WALL)), Outcome.SKIPPED, None, None, WALL, None, None, "stopping")
     found = template_variables(replace(report(record=record), alert=Alert("failing", 1, WALL, missed=1)))
