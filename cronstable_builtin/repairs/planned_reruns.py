@@ -188,8 +188,8 @@ def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | No
     if root.rerun.standing is Standing.NOT_DONE:
         return f"{root.label} may have run; {remedy}"
     if root.is_before_job:
-        remedy = "if nothing else has done that work, force the rerun (--force)"
-        return f"{root.label} was not due, because the job was added later; {remedy}"
+        remedy = "another scheduler may have run it, so check that before you force the rerun (--force)"
+        return f"{root.label} is from before the job was added; {remedy}"
     if root.series is None and not root.job.options.enabled:
         return f"{root.job.name} is disabled; to run it, remove `enabled: false` from its file"
     remedy = "check its work before you force the rerun (--force); to repeat a manual run, use `cronstable run`"
