@@ -103,7 +103,7 @@ class RunRecorder:
             self._log.info("job %s is paused %s", pause.job, pause.describe(), extra=about_result(row))
 
     def _name_pause(self, job: Job, at: EpochSeconds, skip: Decision) -> Decision:
-        """Add an ancestor's pause to the words of an admission rule, which knows only that a parent did not run."""
+        """Add an ancestor's pause to the words of an admission rule, which knows only that a parent has no result."""
         pause = explain_paused_ancestor(self._loaded, self._pauses, job.name, at)
         if pause is None:
             return skip

@@ -63,11 +63,11 @@ _SKIP_STATES: Final[Mapping[str | None, State]] = {
 }
 """The skips whose reason says more than their kind."""
 _PARENT_NOT_OK: Final = re.compile(
-    r" (failed|did not run|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)"
+    r" (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)([,;]| and |$)"
 )
 """Finds a parent without a success in a rule's explanation. The row has no other sign of what the rule refused.
 
-The rows of 2.8 say "was skipped" in place of "did not run".
+The rows of 2.8 say "was skipped" in place of "has no result".
 """
 
 

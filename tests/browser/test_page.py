@@ -407,7 +407,7 @@ def test_the_page_names_each_row_as_the_commands_do(node: Any, open_page: Any) -
     for detail in (
         "a failed",
         "a was skipped; b is paused",
-        "a did not run",
+        "a has no result",
         "a is disabled and b failed",
         "pool db is full",
     ):

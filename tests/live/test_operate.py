@@ -256,7 +256,7 @@ def test_a_follower_takes_starts_into_a_pool_reruns_and_cancellations(backend, h
 
     assert f"1 waiting attempt on {leader.name}" in send(two, "cancel", "orders")
     fleet.stamps.with_suffix(".first").touch()
-    assert "orders did not run" in send(leader, "runs", "report")
+    assert "orders has no result" in send(leader, "runs", "report")
     assert "would rerun 2 occurrences" in send(two, "rerun", "orders", "--dry-run")
     assert ": failed\nreport" in send(two, "rerun", "orders", "--wait", code=1)
 

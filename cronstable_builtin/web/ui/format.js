@@ -179,7 +179,7 @@ const DOUBTFUL_SKIPS = new Set(
   `fate-unknown claimed-not-started not-leader not-owner no-quorum conflict converging deadline-passed stale-view
   due-before-term manager-absent gate-error fenced claim-taken started-unclaimed`.split(/\s+/),
 );
-const PARENT_NOT_OK = / (failed|did not run|was (cancelled|interrupted|skipped)|is disabled)(,|;| and |$)/;
+const PARENT_NOT_OK = / (failed|has no result|was (cancelled|interrupted|skipped)|is disabled)(,|;| and |$)/;
 
 /** Return the word for a history row, by the rules of cronstable/model/state_words.py. An active run has no outcome. */
 export function getRunState({ outcome, missed, skip_reason: reason, skip_detail: detail }) {

@@ -55,7 +55,7 @@ def test_only_jobs_with_the_keys_are_in_scope(rule):
         ("failure", "failure always", Admission.skip("orders failed")),
         ("interrupted", "failure always", Admission.skip("orders was interrupted")),
         ("cancelled", "always", Admission.skip("orders was cancelled")),
-        ("skipped", "always", Admission.skip("orders did not run")),
+        ("skipped", "always", Admission.skip("orders has no result")),
         ("unknown", "always", Admission.skip("the result of orders is unknown", missed=True)),
     ],
 )
@@ -70,7 +70,7 @@ def test_each_status_under_each_condition(rule, when, status, starts, otherwise)
         ("pending", "pending", Admission.wait("waits for orders, users")),
         ("success", "pending", Admission.wait("waits for users")),
         ("pending", "failure", Admission.skip("users failed")),
-        ("failure", "skipped", Admission.skip("orders failed, users did not run")),
+        ("failure", "skipped", Admission.skip("orders failed, users has no result")),
         ("unknown", "failure", Admission.skip("users failed")),
         ("success", "success", Admission.wait("pool database is full: a, b", pool="database", timeout=1800)),
     ],
@@ -114,7 +114,7 @@ def test_a_parent_without_an_earlier_occurrence_misses_the_child(rule):
     ("job", "answer"),
     [
         ("success", Admission.skip("orders was missed", missed=True)),
-        ("failure", Admission.skip("orders did not run")),
+        ("failure", Admission.skip("orders has no result")),
         ("always", START),
     ],
 )

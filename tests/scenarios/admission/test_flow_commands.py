@@ -217,7 +217,7 @@ async def test_a_rerun_that_fails_skips_the_descendants_that_had_succeeded(setup
         assert list_starts(fleet, before) == [("orders", 1), ("cleanup", 1), ("orders", 2), ("cleanup", 2)]
         leader = fleet.nodes[0]
         assert list_rows(leader, "report") == [(0, "success"), (1, "orders failed"), (2, "orders failed")]
-        assert list_rows(leader, "mail") == [(0, "success"), (1, "report did not run"), (2, "report did not run")]
+        assert list_rows(leader, "mail") == [(0, "success"), (1, "report has no result"), (2, "report did not run")]
         assert len(await leader.read_rows("mail")) == 3
         assert len(fleet.messages) == 2
 
@@ -317,7 +317,7 @@ async def test_cancel_skips_the_waiting_attempts_and_their_children(setup):
         assert (await node.do(CancelRun("y"))).reason.startswith("the job is not running")
         await anyio.sleep(0.01)
         assert list_rows(fleet.nodes[0], "y") == [(0, "cancelled by operator")]
-        assert list_rows(fleet.nodes[0], "z") == [(0, "y did not run")]
+        assert list_rows(fleet.nodes[0], "z") == [(0, "y has no result")]
         if fleet.election:
             await fail_over(fleet, "kill")
         await fleet.wait_until(40)

@@ -388,7 +388,7 @@ async def test_the_child_of_a_skipped_parent_is_missed_unless_the_skip_was_asked
         if is_paused:
             await node.do(Pause("b", DUE + 100))
         await flow.wait_until(60)
-        expected = ("not-admitted", "b did not run") if is_paused else ("missed-by-rule", "b was missed")
+        expected = ("not-admitted", "b has no result") if is_paused else ("missed-by-rule", "b was missed")
         assert (list_skips(node, "c"), len(flow.messages)) == ([expected], 0 if is_paused else 1)
 
 

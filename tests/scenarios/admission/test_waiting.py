@@ -53,7 +53,7 @@ async def test_children_wait_for_retries_and_only_the_failed_job_alerts(election
         else:
             assert sorted(flow.timeline) == [("a", 0), ("a", 40), ("mend", 50), ("tidy", 50)]
             assert list_skips(node, "b") == [("not-admitted", "a failed")]
-            assert list_skips(node, "c") == [("not-admitted", "b did not run")]
+            assert list_skips(node, "c") == [("not-admitted", "b has no result")]
         assert len(flow.messages) == (0 if recovers else 1)
         assert not node.logged("missed")
 
@@ -76,7 +76,7 @@ async def test_a_wait_past_its_limit_is_missed(election, state, pool, keys, reas
         assert [why for why, _ in list_skips(node, "b")] == [reason]
         await flow.wait_until(60)
         assert flow.timeline == [("a", 0)]
-        assert len(node.logged("job b: missed")) == 1
+        assert len(node.logged("job b: missed the occurrence")) == 1
 
 
 @pytest.mark.rotate("election", "state")

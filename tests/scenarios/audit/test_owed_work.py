@@ -81,7 +81,7 @@ async def test_one_repair_does_the_whole_night_after_an_edit(setup, how, failing
         node = await deploy(fleet, jobs, how)
         audit = await type_in(node, "audit")
         assert (audit.code, audit.text.startswith(f"{before} not done: ")) == (1, True), audit.text
-        assert (await type_in(node, "status")).text.count("; 1 to repair") == before
+        assert (await type_in(node, "status")).text.count("1 to repair: the run due at") == before
         assert len(await paste(node)) == 1
         assert (list_successes(fleet), (await type_in(node, "audit")).code) == (ran, 0)
 
@@ -220,7 +220,7 @@ async def test_an_occurrence_that_an_overlap_drops_is_missed_if_each_is_needed(s
             assert (audit.code, list_subjects(fleet), "with 1 child\n" in audit.text) == (0, [], True)
             return
         assert (audit.code, "2 not done" in audit.text, list_subjects(fleet)[0]) == (1, True, "'invoice' missed 1 run")
-        assert (await type_in(node, "status")).text.count("; 1 to repair") == 2
+        assert (await type_in(node, "status")).text.count("1 to repair: the run due at") == 2
         assert (await paste(node), (await type_in(node, "audit")).code) == (["rerun invoice"], 0)
         assert list_subjects(fleet)[-1] == "'invoice' has recovered"
 

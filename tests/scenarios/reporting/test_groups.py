@@ -177,7 +177,7 @@ async def test_a_repaired_job_names_the_child_that_waits_for_another_team(repair
         assert lines[:4] == [
             "1 job is done, but a job after it is not: z",
             "  not done: board",
-            "  reason: report did not run",
+            "  reason: report has no result",
             "  needs a repair of: warehouse",
         ]
         assert lines[-len(advice) :] == advice

@@ -39,7 +39,7 @@ _ENDINGS: Final = {
     OccurrenceStatus.FAILURE: "failed",
     OccurrenceStatus.CANCELLED: "was cancelled",
     OccurrenceStatus.INTERRUPTED: "was interrupted",
-    OccurrenceStatus.SKIPPED: "did not run",  # It may have been blocked, skipped or missed.
+    OccurrenceStatus.SKIPPED: "has no result",  # It was blocked, skipped or missed, or it may have run.
 }
 
 

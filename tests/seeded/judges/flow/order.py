@@ -19,7 +19,7 @@ WORDS = {
     "failed": "failure",
     "cancelled": "cancelled",
     "interrupted": "interrupted",
-    "skipped": "nothing",
+    "no": "nothing",  # "has no result"
     "missed": "nothing",
     "disabled": "nothing",
 }

@@ -6,6 +6,7 @@ from itertools import pairwise
 from cronstable.api import Outcome
 from tests.seeded import excuses
 from tests.seeded.evidence import show_time
+from tests.seeded.plan import RENAMED
 
 SPAWN_TIME = 1
 """The seconds from the admission of a run to the start of its process."""
@@ -19,13 +20,21 @@ def judge_reports(evidence):
             yield from _judge_result(evidence, track, run)
         final = [run for run in runs if run.code and run.attempt == run.job.retries and run.job.alert]
         alerted = any(each.is_alert and each.job == track.job.name for each in evidence.messages)
-        for run in () if alerted else final[-1:]:
+        for run in () if alerted or _continues_an_alert(evidence, track.job.name) else final[-1:]:
             yield "alert-untold", f"{run} failed, and no alert came"
     for (run_id, event), messages in evidence.told.items():
         for first, second in pairwise(messages):
             if run_id and not first.is_alert:
                 text = f"{event} of run {run_id} at {show_time(first.at)} and {show_time(second.at)}"
                 yield "told-twice", text, excuses.for_repeated_report(evidence, first, second)
+
+
+def _continues_an_alert(evidence, name):
+    """Return True if a renamed job has an alert from its former name that has not ended."""
+    if not name.endswith(RENAMED):
+        return False
+    events = [each.event for each in evidence.messages if each.is_alert and each.job == name.removesuffix(RENAMED)]
+    return bool(events) and events[-1] != "alert:recovered"
 
 
 def _judge_result(evidence, track, run):
