@@ -265,7 +265,7 @@ APPRISE = {"apprise": {"url": {"fromEnvVar": "PATH"}}}
     [
         (trio(description="edited"), [(60, "ops", "y z")]),
         (trio(alert={"groupInterval": 0}), [(10, "ops", "y z")]),
-        (trio(alert={"enabled": False}), []),
+        (trio(alert={"enabled": False}), [(12, "ops", "x y z")]),  # The last message replaces the group.
         (trio(report=chat("new")), [(10, "new", "y z")]),
         (trio(report=MAIL), [(10, "mail", "y z")]),
         (trio(report=chat(body='"{{ name }}"')), [(10, "ops", "y"), (10, "ops", "z")]),
@@ -283,7 +283,9 @@ async def test_a_waiting_group_follows_a_reload(edited, expected):
         await site.wait_until(INTERVAL + 30)
         found = [(round(each["second"]), each["room"], " ".join(each["jobs"])) for each in site.read[1:]]
         assert sorted(found) == expected
-        if len(found) == 1:
+        if edited == trio(alert={"enabled": False}):
+            assert "were edited, so their alerts end" in str(site.read[1])
+        elif len(found) == 1:
             site.failing.clear()
             assert (await type_in(node, find_command(site.read[1]))).code == 0
 
