@@ -19,6 +19,7 @@ from cronstable.model.printable import cut_middle, format_count, format_names, s
 from cronstable.model.repairs import RepairEntry
 from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import Outcome, RowKind, RunRecord
+from cronstable.model.state_words import State, name_record
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, AlertGroup, Report
 from cronstable.plugin.report_text import (
     CHAT_LINE_LENGTH,
@@ -73,6 +74,7 @@ class _News(Enum):
     STUCK = "is stuck", "are stuck"
     HELD = "is held", "are held"
     MISSED = "missed a run", "missed a run"
+    DOUBTFUL = "may have missed a run", "may have missed a run"
     OPEN = "still needs a repair", "still need a repair"
     UNDONE = "runs again, but needs a repair", "run again, but need a repair"
     CHILD_UNDONE = "is done, but a job after it is not", "are done, but jobs after them are not"
@@ -204,7 +206,7 @@ def _classify(report: Report) -> _News:
     if record.skip_reason == STUCK:
         return _News.STUCK
     if _is_miss(record):
-        return _News.MISSED
+        return _News.DOUBTFUL if name_record(record) == State.MAY_HAVE_RUN else _News.MISSED
     if record.kind is RowKind.CANCELLED:
         return _News.HELD
     return _News.INTERRUPTED if record.outcome is Outcome.UNKNOWN else _News.FAILED

@@ -21,6 +21,7 @@ from cronstable.model.printable import cut_middle, format_count, format_moment, 
 from cronstable.model.repairs import Repair, RepairEntry, advise_alone, format_run_again
 from cronstable.model.rows import is_edit_row
 from cronstable.model.runs import INTERRUPTED, Outcome, RowKind, RunRecord, Trigger
+from cronstable.model.state_words import State, name_record
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 
 NAMED_JOBS: Final = 10
@@ -99,12 +100,18 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
         return "is stuck" if is_first else "has not succeeded since it got stuck"
     if record.outcome is Outcome.SKIPPED or is_dropped(record):
         runs = format_count(max(record.occurrences, alert.missed), "run")
-        return f"missed {runs}" if is_first else "has not succeeded since it missed a run"
+        missed = _name_miss(record)
+        return f"{missed} {runs}" if is_first else f"has not succeeded since it {missed} a run"
     if record.kind is RowKind.CANCELLED:
         return "is held after a cancelled run" if is_first else "is still held"
     if record.outcome is Outcome.UNKNOWN:
         return "was interrupted" if is_first else "has not succeeded since it was interrupted"
     return "has failed" if is_first else "still needs a repair"
+
+
+def _name_miss(record: RunRecord) -> str:
+    """Return the verb for a skip. A time that may have run is not said to have been missed."""
+    return "may have missed" if name_record(record) == State.MAY_HAVE_RUN else "missed"
 
 
 def _select_listed(record: RunRecord, alert: Alert) -> Sequence[RepairEntry]:
@@ -134,7 +141,7 @@ def describe_missed(record: RunRecord) -> str:
 
 def _explain_missed(record: RunRecord, zone: tzinfo | None) -> str:
     """Return the reason in the message about a skip or a replaced run. Another line has its first time."""
-    missed = f"missed {format_count(record.occurrences, 'run')}"
+    missed = f"{_name_miss(record)} {format_count(record.occurrences, 'run')}"
     if record.skipped_until not in (None, record.key.scheduled_at):
         missed += f", the last one due at {format_time(record.skipped_until, zone)}"
     if record.skip_reason is None:

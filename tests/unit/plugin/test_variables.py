@@ -182,6 +182,13 @@ def test_the_alert_of_a_manual_run_for_a_time_has_the_command_that_repeats_it(re
     assert ("\nto repair: cronstable run backup --scheduled-at 2026-01-01T00:00" in message) == bool(requested_for)
 
 
+def test_a_time_that_may_have_run_is_not_called_missed() -> None:
+    record = RunRecord(RunKey("", "backup", int(WALL)), Outcome.SKIPPED, None, None, WALL, None, None, "fate-unknown")
+    found = template_variables(replace(report(record=record), alert=Alert("failing", 1, WALL, missed=1)))
+    assert str(found["subject"]).endswith("' may have missed 1 run")
+    assert "\nreason: may have missed 1 run: " in str(found["message"])
+
+
 def test_a_miss_has_its_time_once_and_its_code_only_in_the_variable() -> None:
     record = RunRecord(RunKey("", "backup", int(WALL)), Outcome.SKIPPED, None, None, WALL, None, None, "stopping")
     found = template_variables(replace(report(record=record), alert=Alert("failing", 1, WALL, missed=1)))

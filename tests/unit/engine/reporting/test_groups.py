@@ -135,6 +135,8 @@ def test_a_miss_is_no_failure_and_has_the_time_at_which_it_was_due():
     assert "  last missed: 2027-01-15 08:00 UTC\n" in text
     assert "1 job missed a run and is ok again: b\n" in text
     assert "fail" not in text
+    doubtful = [fail(name, "", **missed | {"skip_reason": "fate-unknown"}) for name in "ab"]
+    assert read(doubtful)["subject"] == "2 cron jobs may have missed a run: a, b"
 
 
 @pytest.mark.parametrize(("detail", "is_named"), [("", True), (" (executionTimeout of 1 s expired)", False)])
