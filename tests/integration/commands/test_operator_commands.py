@@ -390,7 +390,7 @@ def test_run_wait_gives_up_after_the_daemon_is_killed_and_restarted(tmp_path):
 def test_rerun_repeats_an_occurrence_and_waits_for_it(cronstable, monkeypatch):
     at = "2025-01-01 00:00 UTC"
     code, out, err = cronstable("rerun", "good", "--scheduled-at", at, "--dry-run")
-    assert (code, out.splitlines()[1], "use --force" in err) == (1, f"  good for {at} (may have run)", True)
+    assert (code, out.splitlines()[1], "use --force" in err) == (1, f"  good for {at} (no run is recorded)", True)
     assert cronstable("rerun", "good", "--scheduled-at", at, "--force", "--wait")[:2] == (
         0,
         f"good for {at}: ok\n",
