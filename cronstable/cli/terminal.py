@@ -13,7 +13,7 @@ import click
 from msgspec import Struct
 
 from cronstable.model.job import Json
-from cronstable.model.printable import ESCAPE, format_moment, format_span, is_printable, strip_controls
+from cronstable.model.printable import escape_line, format_moment, format_span, strip_controls
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -105,13 +105,8 @@ def insert_column(headings: list[str], rows: list[list[Cell]], heading: str, cel
 
 
 def sanitize(text: object) -> str:
-    """Return ``text`` as one line, with escape sequences removed and control characters escaped."""
-    words = ESCAPE.sub("", str(text))
-    if is_printable(words):
-        return words
-    # JSON escapes only the ASCII controls.
-    escaped = json.dumps(words, ensure_ascii=False)[1:-1]
-    return "".join(char if is_printable(char) else f"\\u{ord(char):04x}" for char in escaped)
+    """Return any value as one line that is safe to print. See ``escape_line``."""
+    return escape_line(str(text))
 
 
 def sanitize_output(text: str) -> str:

@@ -28,6 +28,7 @@ from cronstable.model.decision import (
 )
 from cronstable.model.job import Job
 from cronstable.model.log_fields import about_result
+from cronstable.model.printable import escape_line
 from cronstable.model.rows import make_gap_row, make_skipped_row
 from cronstable.model.runs import RunKey, RunRecord
 from cronstable.model.state_words import name_row
@@ -87,7 +88,7 @@ class RunRecorder:
         detail = str(skip.evidence.get("detail", "")) if skip.reason in DETAILED_SKIPS else ""
         row = make_skipped_row(key, at=now, reason=skip.reason.value)
         explanation = detail or _format_evidence(skip)
-        suffix = f": {explanation}" if explanation else ""
+        suffix = f": {escape_line(explanation)}" if explanation else ""
         level = logging.INFO
         if skip.reason is Reason.PAUSED and (pause := self._pauses.active.get(key.job)) is not None:
             self._log_pause_once(pause, row)
@@ -100,7 +101,7 @@ class RunRecorder:
         """Name a pause at the first time that it skips. The log of a frequent job would otherwise have little else."""
         if self._logged_pauses.get(pause.job) != pause:
             self._logged_pauses[pause.job] = pause
-            self._log.info("job %s is paused %s", pause.job, pause.describe(), extra=about_result(row))
+            self._log.info("job %s is paused %s", pause.job, escape_line(pause.describe()), extra=about_result(row))
 
     def _name_pause(self, job: Job, at: EpochSeconds, skip: Decision) -> Decision:
         """Add an ancestor's pause to the words of an admission rule, which knows only that a parent has no result."""

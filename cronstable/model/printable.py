@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Sequence
 from datetime import datetime
@@ -25,6 +26,16 @@ def is_printable(text: str) -> bool:
     Unlike ``str.isprintable``, this accepts the spaces and joiners of all scripts, and emoji newer than Python.
     """
     return text.isprintable() or re.search(_UNPRINTABLE, text) is None
+
+
+def escape_line(text: str) -> str:
+    """Return ``text`` as one line, with escape sequences removed and control characters escaped."""
+    words = ESCAPE.sub("", text)
+    if is_printable(words):
+        return words
+    # JSON escapes only the ASCII controls.
+    escaped = json.dumps(words, ensure_ascii=False)[1:-1]
+    return "".join(char if is_printable(char) else f"\\u{ord(char):04x}" for char in escaped)
 
 
 def redraw(line: str) -> str:

@@ -164,11 +164,11 @@ async def test_a_team_that_pauses_all_its_jobs_keeps_a_longer_pause_and_hears_on
 async def test_the_log_names_a_pause_once():
     async with OneMachine(job("often", "*/5 * * * * * *")).running() as site:
         node = await site.start()
-        await node.do(Pause("often", DUE + 600, "disk swap"))
+        await node.do(Pause("often", DUE + 600, "disk\nswap"))
         await site.wait_until(0)
         lines = [each.getMessage() for each in node.log_records if each.levelname == "INFO"]
         assert [each for each in lines if "paused" in each] == [
-            "job often is paused until 2027-01-15T08:10:00Z (disk swap)"
+            "job often is paused until 2027-01-15T08:10:00Z (disk\\nswap)"
         ]
 
 
