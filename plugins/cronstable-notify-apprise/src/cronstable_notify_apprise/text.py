@@ -13,8 +13,8 @@ _MAX_BYTES: Final = 4000
 """The longest message for any service. Some servers accept less than Apprise assumes."""
 _TITLE_MARKUP: Final = 16
 """The bytes reserved for the characters that Apprise adds when it joins the title and the body."""
-_MIN_OUTPUT: Final = 60
-"""A stream is left out if it would get fewer characters."""
+_OUTPUT_RESERVE: Final = 120
+"""The characters that a report without a repair leaves for the ends of its streams, or half of an SMS."""
 _ALWAYS_MARKDOWN: Final = frozenset({"Discord", "Fluxer", "Guilded", "Mattermost", "Zulip"})
 """Services that render Markdown even in what Apprise sends as plain text."""
 
@@ -83,11 +83,15 @@ def _shorten_report(text: str, keep: int) -> str:
     if keep >= len(text):
         return text
     facts, _, output = text.partition("\n\n")
+    has_repair = "\nto repair: " in facts
+    if has_repair and len(facts) > keep:
+        return _drop_facts(facts.split("\n"), keep)  # The error and its repair matter more than any output.
+    if not has_repair:
+        reserve = min(len(output), _OUTPUT_RESERVE, keep // 2)
+        facts = _drop_facts(facts.split("\n"), keep - reserve)
     room = keep - len(facts)
-    if room < 0:
-        return _drop_facts(facts.split("\n"), keep)
     first, heading, stdout = output.partition(_STDOUT_HEADING)
-    if not heading or room < 2 * _MIN_OUTPUT:
+    if not heading:
         return facts + _keep_end(first, room)
     # stderr gets half or more, unless it needs less.
     stderr = _keep_end(first, max(room // 2, room - len(heading + stdout)))
@@ -112,11 +116,11 @@ def _rank_fact(line: str) -> int:
 def _keep_end(stream: str, keep: int) -> str:
     """Return a paragraph of about ``keep`` characters with the heading of a stream and its last lines, or nothing."""
     if keep >= len(stream):
-        return f"\n\n{stream}"
-    if keep < _MIN_OUTPUT:
-        return ""
+        return f"\n\n{stream}" if stream else ""
     heading, _, lines = stream.partition("\n")
     start = f"\n\n{heading}\n{_CUT}\n"
+    if keep <= len(start):
+        return ""
     end = lines[len(start) - keep :]
     _, _, whole_lines = end.partition("\n")
     return start + (whole_lines or end)

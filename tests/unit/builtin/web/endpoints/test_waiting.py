@@ -171,6 +171,7 @@ async def test_commands_tell_a_skip_from_a_miss_and_explain_it(
     async with serve() as call:
         assert (await get_valid(call, "/jobs/job/runs", "Runs"))["runs"][0].get("skip_detail") == detail
         note = words if detail else f"{words} ({reason})"
+        note = note.replace("is paused", "was paused at that time")  # The pause has ended.
         assert (await invoke(status_command))[-1] == f"{state} job just now in 1 min 30 s {note}"
         assert (await invoke(runs_command, "job"))[-1].split()[
             1:
