@@ -199,6 +199,9 @@ async def test_a_body_is_accepted_with_its_defaults_and_any_one_field():
             for key in fields:
                 body = {name: each for name, each in needed.items() if name not in REPLACES.get(key, ())}
                 body |= {"from": AT, "to": AT} if key in ("from", "to") else {}
+                if key == "keepOthers":  # It is valid only with `all`.
+                    del body["jobs"]
+                    body["all"] = True
                 for value in list_values(key, fields[key]):
                     answer = await call(body | {key: value})
                     assert answer.status != 400, (path, key, answer.text)

@@ -217,7 +217,7 @@ async def test_a_rerun_that_fails_skips_the_descendants_that_had_succeeded(setup
         assert list_starts(fleet, before) == [("orders", 1), ("cleanup", 1), ("orders", 2), ("cleanup", 2)]
         leader = fleet.nodes[0]
         assert list_rows(leader, "report") == [(0, "success"), (1, "orders failed"), (2, "orders failed")]
-        assert list_rows(leader, "mail") == [(0, "success"), (1, "report has no result"), (2, "report did not run")]
+        assert list_rows(leader, "mail") == [(0, "success"), (1, "report has no result"), (2, "report has no result")]
         assert len(await leader.read_rows("mail")) == 3
         assert len(fleet.messages) == 2
 

@@ -227,7 +227,7 @@ async def test_a_date_that_had_another_time_is_not_run_again(setup, edit):
             assert (code, "force" in text) == (expected, False), text
         assert list_dates(site) == [IN_UTC]
         _, text = await type_in(site.nodes[-1], "rerun charge --scheduled-at 2027-01-14")
-        assert "has no known result" in text  # The job did not exist on that date.
+        assert "is from before the job was added" in text
 
 
 @virtual
