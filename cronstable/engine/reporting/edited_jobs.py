@@ -132,7 +132,9 @@ class EditFollower:
             self._mover.follow(name, job)
 
     def _end_if_certain(self, name: str) -> None:
-        if (incident := self._incidents.known.get(name)) is None or (job := self.find_ended_job(incident)) is None:
+        if (incident := self._incidents.known.get(name)) is None:
+            return
+        if (job := self.find_ended_job(incident)) is None:
             return
         if not self.is_responsible(name, incident, job):
             return
@@ -155,7 +157,9 @@ class EditFollower:
         """Return a stand-in with the incident's reporters, if its job is gone or disabled, or has no alert any more."""
         owner = self._queue.find_owner(incident)
         if (job := self._gate.configured.get(owner or "")) is None:
-            if self._loaded.config.lacks_jobs or (version := self._versions.find_stored(owner or incident.job)) is None:
+            if self._loaded.config.lacks_jobs:
+                return None  # The job may only be left out.
+            if (version := self._versions.find_stored(owner or incident.job)) is None:
                 return None
             job = dataclasses.replace(self._versions.make_job(version), name=incident.job)
         elif job.options.enabled and not _is_muted(incident, job):
