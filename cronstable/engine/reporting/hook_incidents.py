@@ -125,13 +125,16 @@ class HookIncidents:
         def drop_pages(incident: Incident) -> Incident | None:
             if incident.sent_at != known.sent_at:
                 return incident  # It has a newer page.
-            ended = [page for page in incident.pages if page.hook != "onLate" or not incident.breaches]
+            ended = list(incident.pages)
+            if incident.breaches:
+                ended = [page for page in ended if page.hook != "onLate"]
             return remove_pages(incident, ended)
 
         async def close(before: Incident | None, after: Incident | None) -> None:
             if before is None:
                 return
-            ended = [page for page in before.pages if after is None or page not in after.pages]
+            still_open = () if after is None else after.pages
+            ended = [page for page in before.pages if page not in still_open]
             # `ReportSender` closes the page of a failure under the job's present name.
             pages = [page for page in ended if page.hook == "onLate" or page.job != job.name]
             self.close_pages(Report("onSuccess", job, row, self._loaded.hostname), pages)
@@ -160,7 +163,8 @@ class HookIncidents:
     def close_by_edit(self, job: Job, pages: Sequence[Page], edit: RunRecord, *, since: float) -> None:
         """Close pages at the reporters of ``job``. Those of ``onLate`` and ``alert`` get a last message."""
         report = Report("onSuccess", job, edit, self._loaded.hostname, alert=Alert("recovered", 0, since))
-        told = [hook for hook in ("onLate", ALERT) if any(page.hook == hook for page in pages)]
+        paged = {page.hook for page in pages}
+        told = [hook for hook in ("onLate", ALERT) if hook in paged]
         for hook in told:
             self._reports.send_to_pagers(report, hook)
         # The last message closes the page under the present name.

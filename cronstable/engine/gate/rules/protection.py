@@ -65,7 +65,11 @@ def _list_untouched(pauses: Mapping[str, PauseInterval], change: PauseChange) ->
 
 
 class ValidChanges(Struct, frozen=True):
-    """The changes of the pause that a job shows, and its ``layers`` after the last one."""
+    """The result of a job's changes.
+
+    A job shows only its longest pause. ``changes`` has each step that has begun, replaced or ended that pause.
+    ``layers`` has all the job's pauses after the last change.
+    """
 
     changes: list[PauseChange]
     layers: PauseLayers
