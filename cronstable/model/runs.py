@@ -129,7 +129,7 @@ class RunKey:
     ``requested_for`` is the scheduled time that the caller of a manual start gave. It never affects the job's schedule.
     ``params`` and ``started_by`` are that caller's parameters and label. Retries keep all three.
     ``scheduled_date`` and ``timezone`` are the date and the zone that the run has got for its time. They are None
-    before its start, without a time, and in a row that lacks them, such as a skip or a row from before 2.8.
+    before its start, without a time, and in a row that lacks them, such as a skip or an old row.
     """
 
     run_id: str
@@ -211,10 +211,10 @@ class RunRecord:
     ``sorts_at``: replaces ``finished_at`` in the order of rows, if a wrong clock dated the row. It is not stored.
     ``cancelled_by``: the label of the caller who cancelled the run.
     ``skip_detail``: the reason of an admission rule or of an operator for the skip or the confirmation, in words.
-    ``param_values``: all parameters as the run had them, including the defaults. Rows from before 2.3 lack them.
+    ``param_values``: all parameters as the run had them, including the defaults. An old row may lack them.
     ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output. It is not stored.
     ``line_key``: an opaque text that identifies the command of a crontab job, whose name may pass to another line.
-    ``is_silent``: the run wrote to no captured stream, so it has no log. Rows from 2.4 and earlier do not say that.
+    ``is_silent``: the run wrote to no captured stream, so it has no log. An old row may not say that.
     ``former_name``: the name under which the row was recorded, if its job has been renamed since.
     """
 

@@ -42,7 +42,7 @@ class JobHistory:
     ``repairs_paused_after``: since when it has ``onPaused: repair``. ``paused_after``: when its present pause began.
 
     ``lost_until``: rows up to this time may have left with a member's store, so a time without one is unknown.
-    ``may_begin_unknown``: an older release may have recorded the cluster's first seconds as an unknown fate.
+    ``may_begin_unknown``: the rows may begin with a ``fate-unknown`` skip of the cluster's first seconds.
 
     The job's calendars have the dates that were in force at each time, from ``dates_known_from`` on. An earlier time
     without a row is unknown, because a calendar may have excluded it.

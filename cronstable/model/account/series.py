@@ -44,7 +44,7 @@ class Standing(StrEnum):
     OPEN = "open"
     """It runs, waits or will be retried."""
     UNKNOWN = "unknown"
-    """Its rows may have been trimmed, or cannot be read. Or an older release skipped it while the cluster was new."""
+    """Its rows may have been trimmed, or cannot be read. Or it was skipped as ``fate-unknown`` in a new cluster."""
     NOT_DONE = "not_done"
 
 

@@ -25,7 +25,7 @@ class OutputPage:
     ``saved``: the lines come from the run's record or the archive, so they are numbered unlike the live lines.
     ``problem``: the reason why the remaining output is not available, or None.
     The other fields are those of ``RunLog``, whose ``problem`` is ``detail`` here. Only ``read_own_output`` sets them
-    all, and not before version 2.4.
+    all.
     """
 
     lines: tuple[Line, ...] = ()

@@ -61,9 +61,8 @@ class LogStore(Protocol):
     def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line], None]:
         """Yield the stored lines after the number ``after``, in batches of a bounded size.
 
-        Lines have the numbers that they were written with, so a gap shows what the store has left out. Only a host of
-        2.4 passes ``containing``, which is plain text in lower case. The store may then skip each line whose
-        ``text.lower()`` lacks it, if it still yields a line now and then.
+        Lines have the numbers that they were written with, so a gap shows what the store has left out.
+        The host passes an empty ``containing``, and a store may ignore that argument.
         """
 
 
