@@ -12,7 +12,8 @@ import os
 import pkgutil
 import re
 import textwrap
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from math import comb, log10
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -20,7 +21,7 @@ from typing import Any, NamedTuple
 import click
 
 from cronstable import api
-from cronstable.api import JobOptions, quorum_size
+from cronstable.api import JobOptions, build_tls_schema, quorum_size
 from cronstable.cli.plugin_commands import list_plugin_commands
 from cronstable.cli.registry import Task, list_commands
 from cronstable.config import compose_schema
@@ -56,6 +57,8 @@ OTHER_NAMES = re.compile(r"(<!-- other names -->\n).*?(<!-- end -->)", re.DOTALL
 NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 ALIASES = re.compile(r"(<!-- aliases: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 REPORT = re.compile(r"^(jobs\[\]\.(on[A-Za-z]+|alert)|notify)\.report")
+MIN_SHARING_ROUTES = 3
+"""A parameter that has the same meaning in so many routes is described once, above them."""
 
 
 class Row(NamedTuple):
@@ -83,12 +86,31 @@ def list_keys(schema: Mapping[str, Any]) -> Iterator[Row]:
             )
 
 
+def merge_store_keys(rows: Sequence[Row]) -> Iterator[Row]:
+    """Yield the rows without those keys of a state store that equal its election backend's. Its own row names them."""
+    known = set(rows)
+    repeats = [
+        row
+        for row in rows
+        if re.match(r"state\.\w+\.", row.key) and row._replace(key=row.key.replace("state.", "cluster.", 1)) in known
+    ]
+    for row in rows:
+        if row in repeats:
+            continue
+        names = [f"`{one.key.rpartition('.')[2]}`" for one in repeats if one.key.rpartition(".")[0] == row.key]
+        if names:
+            backend = row.key.replace("state.", "cluster.", 1)
+            yield row._replace(about=f"{row.about} It has these keys of [`{backend}`](#cluster): {', '.join(names)}.")
+        else:
+            yield row
+
+
 def _walk(key: str, part: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
     for name, child in part.get("properties", {}).items():
         path = f"{key}.{name}" if key else name
         yield path, child
         # The inside of a free-form value, such as a pod template, is not ours to list.
-        if "type" in child and not _is_secret(child):
+        if "type" in child and not _is_secret(child) and not _is_certificates(child):
             yield from _walk(path, child)
     items = part.get("items", {})
     # A key that takes one mapping or a list of them, such as a schedule, is listed once.
@@ -103,6 +125,10 @@ def _is_secret(part: Mapping[str, Any]) -> bool:
     return set(part.get("properties", ())) == SECRET_SOURCES
 
 
+def _is_certificates(part: Mapping[str, Any]) -> bool:
+    return bool(part.get("properties") == build_tls_schema("")["properties"])
+
+
 def _format_type(part: Mapping[str, Any]) -> str:
     if "enum" in part:
         return " ".join(f"`{value}`" for value in part["enum"])
@@ -110,6 +136,8 @@ def _format_type(part: Mapping[str, Any]) -> str:
     words = {"object": "map", "array": "list", "string": "text", "boolean": "true, false"}
     if _is_secret(part):
         words["object"] = "secret"
+    if _is_certificates(part):
+        words["object"] = "certificates"
     if LENGTH_PATTERN in part.get("pattern", ""):
         return "length or null" if "null" in kinds else "length"
     return " or ".join(words.get(kind, kind) for kind in ([kinds] if isinstance(kinds, str) else kinds))
@@ -129,7 +157,7 @@ def _format_value(value: object) -> str:
 
 def render_page(page: str, schema: Mapping[str, Any]) -> str:
     """Return the page with its marked blocks regenerated."""
-    key_rows = list(list_keys(schema))
+    key_rows = list(merge_store_keys(list(list_keys(schema))))
 
     def render_keys(match: re.Match[str]) -> str:
         sections = match[2].replace("[]", "").split()
@@ -256,13 +284,14 @@ def _describe_command(name: str, command: click.Command) -> Iterator[str]:
     for paragraph in inspect.cleandoc(command.help or "").replace("\f\n", "").split("\n\n"):
         # Click does not wrap a paragraph that begins with a backspace.
         is_verbatim = paragraph.startswith("\b\n")
-        yield f"```text{paragraph[1:]}\n```" if is_verbatim else _escape(paragraph)
+        lines = textwrap.dedent(paragraph.removeprefix("\b\n").removeprefix("Examples:\n"))
+        yield f"```text\n{lines}\n```" if is_verbatim else _escape(paragraph)
     options = [option for option in command.params if isinstance(option, click.Option)]
     if {flag for option in options for flag in option.opts} >= NODE_OPTIONS:
         options = [option for option in options if NODE_OPTIONS.isdisjoint(option.opts)]
     if records := [record for option in options if (record := option.get_help_record(context))]:
-        lines = (f"| `{flags}` | {_escape(' '.join(text.split()))} |" for flags, text in _escape_bars(records))
-        yield "\n".join(["| Option | Meaning |", "|---|---|", *lines])
+        rows = (f"| `{flags}` | {_escape(' '.join(text.split()))} |" for flags, text in _escape_bars(records))
+        yield "\n".join(["| Option | Meaning |", "|---|---|", *rows])
     if isinstance(command, click.Group):
         for child in command.list_commands(context):
             if found := command.get_command(context, child):
@@ -283,19 +312,43 @@ def _render_routes(match: re.Match[str]) -> str:
     host = FakeHost(clock)
     web = Api(host, WebSettings(listen=()), AccessControl((), frozenset(), clock, host.log), TlsContexts())
     document: Any = build_document([web.pages[0], *web.routes], "", tokens=True)
-    lines = ["| Route | Purpose | Parameters | Status |\n|---|---|---|---|\n"]
+    schemas = document["components"]["schemas"]
+    shared = _find_shared_parameters(document["paths"])
+    lines = ["| Parameter | Meaning, unless the route gives another |\n|---|---|\n"]
+    lines += [f"| `{name}` | {description} |\n" for name, description in shared]
+    lines.append("\n| Route | Purpose | Parameters | Status |\n|---|---|---|---|\n")
     for path, operations in sorted(document["paths"].items()):
         for method, operation in operations.items():
-            inputs = "<br>".join(_list_inputs(operation, document["components"]["schemas"]))
+            inputs = "<br>".join(_list_inputs(operation, schemas, shared))
             purpose = operation["summary"] + (" (no token)" if "security" in operation else "")
             codes = ", ".join(code for code in operation["responses"] if code != "default")
             lines.append(f"| {method.upper()} `{path}` | {purpose} | {inputs} | {codes} |\n")
     return match[1] + "".join(lines) + match[2]
 
 
-def _list_inputs(operation: Mapping[str, Any], schemas: Mapping[str, Any]) -> Iterator[str]:
+def _find_shared_parameters(paths: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the name and the most common description of each query parameter that several routes share."""
+    counts = Counter(
+        (one["name"], one["description"])
+        for operations in paths.values()
+        for operation in operations.values()
+        for one in operation.get("parameters", ())
+        if one["in"] == "query"
+    )
+    shared: dict[str, str] = {}
+    for (name, description), count in counts.most_common():
+        if count >= MIN_SHARING_ROUTES:
+            shared.setdefault(name, description)
+    return sorted(shared.items())
+
+
+def _list_inputs(
+    operation: Mapping[str, Any], schemas: Mapping[str, Any], shared: Collection[tuple[str, str]]
+) -> Iterator[str]:
     for one in operation.get("parameters", ()):
-        if one["in"] != "path":
+        if (one["name"], one.get("description")) in shared:
+            yield f"`{one['name']}`"
+        elif one["in"] != "path":
             values = "".join(f", `{value}`" for value in one["schema"].get("enum", ()))
             kind = f" ({values[2:]})" if values else " (header)" if one["in"] == "header" else ""
             yield f"`{one['name']}`{kind}: {one['description']}"
