@@ -31,7 +31,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
+.PHONY: help install venv lint lint-ansible format typecheck quick test test-slow test-release test-newest coverage mutants pytest bench years endurance test-kubernetes test-apiserver test-pods bench-pods test-install test-image test-hosts dist snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -197,14 +197,17 @@ test-kubernetes: $(READY) ## run the tests that need a real apiserver or real po
 ifdef KUBECONFIG
 	CRONSTABLE_KUBECONFIG="$(KUBECONFIG)" $(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS)
 else
+	$(MAKE) test-apiserver
+	$(MAKE) test-pods
+endif
+
+test-apiserver: $(READY) ## run the part of test-kubernetes with a private apiserver and simulated pods
 	@command -v etcd >/dev/null || { echo "etcd is not installed: apt-get install etcd-server"; exit 1; }
 	$(MAKE) $(KUBERNETES)/bin/kubelet
 	export PATH="$(KUBERNETES)/bin:$$PATH" CRONSTABLE_KUBE_APISERVER="$(KUBERNETES)/bin/kube-apiserver" && \
 	$(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS) && \
 	$(BIN)/python -m pytest tests/packaging/test_chart.py tests/live/test_*kubernetes*.py $(PYTEST_ARGS) && \
 	$(BIN)/python -m pytest tests/compatibility -k kubernetes $(PYTEST_ARGS)
-	$(MAKE) test-pods
-endif
 
 dist: ## build wheels and source archives into dist/, install them and run a job
 	$(PYTHON) packaging/build_dist.py
