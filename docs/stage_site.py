@@ -87,7 +87,10 @@ def build_navigation(root: Path) -> list[object]:
 
     introduction, *parts = (root / INDEX).read_text("utf-8").split("\n## ")
     sections = [{part.partition("\n")[0]: list_pages(part)} for part in parts]
-    return [{"Overview": "README.md"}, {"Contents": str(INDEX)}, *list_pages(introduction), *sections]
+    # The introduction names pages twice, and also those of the sections. The navigation has each page once.
+    in_sections = list_pages("\n".join(parts))
+    first_pages = [page for page in dict.fromkeys(list_pages(introduction)) if page not in in_sections]
+    return [{"Overview": "README.md"}, {"Contents": str(INDEX)}, *first_pages, *sections]
 
 
 def main(root: Path, folder: Path) -> None:
