@@ -104,21 +104,21 @@ def discard_output(record: RunRecord) -> RunRecord:
     return replace(record, stdout=record.stdout and DISCARDED, stderr=record.stderr and DISCARDED, raw_output=())
 
 
-def truncate_output(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | None, bool]:
-    """Return the last ``limit`` UTF-8 bytes of ``text`` after a truncation notice, and whether it was truncated.
+def truncate_output(text: str | None) -> tuple[str | None, bool]:
+    """Return the last ``OUTPUT_TAIL`` UTF-8 bytes of ``text`` after a notice, and whether it was truncated.
 
     Text that this function has already truncated keeps its notice.
     """
     if text is None:
         return None, False
     data = text.encode("utf-8", "replace")
-    if len(data) <= limit:
+    if len(data) <= OUTPUT_TAIL:
         return text, False
     notice = _CUT_NOTICE.match(text)
-    if notice and len(data) - notice.end() <= limit:
+    if notice and len(data) - notice.end() <= OUTPUT_TAIL:
         return text, True
-    kept = data[-limit:].decode("utf-8", "ignore")
-    return f"[... {len(data) - limit} bytes cut ...]\n{kept}", True
+    kept = data[-OUTPUT_TAIL:].decode("utf-8", "ignore")
+    return f"[... {len(data) - OUTPUT_TAIL} bytes cut ...]\n{kept}", True
 
 
 def shorten_output(record: RunRecord) -> RunRecord:

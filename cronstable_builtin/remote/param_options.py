@@ -16,7 +16,7 @@ from cronstable.model.job import JobOptions, Json
 from cronstable.model.runs import Params
 from cronstable.plugin.text_files import MAX_SMALL_FILE_BYTES, read_secret_file, read_stream
 from cronstable_builtin.answers.jobs import JobJson
-from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.client import NodeError, to_rows
 
 SOURCES: Final = "file:PATH, env:VARIABLE, stdin or prompt"
 
@@ -71,11 +71,9 @@ def param_options(command: F) -> F:
     )(command)
 
 
-def read_params(
-    node: NodeClient, entry: JobJson, given: Mapping[str, str], sources: Mapping[str, str]
-) -> dict[str, str]:
+def read_params(entry: JobJson, given: Mapping[str, str], sources: Mapping[str, str]) -> dict[str, str]:
     """Return the values of both options for the job's ``entry``, and warn of a secret among the arguments."""
-    return read_values(read_param_options(entry), given, sources, partial(check_params, node, entry))
+    return read_values(read_param_options(entry), given, sources, partial(check_params, entry))
 
 
 def read_values(
@@ -124,7 +122,7 @@ def read_param_options(entry: JobJson) -> JobOptions:
     return JobOptions(raw={"params": cast("Json", params)})
 
 
-def check_params(node: NodeClient, entry: JobJson, given: Mapping[str, str]) -> Params:
+def check_params(entry: JobJson, given: Mapping[str, str]) -> Params:
     """Return the values that differ from the defaults in the job's ``entry``, or raise ``NodeError``.
 
     The node cannot be left to check them, because a job without parameters ignores them.

@@ -95,7 +95,7 @@ def run_command(
     seen = _fetch_entry(node, job, needs_view) if uses_entry else None
     # Without the scope `view`, only the node can check the parameters.
     entry = seen or cast("JobJson", {"params": [{"name": name} for name in (*params, *sources)]})
-    params = read_params(node, entry, params, sources)
+    params = read_params(entry, params, sources)
     is_plain_start = moment is None and not params
     if ask and is_plain_start:
         rerun_code = offer_rerun(node, job, entry, wait=wait, as_json=as_json)
@@ -103,7 +103,7 @@ def run_command(
             return rerun_code
     body: dict[str, Json] = {}
     if params:
-        check_params(node, entry, params)
+        check_params(entry, params)
         body["params"] = {**params}
     key = None
     started = f"started {job}"

@@ -114,8 +114,8 @@ def backfill_command(
     """
     entry = node.get(JobJson, build_job_path(job))
     timer = NodeTimer(node)
-    params = read_params(node, entry, params, sources)
-    has_own_params = bool(check_params(node, entry, params))
+    params = read_params(entry, params, sources)
+    has_own_params = bool(check_params(entry, params))
     if with_children and has_own_params:
         raise click.UsageError("no job follows a run with parameters of its own; leave out -p or --with-children")
     _check_hidden_descendants(job, entry, with_children=with_children)

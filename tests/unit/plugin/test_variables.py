@@ -240,7 +240,9 @@ def test_output_is_cut_to_its_tail_with_a_mark() -> None:
 
 @given(st.text(max_size=80), st.integers(1, 40))
 def test_a_tail_is_never_longer_than_its_limit_and_never_half_a_character(text: str, limit: int) -> None:
-    kept, cut = truncate_output(text, limit)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("cronstable.model.output.OUTPUT_TAIL", limit)
+        kept, cut = truncate_output(text)
     assert kept is not None
     if cut:
         end = kept.partition("\n")[2]
