@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from enum import Enum, auto
 from itertools import chain
 from typing import Final
 
@@ -32,6 +33,19 @@ MAX_PAUSE: Final[Seconds] = 900.0
 """An incomplete read is repeated after a pause that doubles up to this one. A job with undone work is read as often."""
 MAX_REST: Final[Seconds] = 0.5
 """After a read, the watch rests for twice as long as it took, but at most this long. That leaves time for runs."""
+WHOLE_HISTORY: Final[EpochSeconds] = 0
+"""A read back to this time gets all rows of a job."""
+
+
+class _ReadResult(Enum):
+    """What one read of a job's histories has covered."""
+
+    INCOMPLETE = auto()
+    """A store or a peer did not answer, or the read timed out. The same rows are read again after a pause."""
+    RECENT = auto()
+    """The read got all rows back to the time that it asked for."""
+    WHOLE = auto()
+    """The read covered the whole history, so the job is no longer unread."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -101,26 +115,22 @@ class UndoneWatch:
             return
         known = self._undone.get(name)
         now = int(self._clock.now().wall)
-        if name in self._undone.unread:
-            since = 0
-        elif name in self._undone.watched:
-            since = int(min(since, self._read_until.get(name, 0), self._undone.rechecks.get_first_open(name)))
-        reach = min((find_reach(job, series, since) for series in known.values()), default=since)
+        reach = self._choose_reach(job, known, since)
         try:
             histories = await self._read_histories(name, reach)
             found = {each.node: await self._judge(each, known.get(each.node, ()), reach, now) for each in histories}
         except TimeoutError:
-            self._plan_next(job, reach, is_complete=False)
+            self._plan_next(job, _ReadResult.INCOMPLETE, reach=reach, began_at=now)
             return
-        is_complete = not any(each.problems for each in histories)
-        if is_complete and reach == 0:  # The whole history has been read.
+        result = _classify_read(histories, reach)
+        if result is _ReadResult.WHOLE:
             self._undone.unread.discard(name)
-        if is_complete and self._undone.get_owed_until(name):
+        if result is not _ReadResult.INCOMPLETE and self._undone.get_owed_until(name):
             self._undone.rechecks.note_read(
                 job, [*filter(_may_owe_more, histories)], list_rowless(chain(*found.values())), now
             )
         self._undone.replace(name, found, frozenset(at for each in histories for at in each.active))
-        self._plan_next(job, now if is_complete else reach, is_complete=is_complete)
+        self._plan_next(job, result, reach=reach, began_at=now)
         for history in histories:
             self._warn_of_trim(history, [each for each in found[history.node] if each.first >= reach])
         own = next((each.rows for each in histories if each.node in (None, self._loaded.node)), ())
@@ -130,10 +140,20 @@ class UndoneWatch:
             await self._peer_repair_copier.store(history)
             await self._copier.store(history, found[history.node], reach)
 
+    def _choose_reach(self, job: Job, known: ByNode, since: EpochSeconds) -> EpochSeconds:
+        """Return how far back to read, for a request that goes back to ``since``."""
+        name = job.name
+        if name in self._undone.unread:
+            since = WHOLE_HISTORY
+        elif name in self._undone.watched:
+            judged_until = self._read_until.get(name, WHOLE_HISTORY)
+            since = int(min(since, judged_until, self._undone.rechecks.get_first_open(name)))
+        return min((find_reach(job, series, since) for series in known.values()), default=since)
+
     async def _read_histories(self, name: str, since: EpochSeconds) -> Sequence[JobHistory]:
         """Most children have succeeded last time. Their first read then needs only that row."""
-        if not since and not self._undone.get_owed_until(name):
-            newest = await self._histories.read([name], 0, 1)
+        if since == WHOLE_HISTORY and not self._undone.get_owed_until(name):
+            newest = await self._histories.read([name], WHOLE_HISTORY, 1)
             if all(map(has_recovered, newest)):
                 return newest
         return await self._histories.read([name], since)
@@ -157,16 +177,16 @@ class UndoneWatch:
             return update()
         return await self._threads.run(update, timeout=PARSE_TIMEOUT, lane="web")
 
-    def _plan_next(self, job: Job, read_until: EpochSeconds, *, is_complete: bool) -> None:
+    def _plan_next(self, job: Job, result: _ReadResult, *, reach: EpochSeconds, began_at: EpochSeconds) -> None:
         """Plan the job's next read: soon after an incomplete read, and periodically while work is undone."""
         name = job.name
         pause = self._retry_pauses.pop(name, None)
         if name not in self._undone.watched:
             return
-        self._read_until[name] = read_until
+        self._read_until[name] = reach if result is _ReadResult.INCOMPLETE else began_at
         now = self._clock.now().boot
         self._undone.incomplete_read_at.pop(name, None)
-        if not is_complete:
+        if result is _ReadResult.INCOMPLETE:
             self._undone.incomplete_read_at[name] = now
             self._retry_pauses[name] = FIRST_PAUSE if pause is None else min(MAX_PAUSE, 2 * pause)
             self._due[name] = now + self._retry_pauses[name]
@@ -182,6 +202,12 @@ class UndoneWatch:
             self._warned[name] = oldest.last
             text = "job %s: %s is not done, and has left the history, so a restart forgets it; repair or dismiss it"
             self._log.warning(text, name, format_scheduled_at(oldest.first))
+
+
+def _classify_read(histories: Sequence[JobHistory], reach: EpochSeconds) -> _ReadResult:
+    if any(each.problems for each in histories):
+        return _ReadResult.INCOMPLETE
+    return _ReadResult.WHOLE if reach == WHOLE_HISTORY else _ReadResult.RECENT
 
 
 def _may_owe_more(history: JobHistory) -> bool:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from enum import Enum, auto
 from typing import Final
 
 from attrs import define
@@ -32,6 +32,19 @@ RETURN_TIME: Final[Seconds] = 60.0
 """How long the other nodes get to send an update, after this node was out of contact itself."""
 
 
+class _Contact(Enum):
+    """This node's own contact with the cluster. Unless it is ``STEADY``, a silence may be this node's own fault."""
+
+    NOT_YET = auto()
+    """This node has not been in contact since it began to check. Its first contact is ``STEADY`` at once."""
+    LOST = auto()
+    """This node has been in contact, and is not now."""
+    REGAINED = auto()
+    """This node is in contact again, and the other nodes still have ``RETURN_TIME`` to send an update."""
+    STEADY = auto()
+    """This node is in contact, and can judge the other nodes."""
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SilentNodes:
     """Watches the members that ``status`` shows as silent.
@@ -55,7 +68,8 @@ class SilentNodes:
         self._announced = Announced()
         self._silences = Silences()
         self._settled: object = None  # what this node saw when it last had nothing left to announce
-        self._trusted_from: float | None = None  # None until this node has been in contact
+        self._contact = _Contact.NOT_YET
+        self._last_lost_at = 0.0  # the boot time of the last check that found the contact lost
         self._config_loaded = EventWakeup()
 
     def load(self) -> None:
@@ -73,7 +87,8 @@ class SilentNodes:
             if not self._is_wanted():
                 continue
             self._exchange_silences()
-            if self._can_judge():
+            self._update_contact()
+            if self._contact is _Contact.STEADY:
                 await self._check()
             else:
                 for outage in self._outages.values():
@@ -105,14 +120,18 @@ class SilentNodes:
     def _is_wanted(self) -> bool:
         return self._reports.is_selected("node_silence") or self._reports.is_selected("node_recovery")
 
-    def _can_judge(self) -> bool:
-        """Return False while the silence of the others may be this node's own fault."""
+    def _update_contact(self) -> None:
         boot = self._clock.now().boot
-        if not self._is_in_contact():
-            self._trusted_from = None if self._trusted_from is None else boot + RETURN_TIME
-            return False
-        self._trusted_from = self._trusted_from or -math.inf
-        return boot >= self._trusted_from
+        is_in_contact = self._is_in_contact()
+        if self._contact is _Contact.NOT_YET:
+            if is_in_contact:
+                self._contact = _Contact.STEADY
+        elif not is_in_contact:
+            self._contact = _Contact.LOST
+            self._last_lost_at = boot
+        elif self._contact is not _Contact.STEADY:
+            has_waited = boot >= self._last_lost_at + RETURN_TIME
+            self._contact = _Contact.STEADY if has_waited else _Contact.REGAINED
 
     def _is_in_contact(self) -> bool:
         status = self._state.status()

@@ -7,6 +7,7 @@ therefore knows what did not run, although its claim log is new.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from enum import Enum, auto
 from typing import Final
 
 import anyio
@@ -22,6 +23,17 @@ from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 
 DOCUMENT: Final = "roster/leader"
+
+
+class Announcement(Enum):
+    """Whether this term has stored that this daemon leads."""
+
+    PENDING = auto()
+    """The store is not open yet, or the document is still to be replaced. The answer of ``get_proof`` may change."""
+    STORED = auto()
+    """This term has read the document and replaced it."""
+    NOT_NEEDED = auto()
+    """There is no state store, or it is not shared."""
 
 
 class _Mark(Struct, frozen=True, rename="camel"):
@@ -58,9 +70,15 @@ class LastLeader:
         """``since`` of the document that this term found. None if the state store knows of no earlier leader."""
 
     @property
-    def is_read(self) -> bool:
-        """True once the answer of ``get_proof`` is final for this term."""
-        return self._is_announced or not self._state.configured or (self._state.is_open and not self._state.shared)
+    def announcement(self) -> Announcement:
+        """How far ``announce`` has come in this term."""
+        if self._is_announced:
+            return Announcement.STORED
+        if not self._state.configured:
+            return Announcement.NOT_NEEDED
+        if self._state.is_open and not self._state.shared:
+            return Announcement.NOT_NEEDED
+        return Announcement.PENDING
 
     def get_proof(self, last_start: EpochSeconds) -> EpochSeconds | None:
         """Return the time since which every start has a row or a listed run, or None if a leader was lost.
@@ -92,7 +110,7 @@ class LastLeader:
 
     async def announce(self) -> bool:
         """Store that this daemon leads. Return False if that has to be tried again."""
-        if self.is_read:
+        if self.announcement is not Announcement.PENDING:
             return True
         found = await self._state.get(DOCUMENT)
         if not isinstance(found, Stored | Absent):

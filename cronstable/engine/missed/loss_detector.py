@@ -18,7 +18,7 @@ from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import Loss
 from cronstable.engine.missed.beginning import HistoryBeginning
-from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.last_leader import Announcement, LastLeader
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.forgotten import ForgottenPeriod
@@ -73,7 +73,7 @@ class LossDetector:
         """Log a loss or a new stamp. Return False to be called again soon."""
         term = self._term
         boot = self._clock.now().boot
-        if log.has_open_loss or not self._last_leader.is_read:
+        if log.has_open_loss or self._last_leader.announcement is Announcement.PENDING:
             return False
         if boot < term.checked_at + CHECK_INTERVAL:
             return not self.needs_stamp
