@@ -270,7 +270,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     Bug("pending-ends-with-the-term", claim_log.step, pending_ends_with_the_term, backend="etcd", nodes=1),
     Bug("own-claims-are-leftovers", claim_log._resolve_unstarted, own_claims_are_leftovers),
     Bug("rerun-with-the-same-number", claim_log._resolve_unstarted, rerun_with_the_same_number),
-    Bug("gives-nothing-back", claim_log._collect_unspawned, return_no_claims),
+    Bug("gives-nothing-back", claim_log._collect_to_return, return_no_claims),
     Bug("fence-stands-still", claim_log._make_head, keep_fence_constant),
     Bug(
         "keeps-what-was-decided-since",

@@ -138,10 +138,10 @@ class SimClaims:
     # -- stopping -----------------------------------------------------------------------------------------------------
 
     def stop(self) -> Steps[None]:
-        """Flush the log and give back unstarted claims. The fiber of ``run`` must have been cancelled."""
+        """Flush the log and return the unspawned claims. The fiber of ``run`` must have been cancelled."""
         yield from limit_time(self._node, STOP_TIMEOUT, follow(self._writer.close()))
         self._lease.claims_settled = self._session.state.pending_append is None and self._session.is_open
-        self._writer.give_back()
+        self._writer.return_claims()
 
     @property
     def must_hand_over(self) -> bool:

@@ -1,4 +1,4 @@
-"""Passes the run ids that a holder gave back in its release to the next term."""
+"""Passes the run ids that a holder returned in its release to the next term."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class ReturnedClaims(Struct, frozen=True):
 
     seen: tuple[str, ...] = ()  # run ids in the last read of the vacant lease
     fence: int = -1
-    returned: tuple[str, ...] = ()  # run ids inherited by the term with that fence
+    returned: tuple[str, ...] = ()  # run ids returned to the term with that fence
     unsettled: tuple[str, ...] = ()  # nonces of unanswered acquisitions, which inherit too if they took effect
 
     def record_outcome(self, request: Request, event: Event) -> ReturnedClaims:
@@ -41,7 +41,7 @@ class ReturnedClaims(Struct, frozen=True):
                 return ReturnedClaims((), self.fence, self.returned) if self.seen or self.unsettled else self
 
     def make_term(self, grant: Grant | None, forgot_until: float | None = None) -> HeldTerm | None:
-        """Return the term of ``grant`` with the run ids that it inherited."""
+        """Return the term of ``grant`` with the run ids that were returned to it."""
         if grant is None:
             return None
         return HeldTerm(grant.fence, self.returned if self.fence == grant.fence else (), forgot_until)

@@ -249,7 +249,7 @@ class ClaimsDriver:
         with anyio.move_on_after(STOP_TIMEOUT, shield=True):
             await writer.close()
             await entry.close()
-        self._give_back(writer)
+        self._return_claims(writer)
 
     @asynccontextmanager
     async def hand_over(self) -> AsyncIterator[None]:
@@ -263,7 +263,7 @@ class ClaimsDriver:
             while self._in_round:
                 await self._clock.sleep(ROUND_POLL_INTERVAL)
             await writer.close()
-        self._give_back(writer)
+        self._return_claims(writer)
         try:
             yield
         finally:
@@ -271,9 +271,9 @@ class ClaimsDriver:
             writer.session.closing = self._loaded.stopping
             self._claims.wake()
 
-    def _give_back(self, writer: ClaimWriter) -> None:
+    def _return_claims(self, writer: ClaimWriter) -> None:
         unreturned = list_unreturned(writer.session.state)
-        returned = writer.give_back()
+        returned = writer.return_claims()
         if writer.session.term is None:
             return  # A former leader has returned its claims when it lost the lease.
         for job, at in unreturned:

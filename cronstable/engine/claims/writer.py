@@ -331,7 +331,7 @@ class ClaimWriter:
             if append is None:
                 break
             appended = await self.log.append(append.number, append.data)
-            # Only the skips are recorded. A `Spawn` must not start a run now: `give_back` returns its claims.
+            # Only the skips are recorded. A `Spawn` must not start a run now: `return_claims` returns its claims.
             for command in session.feed(AppendAnswered(appended), self._clock.now()):
                 if isinstance(command, Logged):
                     self._record_skips(command.skips)
@@ -341,8 +341,8 @@ class ClaimWriter:
         if session.must_hand_over and not is_published:
             await self.notes.publish()
 
-    def give_back(self) -> int:
-        """Return the unstarted claims to the next leader, after ``close``. The result is their number."""
-        ids = self.session.give_back()
+    def return_claims(self) -> int:
+        """Return the unspawned claims to the next leader, after ``close``. The result is their number."""
+        ids = self.session.return_claims()
         self.log.give_back(ids)
         return len(ids)

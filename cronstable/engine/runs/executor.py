@@ -56,7 +56,7 @@ class RunExecutor:
         if request.cancellation.requested:
             return make_unstarted_row(key, Outcome.CANCELLED, at=clock.now().wall, reason=request.cancellation.reason)
         permit()
-        # The run counts as started before the engine answers, so that its claim is never given back.
+        # The run counts as started before the engine answers, so that its claim is never returned.
         on_started(LiveRun(key, 0, clock.now().wall))
         if self._factories.is_durable(request.job):
             return await self._durable.track(request, remote.start)

@@ -204,7 +204,7 @@ class Handover:
 
     @property
     def returned_runs(self) -> frozenset[str]:
-        """The run ids that other processes have given back. A note that is no longer refreshed still counts."""
+        """The run ids that other processes have returned. A note that is no longer refreshed still counts."""
         return frozenset(run for each in self._notes.values() for run in each.note.returned)
 
     def is_awaiting_cancel(self, job: Job, boot: float) -> bool:

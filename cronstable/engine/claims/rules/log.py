@@ -2,6 +2,8 @@
 
 The driver sends ``Ready``, carries out the resulting store request and feeds the answer back. The machine ensures that
 no attempt is started twice. Its rules are named and explained in claims/README.md.
+
+A claim is *returned* once its process has promised never to start it. ``collect_returned`` lists where that is kept.
 """
 
 from __future__ import annotations
@@ -89,19 +91,24 @@ def list_unspawned(state: ClaimState) -> tuple[Claim, ...]:
     return tuple(claim for claim in state.pending if not claim.queued)
 
 
-def give_back(state: ClaimState) -> tuple[ClaimState, tuple[str, ...]]:
-    """End the term, and give up the unspawned claims for good. Return their run ids for the next leader."""
+def return_claims(state: ClaimState) -> tuple[ClaimState, tuple[str, ...]]:
+    """End the term, and return the unspawned claims. The result has their run ids, for the next leader."""
     state = _abandon_append(state)
-    ids = _collect_unspawned(state)
-    return replace(state, term=None, pending=(), returning=ids), ids
+    ids = _collect_to_return(state)
+    return replace(state, term=None, pending=(), returned_in_memory=ids), ids
 
 
 def list_unreturned(state: ClaimState) -> list[tuple[str, EpochSeconds]]:
     """Return the job and the time of each unspawned claim that the log does not show as returned."""
     ledger = state.ledger
-    unlogged = ledger.unstarted.keys() - ledger.returned
-    won = [ledger.unstarted[run] for run in _collect_unspawned(state) if run in unlogged]
+    unreturned = _collect_unreturned(ledger)
+    won = [ledger.unstarted[run] for run in _collect_to_return(state) if run in unreturned]
     return [*won, *((claim.start.job, claim.start.at) for claim in list_unanswered(state))]
+
+
+def _collect_unreturned(ledger: Ledger) -> set[str]:
+    """Return the run ids of the unstarted claims that the log does not show as returned."""
+    return ledger.unstarted.keys() - ledger.returned
 
 
 def list_unanswered(state: ClaimState) -> tuple[Claim, ...]:
@@ -111,21 +118,21 @@ def list_unanswered(state: ClaimState) -> tuple[Claim, ...]:
 
 
 def _abandon_append(state: ClaimState) -> ClaimState:
-    """Stop resending the pending append, and give back its claims, because the store may have taken it all the same.
+    """Stop resending the pending append, and return its claims, because the store may have taken it all the same.
 
     If the append was never written, no leader finds these run ids in the log, and they have no effect.
     """
-    returning = (*state.returning, *(claim.run_id for claim in list_unanswered(state)))
+    returned = (*state.returned_in_memory, *(claim.run_id for claim in list_unanswered(state)))
     # A log that stays full refuses one append after another.
-    return replace(state, pending_append=None, returning=returning[-IDS_PER_APPEND:])
+    return replace(state, pending_append=None, returned_in_memory=returned[-IDS_PER_APPEND:])
 
 
-def _collect_unspawned(state: ClaimState) -> tuple[str, ...]:
-    """Return the run ids of all unspawned claims, including those inherited from the previous holder."""
-    inherited = state.term.returned if state.term is not None else frozenset()
+def _collect_to_return(state: ClaimState) -> tuple[str, ...]:
+    """Return the run ids that this process returns when it stops: its pending claims, and those returned to it."""
+    in_lease = _get_returned_in_lease(state)
     if is_open(state):
-        inherited &= state.ledger.unstarted.keys()
-    ids = (*state.returning, *(claim.run_id for claim in state.pending), *sorted(inherited))
+        in_lease &= state.ledger.unstarted.keys()
+    ids = (*state.returned_in_memory, *(claim.run_id for claim in state.pending), *sorted(in_lease))
     return tuple(dict.fromkeys(ids))
 
 
@@ -141,13 +148,13 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
                 state = replace(state, forgot_until=forgot_until)
                 returned = ()
             highest = max(state.fence, compute_min_fence(fence, now) - 1)
-            term = Term(returned=frozenset(returned), others=others)
+            term = Term(returned_in_lease=frozenset(returned), others=others)
             return replace(_abandon_append(state), term=term, known=None, fence=highest), ()
         case TermEnded():
             # Claims that were won stay pending, because this process may win the lease again.
             return replace(_abandon_append(state), term=None, known=None), ()
         case ClaimsReturned(run_ids):
-            return replace(state, returning=(*state.returning, *run_ids)), ()
+            return replace(state, returned_in_memory=(*state.returned_in_memory, *run_ids)), ()
         case Ready():
             return _handle_ready(state, event, now)
         case SpanReceived():
@@ -226,8 +233,8 @@ def _open(state: ClaimState, term: Term, nonce: str, now: Instant) -> Result:
     fence = max(state.ledger.fence, state.fence) + 1
     head = _make_head(state, Term(nonce=nonce, fence=fence, cursor=term.cursor), nonce, floor, now)
     # The returned run ids were stored in the lease, which this node has overwritten. Log them for the next leader.
-    inherited = sorted(term.returned.intersection(state.ledger.unstarted) - state.ledger.returned)
-    state, sent = _send(state, term.cursor, Record(head, returned=tuple(inherited[:IDS_PER_APPEND]), changes=changes))
+    returned = sorted(term.returned_in_lease & _collect_unreturned(state.ledger))
+    state, sent = _send(state, term.cursor, Record(head, returned=tuple(returned[:IDS_PER_APPEND]), changes=changes))
     return state, (*alarms, *sent)
 
 
@@ -352,10 +359,10 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
     The release lists the returned run ids too, but that copy is lost if the successor dies before it opens its term.
     """
     unstarted = state.ledger.unstarted
-    given_up = _collect_unspawned(state)
-    state = replace(state, pending=(), returning=given_up)
-    returnable = unstarted.keys() - state.ledger.returned
-    returned = tuple(run for run in given_up if run in returnable)[:IDS_PER_APPEND]
+    to_return = _collect_to_return(state)
+    state = replace(state, pending=(), returned_in_memory=to_return)
+    unreturned = _collect_unreturned(state.ledger)
+    returned = tuple(run for run in to_return if run in unreturned)[:IDS_PER_APPEND]
     dropped = (Skip(*unstarted[run], reason) for run, reason in state.dropped.items() if run in unstarted)
     skips = tuple(dropped)[:IDS_PER_APPEND]
     # Spawns in progress count as started, because the daemon waits for them before it exits.
@@ -390,13 +397,21 @@ def _find_started_elsewhere(state: ClaimState, wants: SweepResult) -> tuple[str,
 
 
 def collect_returned(state: ClaimState) -> frozenset[str]:
-    """Return the run ids that earlier terms gave back: in the log, in the lease, in a handover note or in this process.
+    """Return the run ids of all returned claims. They were never spawned, even if a handover note lists them as active.
 
-    They were never spawned, even if a handover note lists them as active.
+    A returned claim is in one or more of three places:
+
+    - in the log, where every later leader finds it;
+    - in the lease that the previous holder released, which this term has overwritten;
+    - in memory, if this process has returned it or has read it in a handover note.
     """
-    in_lease = state.term.returned if state.term is not None else frozenset()
-    unlogged = (run for run in state.returning if run in state.ledger.unstarted)
-    return state.ledger.returned.union(in_lease, unlogged)
+    in_log = state.ledger.returned
+    in_memory = (run for run in state.returned_in_memory if run in state.ledger.unstarted)
+    return in_log.union(_get_returned_in_lease(state), in_memory)
+
+
+def _get_returned_in_lease(state: ClaimState) -> frozenset[str]:
+    return state.term.returned_in_lease if state.term is not None else frozenset()
 
 
 def _split_claimable(
@@ -535,9 +550,9 @@ def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, no
     chunk = state.chunk if state.full and not record.starts else min(CLAIMS_PER_APPEND, 2 * state.chunk)
     changes = record.changes or RunChanges()
     known = state.known and known_jobs.record_append(state.known, changes.metadata.get(metadata.JOB_SNAPSHOT))
-    returning = tuple(run for run in state.returning if run in ledger.unstarted)
+    returned = tuple(run for run in state.returned_in_memory if run in ledger.unstarted)
     state = replace(
-        state, ledger=ledger, pending_append=None, returning=returning, full=False, chunk=chunk, known=known
+        state, ledger=ledger, pending_append=None, returned_in_memory=returned, full=False, chunk=chunk, known=known
     )
     if record.head.is_opening or changes.rewind:
         state = replace(state, remembered=Remembered(), forgot_until=None)
@@ -569,9 +584,9 @@ def _carry_over_claims(state: ClaimState, fence: int) -> ClaimState:
 
     They get this term's fence, because a term in between may have started runs with a fence higher than their old one.
     """
-    unstarted = state.ledger.unstarted.keys() - state.ledger.returned
-    pending = tuple(replace(claim, fence=fence) for claim in state.pending if claim.run_id in unstarted)
-    spawned = tuple(run for run in state.spawned if run in unstarted)
+    unreturned = _collect_unreturned(state.ledger)
+    pending = tuple(replace(claim, fence=fence) for claim in state.pending if claim.run_id in unreturned)
+    spawned = tuple(run for run in state.spawned if run in unreturned)
     spawned_at = state.spawned_at if spawned else None
-    dropped = {run: reason for run, reason in state.dropped.items() if run in unstarted}
+    dropped = {run: reason for run, reason in state.dropped.items() if run in unreturned}
     return replace(state, pending=pending, spawned=spawned, spawned_at=spawned_at, dropped=MappingProxyType(dropped))

@@ -185,9 +185,9 @@ class Session:
                 for at in times:
                     self.gaps.skip(job, at, Reason.FATE_UNKNOWN, ROLLED_BACK)
 
-    def give_back(self) -> tuple[str, ...]:
-        """End the term, and return the run ids of the claims that were not started."""
-        self.state, ids = claim_log.give_back(self.state)
+    def return_claims(self) -> tuple[str, ...]:
+        """End the term, and return the unspawned claims. The result is their run ids."""
+        self.state, ids = claim_log.return_claims(self.state)
         self._forget_term()
         return ids
 
@@ -195,14 +195,14 @@ class Session:
         """End the term, and leave the claims that were not started to the node that leads now."""
         self.follow_term(None, now)
         if self.state.pending:
-            self.give_back()
+            self.return_claims()
             self._ended_at = now.boot
 
     def take_returned(self, now: Instant) -> None:
-        """Accept the unstarted claims that the handover notes give back."""
+        """Accept the unstarted claims that the handover notes return."""
         listed = self.handover.returned_runs.intersection(self.state.ledger.unstarted)
         # An adopted run is settled by the answer of its engine.
-        new = sorted(run for run in listed if run not in self.state.returning and not self.runs.knows(run))
+        new = sorted(run for run in listed if run not in self.state.returned_in_memory and not self.runs.knows(run))
         if new:
             self.feed(ClaimsReturned(tuple(new)), now)
 
@@ -301,12 +301,12 @@ class Session:
         return (*self.state.spawned, *self.state.spawning)[:IDS_PER_APPEND] if self._is_announcing(boot) else ()
 
     def _list_returned(self, boot: float) -> tuple[str, ...]:
-        """Return the run ids that the handover note gives back."""
-        return self.state.returning[:IDS_PER_APPEND] if self._is_announcing(boot) else ()
+        """List the run ids of the claims that the handover note returns."""
+        return self.state.returned_in_memory[:IDS_PER_APPEND] if self._is_announcing(boot) else ()
 
     def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
         """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
-        unspawned = {*(claim.run_id for claim in self.state.pending), *self.state.returning}
+        unspawned = {*(claim.run_id for claim in self.state.pending), *self.state.returned_in_memory}
         blocking = {}
         pools = {}
         for run, job in active.items():

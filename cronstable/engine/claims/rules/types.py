@@ -128,7 +128,7 @@ class Record(Struct, frozen=True):
     starts: tuple[Start, ...] = ()
     skips: tuple[Skip, ...] = ()
     spawned: tuple[str, ...] = ()  # run ids spawned since the previous record
-    returned: tuple[str, ...] = ()  # run ids given back unstarted; the next leader starts the same attempt
+    returned: tuple[str, ...] = ()  # run ids of returned claims; the next leader starts the same attempt
     changes: RunChanges | None = None  # None if the writer is a version that logs no ends
 
     def derive_run_id(self, index: int) -> str:
@@ -194,7 +194,7 @@ class Ledger(Struct, frozen=True):
     decisions: Mapping[EpochSeconds, Mapping[str, LoggedDecision]] = field(default_factory=lambda: MappingProxyType({}))
     first_records: Mapping[EpochSeconds, int] = field(default_factory=lambda: MappingProxyType({}))
     unstarted: Mapping[str, tuple[str, EpochSeconds]] = field(default_factory=lambda: MappingProxyType({}))
-    returned: frozenset[str] = frozenset()  # the unstarted run ids that were given back
+    returned: frozenset[str] = frozenset()  # the unstarted run ids that the log shows as returned
     low: int = 0  # from the last readable record; lower numbers may be trimmed
     open: Mapping[str, OpenClaim] = field(default_factory=lambda: MappingProxyType({}))  # by run id
     metadata: Mapping[str, MetadataItem] = field(default_factory=lambda: MappingProxyType({}))
@@ -271,7 +271,7 @@ class Term(Struct, frozen=True):
     """This process's progress in reading and opening the claim log after it won the lease."""
 
     phase: TermPhase = TermPhase.READ_SPAN
-    returned: frozenset[str] = frozenset()  # run ids that the previous holder gave back in its release
+    returned_in_lease: frozenset[str] = frozenset()  # run ids that the previous holder returned in its release
     others: tuple[tuple[float, float], ...] = ()  # boot times from and until which other nodes held the last terms
     nonce: str = ""
     fence: int = 0
@@ -334,7 +334,7 @@ class ClaimState(Struct, frozen=True):
     pending_append: PendingAppend | None = None
     pending: tuple[Claim, ...] = ()  # won but not spawned; kept across terms
     dropped: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))  # run id to unlogged skip reason
-    returning: tuple[str, ...] = ()  # run ids that this process or a handover note has given back
+    returned_in_memory: tuple[str, ...] = ()  # run ids that this process or a handover note has returned
     spawning: tuple[str, ...] = ()  # run ids whose process is being created
     spawned: tuple[str, ...] = ()  # run ids that are spawned but not logged
     spawned_at: float | None = None  # boot time since which they have waited
@@ -361,7 +361,7 @@ class JobsLoaded(Struct, frozen=True):
 class TermBegan(Struct, frozen=True):
     """Event: this process won the lease."""
 
-    returned: tuple[str, ...] = ()  # run ids that the previous holder gave back
+    returned: tuple[str, ...] = ()  # run ids that the previous holder returned
     fence: int = 0  # the lease's fence, or 0 when the current term is reopened
     others: tuple[tuple[float, float], ...] = ()  # as in `Term`
     forgot_until: float | None = None  # as in `HeldTerm`
@@ -372,7 +372,7 @@ class TermEnded(Struct, frozen=True):
 
 
 class ClaimsReturned(Struct, frozen=True):
-    """Event: a former leader's handover note gives back these run ids."""
+    """Event: a former leader's handover note returns the claims with these run ids."""
 
     run_ids: tuple[str, ...]
 

@@ -24,7 +24,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.claims.rules import known_jobs, sweep
 from cronstable.engine.claims.rules import log as claim_log
 from cronstable.engine.claims.rules import records as claim_records
-from cronstable.engine.claims.rules.log import give_back, is_open, may_spawn, step
+from cronstable.engine.claims.rules.log import is_open, may_spawn, return_claims, step
 from cronstable.engine.claims.rules.sweep import CatchUpRules, ClaimableJob, DueOccurrences, LocalChecks
 from cronstable.engine.claims.rules.types import (
     CLAIMS_PER_APPEND,
@@ -324,7 +324,7 @@ class World:
                 self.execute(node, command)
         node.spawning.clear()
         pending_append = node.state.pending_append
-        node.state, ids = give_back(node.state)
+        node.state, ids = return_claims(node.state)
         node.alive = False
         if node.term == self.term and self.holder == node.name:
             self.until = self.t
@@ -571,7 +571,7 @@ def skips_without_an_append(patch: pytest.MonkeyPatch) -> Options:
 
 
 def releases_without_giving_back(patch: pytest.MonkeyPatch) -> Options:
-    substitute(patch, claim_log._collect_unspawned, lambda state: ())
+    substitute(patch, claim_log._collect_to_return, lambda state: ())
     return replace(MILD, jobs=BURST)
 
 

@@ -26,7 +26,7 @@ from pathlib import Path
 import pytest
 
 from cronstable.engine.claims.rules import records as claim_records
-from cronstable.engine.claims.rules.log import give_back, is_open, may_spawn, step
+from cronstable.engine.claims.rules.log import is_open, may_spawn, return_claims, step
 from cronstable.engine.claims.rules.types import (
     Alarm,
     Append,
@@ -188,7 +188,7 @@ class ScenarioRunner:
         while commands := self.feed(at, node, Ready(f"nonce{next(self.nonces)}", flush=True)):
             for command in commands:
                 self.execute(at, node, command, "")
-        _, ids = give_back(self.nodes.pop(node))
+        _, ids = return_claims(self.nodes.pop(node))
         self.output.append(f"released, gives back {' '.join(ids) or 'nothing'}")
 
     def on_delete(self, at: float, node: str, words: list[str]) -> None:

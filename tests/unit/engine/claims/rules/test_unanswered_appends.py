@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cronstable.engine.claims.rules.log import LATE_WRITE_LIMIT, give_back, step
+from cronstable.engine.claims.rules.log import LATE_WRITE_LIMIT, return_claims, step
 from cronstable.engine.claims.rules.types import (
     Append,
     AppendAnswered,
@@ -100,5 +100,5 @@ def test_a_stop_returns_the_run_ids_of_an_unanswered_append() -> None:
     leader.run_to_append(DUE)
     pending_append = leader.state.pending_append
     assert pending_append is not None
-    _, ids = give_back(leader.state)
+    _, ids = return_claims(leader.state)
     assert ids == (pending_append.record.derive_run_id(0),)
