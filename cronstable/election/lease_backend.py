@@ -244,7 +244,7 @@ class LeaseBackend:
 
     @property
     def term(self) -> HeldTerm | None:
-        """The current term with the run ids that were returned to it, or None."""
+        """The current term with the run ids that it inherited, or None."""
         return self._returned_claims.make_term(self.grant, self._rollback_watch.forgot_until)
 
     @property
