@@ -110,7 +110,9 @@ def test_new_pods_notice_a_restore_once_the_advice_of_the_notes_is_followed(shel
     wait_for_two_charges()
     assert "unnoticed" not in shell.run(f"{cronstable} status")
     files = sorted(tmp_path.glob("volume-*/.node-*"))
-    assert [file.stat().st_uid for file in files] == [10001, 10001]
+    # Each node keeps the lease's newest write in one file, and the names of its sections in another.
+    owners = [(file.parent.name, file.stat().st_uid) for file in files]
+    assert owners == [("volume-0", 10001)] * 2 + [("volume-1", 10001)] * 2
 
     shell.run("kill -STOP $ETCD", "cp -a data snapshot", "kill -CONT $ETCD")
     wait_for_two_charges()
