@@ -100,6 +100,8 @@ def _identify_jobs(jobs: Iterable[Job], node: str) -> dict[str, str]:
     for job in jobs:
         if not (job.options.enabled and job.options.runs_on(node)):
             continue
+        if job.schedule.manual:
+            continue  # Only the daemon that is asked starts it, so it cannot run twice.
         if is_named_by_line(job):
             file = job.name.rpartition(":")[0]
             found[_make_name(file, job.command)] = job.name

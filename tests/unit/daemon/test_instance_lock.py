@@ -21,6 +21,7 @@ JOB = {"name": "charge", "command": "true", "schedule": "@daily"}
 SYNC = JOB | {"command": "sync ${TENANT:-all} $HOME $LC_ALL $THEIRS"}
 STATE = {"state": {"path": "state"}}
 OTHER = JOB | {"name": "other"}
+MANUAL = JOB | {"name": "alert-test", "schedule": "@manual"}
 MANY = [JOB | {"name": f"job-{number}"} for number in range(1100)]
 
 
@@ -83,6 +84,7 @@ INDEPENDENT = {
     "a copy in memory": ({"state": {"backend": "memory"}}, {"file": "b.yaml", "state": {"backend": "memory"}}),
     "jobs": (STATE, copy_with(OTHER)),
     "a disabled job": (STATE, copy_with(JOB | {"enabled": False}, OTHER)),
+    "a manual job": (STATE | {"jobs": [JOB, MANUAL]}, copy_with(OTHER, MANUAL)),
     "lines with the same number": (with_crontab("a", "@daily sync\n"), with_crontab("b", "@daily purge\n")),
     "host": ({}, {"hostname": "other"}),
     "node": (as_node("a"), as_node("b")),
