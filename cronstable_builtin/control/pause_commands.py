@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
@@ -15,7 +16,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.client import ClaimLogClient
 from cronstable.engine.gate.pauses import POLL_INTERVAL, PauseTracker, make_pause
 from cronstable.engine.gate.rules.pause_set import CHANGE_BYTES, is_overtaken, measure
-from cronstable.engine.gate.rules.pauses import ALL_JOBS_LAYER, PROTECTED_MARK, PauseChange, PauseInterval
+from cronstable.engine.gate.rules.pauses import ALL_JOBS_LAYER, PauseChange, PauseInterval, make_change_id
 from cronstable.engine.gate.rules.protection import is_forbidden
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
@@ -33,6 +34,7 @@ from cronstable.plugin.contract.commands import (
 )
 from cronstable.plugin.contract.system import Ids
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.control.rules.maintenance import list_layers_to_resume
 
 CONFIRM_TIMEOUT: Final[Seconds] = 12.0
 """How long a change waits for the leader, which looks for requests every 5 seconds."""
@@ -41,8 +43,6 @@ RESTORE_TIMEOUT: Final[Seconds] = 3.0
 MAX_JOBS_NAMED: Final = 5
 CHECK_INTERVAL: Final[Seconds] = 0.02
 MAX_PATTERNS: Final = 32
-LATE_RESUME: Final[Seconds] = 86_400.0
-"""How long after the planned end of a pause for all jobs a resume still belongs to it. Maintenance can overrun."""
 NOT_CONNECTED: Final = "not confirmed: this holds on this node only, because nothing connects the nodes"
 THROUGH_STORE: Final = f"the other nodes follow through the state store within {POLL_INTERVAL:g} s while it works"
 
@@ -68,7 +68,7 @@ class PauseCommands:
         await self._learn_of_pauses()
         change = _make_change(command, self._clock.now().wall, by)
         if isinstance(command, PauseJobs | ResumeJobs) and command.keep_others:
-            change = structs.replace(change, layer=self._choose_layer(change, by))
+            change = structs.replace(change, id=make_change_id("", layer=self._choose_layer(change, by)))
         is_group = isinstance(command, PauseJobs | ResumeJobs)
         if (refusal := self._check_selection(change, is_group=is_group)) is not None:
             return refusal
@@ -100,11 +100,16 @@ class PauseCommands:
         own = f"by {by.label}" if by.limited else ALL_JOBS_LAYER
         if change.pause is not None:
             return own
-        # Resumed pauses count too, as a script may resume twice.
-        recent = {each.pause_layer for each in self._pauses.list_shared() if each.is_in_force(change.at - LATE_RESUME)}
+        changes = self._pauses.list_shared()
+        recent = list_layers_to_resume(changes, now=change.at, own_pause_since=self._find_newest_own_pause(change))
         if own in recent:
             return own
         return ALL_JOBS_LAYER if ALL_JOBS_LAYER in recent else ""
+
+    def _find_newest_own_pause(self, change: PauseChange) -> float:
+        """Return the start of the newest own pause that is in force for a job of ``change``."""
+        pauses = (self._pauses.get_layers(job).own for job in self._pauses.select(change))
+        return max((each.since for each in pauses if each is not None and change.at < each.until), default=-math.inf)
 
     def _check_selection(self, change: PauseChange, *, is_group: bool) -> NoSuchJob | Refused | None:
         for name in change.names:
@@ -158,8 +163,8 @@ class PauseCommands:
         return kept
 
     def _stamp(self, change: PauseChange, *, protects: bool) -> PauseChange:
-        key = self._ids.token(6)
-        return self._pauses.stamp(change, key + PROTECTED_MARK if protects else key)
+        key = make_change_id(self._ids.token(6), layer=change.layer, is_protected=protects)
+        return self._pauses.stamp(change, key)
 
     async def _share(self, given: PauseChange, *, protects: bool) -> tuple[bool, str]:
         """Return whether the leader has confirmed the change, and a message for the operator."""

@@ -3,6 +3,7 @@
 import math
 from unittest.mock import patch
 
+import anyio
 import pytest
 
 from cronstable.api import Actor, Pause, PauseJobs, Refused, Resume, ResumeJobs
@@ -133,16 +134,36 @@ async def test_only_a_yes_lets_a_command_for_all_jobs_end_a_longer_pause_but_a_l
             ("resume --all", True, True, False),
             ("pause --all", True, None, True),
             ("resume --all", True, None, True),
+            ("resume --all", False, None, False),  # The job was paused after the end of the maintenance.
+            ("pause --all", False, None, True),
             ("resume --all --yes", True, None, False),
+            ("resume --all", False, None, False),
             ("pause --all --yes", False, None, False),
         ]:
+            await anyio.sleep(1)
             await node.do(Pause("web-sync", DUE + 9000, by="web"))
+            await anyio.sleep(1)
             with patch.object(control, "can_ask", return_value=is_terminal), patch("click.confirm") as confirm:
                 confirm.return_value = reply
                 text = (await type_in(node, line)).text
             assert (confirm.called, text.count("the pause of web-sync")) == (reply is not None, 1), line
             pause = node.snapshot().paused.get("web-sync")
             assert (pause is not None and pause.by == "web") == is_kept, line
+
+
+@pytest.mark.parametrize(("own_pause_at", "is_kept"), [(-5, True), (30, False)])
+@virtual
+async def test_a_late_resume_keeps_only_the_pauses_from_before_the_end_of_the_maintenance(own_pause_at, is_kept):
+    async with OneMachine(*JOBS).running() as site:
+        node = await site.start()
+        await node.do(PauseJobs((), ("*",), DUE + 20, keep_others=True))
+        await site.wait_until(own_pause_at)
+        await type_in(node, "pause zebra")
+        await site.wait_until(40)
+        await site.restart(node)
+        node = site.nodes[-1]
+        await type_in(node, "resume --all")
+        assert ("zebra" in node.snapshot().paused) == is_kept
 
 
 @virtual

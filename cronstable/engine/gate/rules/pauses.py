@@ -14,7 +14,7 @@ from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 
 PROTECTED_MARK: Final = "-protected"
-"""Ends the id of a protected pause. A node before 2.8 would drop a field when it passes the change on."""
+"""Ends the id of a protected pause."""
 ALL_JOBS_LAYER: Final = "*"
 """The layer of the pause for all jobs. The layer of a job's own pause is the empty text."""
 
@@ -33,7 +33,13 @@ class PauseInterval(Struct, frozen=True):
         return self.since <= at < self.until
 
 
-_SHORT_KEYS: Final = {"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l", "former": "f", "layer": "y"}
+def make_change_id(token: str, *, layer: str = "", is_protected: bool = False) -> str:
+    """Return the id of a change. It holds what an older node would drop as a field when it passes the change on."""
+    key = f"{token}[{layer}]" if layer else token
+    return key + PROTECTED_MARK if is_protected else key
+
+
+_SHORT_KEYS: Final = {"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l", "former": "f"}
 
 
 class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
@@ -43,7 +49,6 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
     ``lines`` is empty, or has the line key of each name. That is an empty text unless the job is in a crontab.
     ``limited``: the caller reaches only some jobs.
     ``former``: those of the ``names`` that are only there for the nodes that still lack a rename.
-    ``layer``: if set, the change replaces only a job's pause in this layer. A node of release 2.8 ignores it.
     """
 
     id: str
@@ -55,7 +60,12 @@ class PauseChange(Struct, frozen=True, omit_defaults=True, rename=_SHORT_KEYS):
     lines: tuple[str, ...] = ()
     limited: bool = False
     former: tuple[str, ...] = ()
-    layer: str = ""
+
+    @property
+    def layer(self) -> str:
+        """If set, the change replaces only a job's pause in this layer. A node of release 2.8 ignores that."""
+        after_token = self.id.partition("[")[2]
+        return after_token.rpartition("]")[0]
 
     @property
     def is_protected(self) -> bool:
@@ -117,8 +127,6 @@ def encode_change(change: PauseChange) -> dict[str, Json]:
         record["lineKey"] = change.lines[0]
     if change.limited:
         record["limited"] = True
-    if change.layer:
-        record["layer"] = change.layer
     if "*" in change.patterns:
         record["all"] = True
     return record
@@ -138,12 +146,9 @@ def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[PauseChange, 
             line_key = decode_as(str, data.get("lineKey"))
             lines = (line_key,) if line_key else ()
             limited = data.get("limited") is True
-            layer = decode_as(str, data.get("layer")) or ""
             patterns = ("*",) if data.get("all") is True else ()
             order = order if key else highest
-            changes.append(
-                PauseChange(key, order, at, pause, patterns=patterns, lines=lines, limited=limited, layer=layer)
-            )
+            changes.append(PauseChange(key, order, at, pause, patterns=patterns, lines=lines, limited=limited))
     return tuple(changes)
 
 

@@ -32,6 +32,11 @@ class PauseLayers(Struct, frozen=True):
         return _find_longest(self.pauses)
 
     @property
+    def own(self) -> PauseInterval | None:
+        """The job's own pause, which is one by name, pattern or tag."""
+        return self.pauses.get("")
+
+    @property
     def protected(self) -> PauseInterval | None:
         """The protected pause that ends last."""
         return _find_longest(self.protections)

@@ -4,7 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.engine.gate.rules.pause_set import KEPT_FOR, PAUSE_SET_BYTES, PauseSet, applies_to, measure, merge
-from cronstable.engine.gate.rules.pauses import ALL_JOBS_LAYER, PROTECTED_MARK, PauseChange, PauseInterval
+from cronstable.engine.gate.rules.pauses import (
+    ALL_JOBS_LAYER,
+    PROTECTED_MARK,
+    PauseChange,
+    PauseInterval,
+    make_change_id,
+)
 from cronstable.engine.gate.rules.protection import apply_protection
 
 
@@ -68,9 +74,9 @@ def test_shrinking_keeps_the_pauses_of_each_layer(seed):
 
     for now in range(1, 200):
         job, layer = rng.choice([*[("*", ALL_JOBS_LAYER)] * 4, ("c*", "by team"), ("a", ""), ("b", ""), ("c*", "")])
-        change = replace(make_change(now, job, rng.choice([None, now + 1000, now + 10_000])), layer=layer)
-        if change.pause is not None and rng.random() < 0.2:
-            change = replace(change, id=f"{now}{PROTECTED_MARK}")
+        change = make_change(now, job, rng.choice([None, now + 1000, now + 10_000]))
+        is_protected = change.pause is not None and rng.random() < 0.2
+        change = replace(change, id=make_change_id(str(now), layer=layer, is_protected=is_protected))
         everything.append(change)
         pause_set = merge(pause_set, PauseSet((change,)), now)
         assert sum(map(measure, pause_set.changes)) <= PAUSE_SET_BYTES

@@ -4,22 +4,23 @@ import pytest
 
 from cronstable.engine.gate.rules.pauses import (
     ALL_JOBS_LAYER,
-    PROTECTED_MARK,
     PauseChange,
     PauseInterval,
     add_up,
     decode_changes,
     encode_change,
+    make_change_id,
 )
 from cronstable.engine.gate.rules.protection import apply_protection
 
 SENDERS = {
     "name": {"names": ("job",)},
-    "all": {"patterns": ("*",), "layer": ALL_JOBS_LAYER},
+    "all": {"patterns": ("*",)},
     "yes": {"patterns": ("*",)},
     "team-name": {"names": ("job",), "limited": True},
-    "team-all": {"patterns": ("j*",), "layer": "by team", "limited": True},
+    "team-all": {"patterns": ("j*",), "limited": True},
 }
+LAYERS = {"all": ALL_JOBS_LAYER, "team-all": "by team"}
 
 
 def parse_changes(story):
@@ -27,7 +28,7 @@ def parse_changes(story):
     for hour, step in enumerate(story.split(", "), 1):
         sender, end = step.split()
         pause = None if end == "resume" else PauseInterval(hour, int(end.rstrip("!")))
-        key = f"{hour}{PROTECTED_MARK}" if end.endswith("!") else str(hour)
+        key = make_change_id(str(hour), layer=LAYERS.get(sender, ""), is_protected=end.endswith("!"))
         yield PauseChange(key, hour, hour, pause, **SENDERS[sender])
 
 
@@ -56,3 +57,11 @@ def test_a_pause_for_all_jobs_leaves_the_other_pauses_of_a_job(story, paused, pr
         valid = apply_protection(changes)
         assert [(each.since, each.until) for each in add_up(valid.changes, math.inf)] == paused
         assert getattr(valid.layers.protected, "until", None) == protected_until
+
+
+@pytest.mark.parametrize("is_protected", [False, True])
+@pytest.mark.parametrize("layer", ["", ALL_JOBS_LAYER, "by [web]", "by x-protected", "by ]-protected"])
+def test_the_id_alone_has_the_layer_and_the_protection(layer, is_protected):
+    """A node of 2.8 passes on only the fields that it knows."""
+    change = PauseChange(make_change_id("0a1b2c", layer=layer, is_protected=is_protected), 1, 1)
+    assert (change.layer, change.is_protected) == (layer, is_protected)
