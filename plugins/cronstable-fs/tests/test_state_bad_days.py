@@ -189,7 +189,7 @@ def test_only_open_recreates_a_removed_root(node_store: NodeStore) -> None:
     assert node_store.read() == ["3"]
 
 
-@pytest.mark.parametrize("number", [errno.EEXIST, errno.ESTALE], ids=errno.errorcode.get)
+@pytest.mark.parametrize("number", [errno.EEXIST, errno.ESTALE, errno.ENOENT], ids=errno.errorcode.get)
 def test_concurrent_directory_creation_succeeds(node_store: NodeStore, number: int) -> None:
     shutil.rmtree(node_store.root)
     real, times = node_store.node.disk.real.makedirs, iter(range(99))

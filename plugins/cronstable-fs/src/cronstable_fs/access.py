@@ -131,7 +131,10 @@ class Access:
         self._created = True
 
     def _make_directory(self, directory: str) -> None:
-        """Create a directory. Retry EEXIST and ESTALE, which stale caches cause when several hosts start at once."""
+        """Create a directory. Retry the errors that occur when several hosts start at once.
+
+        Stale caches cause EEXIST and ESTALE. ENOENT means that GlusterFS has undone the mkdir of a new parent.
+        """
         for last in (False,) * (disk.STALE_RETRIES - 1) + (True,):
             try:
                 self.fs.makedirs(directory, 0o700)
@@ -140,7 +143,7 @@ class Access:
                 if last:
                     self.fs.listdir(directory)
             except OSError as error:
-                if error.errno != errno.ESTALE or last:
+                if error.errno not in (errno.ESTALE, errno.ENOENT) or last:
                     raise
 
     def restore_directories(self) -> None:
