@@ -10,7 +10,7 @@ from tests.integration.daemon import DEADLINE, Daemon, wait_until
 
 pytestmark = pytest.mark.integration
 
-JOB = {"name": "charge", "command": "sleep 600", "schedule": "@manual"}
+JOB = {"name": "charge", "command": "sleep 600", "schedule": "@yearly"}
 OTHER = JOB | {"name": "other"}
 
 
