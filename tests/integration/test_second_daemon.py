@@ -50,13 +50,18 @@ def test_an_active_run_does_not_keep_the_next_daemon_out(daemon, second, config,
         daemon.send(number)
         daemon.wait_for_log("stopping: no new runs, 1 to finish")
     second.start(config)
+    assert second.fetch_job("charge")["name"] == "charge"
+    assert "already running as process" not in second.read_log()
 
 
-def test_a_reload_to_a_job_of_another_daemon_is_an_error(daemon, second, config):
+def test_a_reload_to_a_job_of_another_daemon_is_applied_and_logs_the_conflict(daemon, second, config):
     daemon.start(config)
     second.start(config | {"jobs": [OTHER]})
     second.reload(config | {"jobs": [OTHER, JOB]})
     second.wait_for_log(f"already running as process {daemon.process.pid} ")
+    assert "jobs can run twice until you stop one of the two" in second.read_log()
+    assert second.request("GET", "/jobs/charge")[0] == 200
+    assert daemon.request("GET", "/jobs/charge")[0] == 200
 
 
 def test_without_a_store_a_variable_of_a_command_tells_daemons_apart(daemon, tmp_path):
