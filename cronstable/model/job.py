@@ -136,6 +136,16 @@ class JobOptions:
         return bool(self._read("atEachStart"))
 
     @property
+    def inherits_environment(self) -> bool:
+        """True if the job gets all variables of the daemon."""
+        return bool(self._read("inheritEnvironment"))
+
+    @property
+    def imported_from(self) -> Mapping[str, str]:
+        """The keys of ``importedFrom``. Empty if the job has none."""
+        return self._read("importedFrom") or {}
+
+    @property
     def description(self) -> str:
         """What the job is for, as plain text. Empty if the job has none."""
         return str(self._read("description"))

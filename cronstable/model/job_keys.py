@@ -165,6 +165,19 @@ _IDENTITY: Final = (
         ),
         overridable=True,
     ),
+    JobKey(
+        "importedFrom",
+        InId.NEVER,
+        _mapping(
+            "The line of a crontab that the job replaces. `import crontab --into` writes it, and `switch` reads it.",
+            {"host": "web1", "crontab": "/etc/cron.d/shop"},
+            host=_text("The name of the server that has the crontab.", "web1"),
+            crontab=_text("The path of the crontab.", "/etc/cron.d/shop"),
+            crontabChecksum=_text("Shows whether the crontab has changed since the import.", "5d41402abc4b2a76"),
+            lineChecksum=_text("Identifies the job's line in the crontab.", "7c211433f0207159"),
+        ),
+        overridable=True,
+    ),
 )
 
 _BASICS: Final = (
@@ -228,6 +241,13 @@ _BASICS: Final = (
         InId.SPECIAL,
         _optional_text("A file of KEY=VALUE lines, relative to this file. Read at each start.", "backup.env"),
         field="env_file",
+    ),
+    JobKey(
+        "inheritEnvironment",
+        InId.UNLESS_DEFAULT,
+        _flag("Pass the daemon's variables to the job. If false, the job gets only the locale from them."),
+        default=True,
+        overridable=True,
     ),
     JobKey(
         "workingDirectory",

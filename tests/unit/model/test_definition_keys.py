@@ -18,36 +18,37 @@ SCHEDULE: Final = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)
 HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 
 SHOWN: Final = """
-after after.job after.when
-alert.afterFailures alert.enabled alert.groupInterval alert.onMissed alert.repeatAfter archiveOutput atEachStart
-captureStderr captureStdout catchupJitterSeconds celery.app celery.args celery.broker celery.broker.fromEnvVar
-celery.broker.fromFile celery.lostAfter celery.queue celery.resultBackend celery.resultBackend.fromEnvVar
-celery.resultBackend.fromFile celery.task celery.tls.ca celery.tls.cert clusterPolicy command concurrencyPolicy
-concurrencyScope description docker.command docker.container docker.cpus docker.entrypoint docker.host docker.hostname
-docker.image docker.init docker.mem_limit docker.network_mode docker.networks docker.pids_limit docker.project
-docker.pull_policy docker.service docker.tls.ca docker.tls.cert docker.user docker.volumes docker.volumes_from
-docker.working_dir enabled env_file except executionTimeout failsWhen.always failsWhen.nonzeroReturn
-failsWhen.producesStderr failsWhen.producesStdout group http.contentType http.expectedStatus http.headers.*.fromEnvVar
-http.headers.*.fromFile http.keepAlive http.method http.proxyFromEnvironment http.quoteIdempotencyKey
-http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout http.tls.ca http.tls.cert http.url.fromEnvVar
-http.url.fromFile killTimeout kubernetesJob.args kubernetesJob.command kubernetesJob.deploymentId kubernetesJob.fromFile
-kubernetesJob.image kubernetesJob.kubeconfig kubernetesJob.namespace kubernetesJob.serviceAccountName
-kubernetesJob.startTimeout kubernetesJob.ttlSecondsAfterFinished maxLineLength memoryLimit monitor.fail monitor.log
-monitor.method monitor.proxyFromEnvironment monitor.start monitor.success monitor.untilRepaired monitor.url.fromEnvVar
-monitor.url.fromFile monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
-onFailure.retry.backoffMultiplier onFailure.retry.exceptExitCodes onFailure.retry.initialDelay onFailure.retry.jitter
-onFailure.retry.maximumDelay onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onPaused onUnfinishedClaim
-onlyIfLastSucceeded outputAsMessage params.*.choices params.*.default params.*.description params.*.secret pool priority
+after after.job after.when alert.afterFailures alert.enabled alert.groupInterval alert.onMissed alert.repeatAfter
+archiveOutput atEachStart captureStderr captureStdout catchupJitterSeconds celery.app celery.args celery.broker
+celery.broker.fromEnvVar celery.broker.fromFile celery.lostAfter celery.queue celery.resultBackend
+celery.resultBackend.fromEnvVar celery.resultBackend.fromFile celery.task celery.tls.ca celery.tls.cert clusterPolicy
+command concurrencyPolicy concurrencyScope description docker.command docker.container docker.cpus docker.entrypoint
+docker.host docker.hostname docker.image docker.init docker.mem_limit docker.network_mode docker.networks
+docker.pids_limit docker.project docker.pull_policy docker.service docker.tls.ca docker.tls.cert docker.user
+docker.volumes docker.volumes_from docker.working_dir enabled env_file except executionTimeout failsWhen.always
+failsWhen.nonzeroReturn failsWhen.producesStderr failsWhen.producesStdout group http.contentType http.expectedStatus
+http.headers.*.fromEnvVar http.headers.*.fromFile http.keepAlive http.method http.proxyFromEnvironment
+http.quoteIdempotencyKey http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout http.tls.ca http.tls.cert
+http.url.fromEnvVar http.url.fromFile importedFrom.crontab importedFrom.crontabChecksum importedFrom.host
+importedFrom.lineChecksum inheritEnvironment killTimeout kubernetesJob.args kubernetesJob.command
+kubernetesJob.deploymentId kubernetesJob.fromFile kubernetesJob.image kubernetesJob.kubeconfig kubernetesJob.namespace
+kubernetesJob.serviceAccountName kubernetesJob.startTimeout kubernetesJob.ttlSecondsAfterFinished maxLineLength
+memoryLimit monitor.fail monitor.log monitor.method monitor.proxyFromEnvironment monitor.start monitor.success
+monitor.untilRepaired monitor.url.fromEnvVar monitor.url.fromFile monitorResources monitorResources.enabled
+monitorResources.history monitorResources.interval name onFailure.retry.backoffMultiplier
+onFailure.retry.exceptExitCodes onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay
+onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onPaused onUnfinishedClaim onlyIfLastSucceeded
+outputAsMessage params.*.choices params.*.default params.*.description params.*.secret pool priority
 redactArchivedSecrets report.apprise.maskSecrets report.apprise.timeout report.apprise.url.fromEnvVar
 report.apprise.url.fromFile report.mail.from report.mail.html report.mail.maskSecrets report.mail.password.fromEnvVar
 report.mail.password.fromFile report.mail.smtpHost report.mail.smtpPort report.mail.starttls report.mail.subject
 report.mail.tls report.mail.to report.mail.username report.mail.validate_certs report.mailto.from report.mailto.html
 report.mailto.maskSecrets report.mailto.password.fromEnvVar report.mailto.password.fromFile report.mailto.smtpHost
 report.mailto.smtpPort report.mailto.starttls report.mailto.subject report.mailto.tls report.mailto.to
-report.mailto.username report.mailto.validate_certs report.sentry.dsn.fromEnvVar
-report.sentry.dsn.fromFile report.sentry.environment report.sentry.fingerprint report.sentry.level
-report.sentry.maskSecrets report.sentry.maxStringLength report.shell.command report.shell.maskSecrets report.shell.shell
-report.shell.timeout report.webhook.contentType report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile
+report.mailto.username report.mailto.validate_certs report.sentry.dsn.fromEnvVar report.sentry.dsn.fromFile
+report.sentry.environment report.sentry.fingerprint report.sentry.level report.sentry.maskSecrets
+report.sentry.maxStringLength report.shell.command report.shell.maskSecrets report.shell.shell report.shell.timeout
+report.webhook.contentType report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile
 report.webhook.maskSecrets report.webhook.method report.webhook.proxyFromEnvironment report.webhook.signature.header
 report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromFile report.webhook.timeout
 report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.at schedule.cron schedule.dayMatch
