@@ -138,7 +138,8 @@ class OptionsBuilder(Struct):
             entries = [each for each in environment if isinstance(each, dict)]
         fields["environment"], fields["secret_files"] = _split_variables(entries)
         directory = fields.get("working_directory")
-        if isinstance(directory, str):
+        # With a `user`, each run looks up the home on its own node.
+        if isinstance(directory, str) and fields.get("user") is None:
             fields["working_directory"] = self._expand_home(directory)
         raw, problems = self._share_raw({k: v for k, v in merged.items() if k not in _FIELD_BY_KEY})
         fields["raw"] = raw

@@ -114,7 +114,7 @@ def _select_command_variables(jobs: Iterable[Job], environ: Mapping[str, str]) -
     """Return the daemon's variables that a local command names. Its shell expands them, and not the loader."""
     named: set[str] = set()
     for job in jobs:
-        if job.runner is None:
+        if job.runner is None and job.options.inherits_environment:
             text = job.command if isinstance(job.command, str) else " ".join(job.command)
             named.update(_SHELL_VARIABLE.findall(text))
     return {name: environ[name] for name in named & environ.keys() if not _SESSION_VARIABLE.fullmatch(name)}

@@ -72,8 +72,17 @@ def _resolve_user(user: str | int, gid: int | None) -> ProcessUser:
             raise UserSwitchError(f"user: uid {user} has no account on this host, so group is needed as well")
         return ProcessUser(user, gid, (gid,))
     primary = entry.pw_gid if gid is None else gid
-    variables = (("HOME", entry.pw_dir), ("LOGNAME", entry.pw_name), ("USER", entry.pw_name))
-    return ProcessUser(entry.pw_uid, primary, tuple(os.getgrouplist(entry.pw_name, primary)), variables)
+    return ProcessUser(entry.pw_uid, primary, tuple(os.getgrouplist(entry.pw_name, primary)), _list_variables(entry))
+
+
+def read_own_variables() -> dict[str, str]:
+    """Return HOME, LOGNAME and USER of this process's account, if it has one. This can block."""
+    entry = _find_account(os.geteuid())
+    return {} if entry is None else dict(_list_variables(entry))
+
+
+def _list_variables(entry: pwd.struct_passwd) -> tuple[tuple[str, str], ...]:
+    return ("HOME", entry.pw_dir), ("LOGNAME", entry.pw_name), ("USER", entry.pw_name)
 
 
 def _find_account(user: str | int) -> pwd.struct_passwd | None:

@@ -27,7 +27,7 @@ from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.executor import RunExecutor
 from cronstable.engine.runs.launcher import judge_cancellation
 from cronstable.engine.runs.masking import SecretReader
-from cronstable.engine.runs.prepare import add_date, prepare
+from cronstable.engine.runs.prepare import add_date, prepare, select_inherited
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.model.job import MASK, Job
@@ -111,8 +111,10 @@ class Trial:
         """
         request, options = self._request, self._job.options
         if self._job.runner is None:
-            job = replace(self._job, options=replace(options, user=None, group=None, working_directory=None))
-            environ = add_date({**os.environ, **account}, request)
+            # The account's variables are in `environ`, so `prepare` must not look any up.
+            raw = {**options.raw, "inheritEnvironment": True}
+            job = replace(self._job, options=replace(options, user=None, group=None, working_directory=None, raw=raw))
+            environ = add_date({**select_inherited(options, os.environ), **account}, request)
             variables = (await prepare(job, request.variables, environ=environ, threads=self._host.threads)).env
         else:
             variables = (await self._remote.prepare_start(request)).request.variables

@@ -22,6 +22,7 @@ from cronstable.cli.service_user import explain_refused_users, find_service_user
 from cronstable.cli.subcommand import INTERRUPTED
 from cronstable.cli.terminal import format_duration, format_time, sanitize
 from cronstable.config.validation.accounts import find_account
+from cronstable.engine.runs.prepare import select_inherited
 from cronstable.model.definition import definitions
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
@@ -139,14 +140,19 @@ def try_command(
     if losses := list(list_losses(job, passed, trial.variables)):
         raise click.ClickException("\n".join(map(sanitize, losses)))
     own = {*list_own(job), *trial.variables, *account}
-    _check_lacking(job, withheld - own, dry_run=dry_run)
-    _warn_of_replaced(callers, environ, of_service=service.values.keys() - own - passed.keys())
-    unset = list_unset(job, known={*own, *environ, *withheld}, with_defaults=not service.is_complete)
+    inherited = select_inherited(job.options, environ)
+    of_service = {name for name in service.values if inherited.get(name) == environ[name]}
+    lacking = list_withheld(callers, inherited) - own
+    # The service's unknown variables cannot reach a job that inherits none.
+    knows_service = service.is_complete or not job.options.inherits_environment
+    _check_lacking(job, lacking, dry_run=dry_run)
+    _warn_of_replaced(callers, inherited, of_service=of_service - own - passed.keys())
+    unset = list_unset(job, known={*own, *inherited, *lacking}, with_defaults=not knows_service)
     is_interactive = not yes and os.isatty(0)
-    _check_unset(unset, callers, knows_service=service.is_complete, is_interactive=is_interactive, dry_run=dry_run)
-    has_default_path = "PATH" not in {*own, *service.values}
+    _check_unset(unset, callers, knows_service=knows_service, is_interactive=is_interactive, dry_run=dry_run)
+    has_default_path = "PATH" not in {*own, *of_service}
     if has_default_path:
-        _warn_of_programs(job, callers, environ)
+        _warn_of_programs(job, callers, inherited)
     time = None if at is None else format_time(at, job.schedule.zone)
     if dry_run:
         for remark in _list_remarks(job, trial.node):

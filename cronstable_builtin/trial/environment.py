@@ -15,8 +15,9 @@ import click
 from cronstable.config.crontabs.reader import CAPTURE_STDOUT, LIKE_CRON
 from cronstable.config.envfile import read_env_file
 from cronstable.model.job import Job
+from cronstable.process.clean_environment import STANDARD_PATH
 
-_SERVICE: Final = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
+_SERVICE: Final = {"PATH": STANDARD_PATH, "LANG": "C.UTF-8"}
 SERVICE_UMASK: Final = 0o022
 _KEPT: Final = ("TZ", "TZDIR", LIKE_CRON, CAPTURE_STDOUT)
 """The variables that decide how the configuration is read. ``next`` follows them too."""

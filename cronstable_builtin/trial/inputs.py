@@ -26,11 +26,11 @@ from cronstable.model.job_keys import JOB_KEYS
 from cronstable.model.runs import Params
 from cronstable.plugin.manager import Plugins
 from cronstable.plugin.share_reads import ShareReads
-from cronstable.process.user import UserSwitchError, resolve_process_user
+from cronstable.process.user import UserSwitchError, read_own_variables, resolve_process_user
 from cronstable_builtin.remote.start_options import check_range, choose_occurrence
 from cronstable_builtin.remote.time_of_day import parse_moment
 
-_RUN_KEYS: Final = frozenset({"environment", "params", "memoryLimit", "successExitCodes"})
+_RUN_KEYS: Final = frozenset({"environment", "inheritEnvironment", "params", "memoryLimit", "successExitCodes"})
 """The keys that affect an attempt, apart from those with a field in ``JobOptions`` and the runner's."""
 _LOCAL_KEYS: Final = frozenset({"env_file", "workingDirectory", "user", "group", "memoryLimit"})
 
@@ -148,11 +148,16 @@ def check_params(job: Job, given: Mapping[str, str]) -> Params:
 def check_user(job: Job, *, must_switch: bool) -> dict[str, str]:
     """Return the variables of the job's user. With ``must_switch``, fail unless this process can become that user."""
     user, group = job.options.user, job.options.group
-    if job.runner is not None or (user is None and group is None):
+    if job.runner is not None:
         return {}
+    variables = {}
+    if user is None and not job.options.inherits_environment:
+        variables = read_own_variables()
+    if user is None and group is None:
+        return variables
     resolve = partial(resolve_process_user, user, group, effective_gid=os.getegid())
     try:
-        variables = dict(resolve(effective_uid=0).variables)
+        variables.update(resolve(effective_uid=0).variables)
     except UserSwitchError as error:
         if must_switch:
             raise click.ClickException(f"{error}; create it, or add --as-me to run the job as yourself") from None

@@ -35,6 +35,14 @@ def _can_become(kind: str, number: int) -> bool:
     return sys.platform == "win32" or os.geteuid() == 0 or number == (os.geteuid() if kind == "user" else os.getegid())
 
 
+def is_other_user(user: str | int | None) -> bool:
+    """Return True if a job's ``user`` is an ordinary user: neither root nor the user of this process."""
+    if user is None or sys.platform == "win32":
+        return False
+    uid = user if isinstance(user, int) else find_account("user", user)
+    return uid not in (0, os.geteuid())
+
+
 def find_account(kind: str, name: str) -> int | None:
     """Return the id of the named ``user`` or ``group``, or None if this host has no such account."""
     try:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
@@ -12,7 +10,7 @@ from typing import Final
 
 from cronstable.config.jobs import JobCollector
 from cronstable.config.merge import Layer
-from cronstable.config.validation.accounts import find_account
+from cronstable.config.validation.accounts import is_other_user
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Job, Json
 from cronstable.model.printable import format_count
@@ -27,8 +25,8 @@ def check_inherited_secrets(
     job_set: JobCollector, references: Iterable[tuple[str, KeyPath, str]], environ: Mapping[str, str]
 ) -> None:
     """Report each such variable at its first use. ``references`` has the file and path of each ``${VAR}``."""
-    is_other = cache(_is_other_user)
-    jobs = [job for job in job_set.jobs if job.options.enabled and job.runner is None and is_other(job.options.user)]
+    is_other = cache(is_other_user)
+    jobs = [job for job in job_set.jobs if is_other(job.options.user) and _inherits(job)]
     if not jobs:
         return
     by_file: defaultdict[str, dict[KeyPath, list[str]]] = defaultdict(dict)
@@ -45,11 +43,8 @@ def check_inherited_secrets(
                 job_set.report_once(Layer(document, ()), _advise(path, name, heirs))
 
 
-def _is_other_user(user: str | int | None) -> bool:
-    """Root does not count, because it can read the secret in any case."""
-    if user is None or sys.platform == "win32":
-        return False
-    return (user if isinstance(user, int) else find_account("user", user)) not in (0, os.geteuid())
+def _inherits(job: Job) -> bool:
+    return job.options.enabled and job.runner is None and job.options.inherits_environment
 
 
 def _replaces(job: Job, name: str, job_set: JobCollector) -> bool:

@@ -21,7 +21,7 @@ from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest
 from cronstable.engine.runs.helper_starts import HelperStartLimiter
 from cronstable.engine.runs.line_relay import LineRelay
 from cronstable.engine.runs.masking import MaskedRelay, SecretReader
-from cronstable.engine.runs.prepare import add_date, needs_lookups, prepare
+from cronstable.engine.runs.prepare import add_date, needs_lookups, prepare, select_inherited
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner, OnStuck
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
@@ -198,7 +198,7 @@ class CommandRunner(GroupRunner):
         raise _CancelledBeforeSpawn
 
     async def _prepare(self, variables: Mapping[str, str]) -> SpawnSpec:
-        environ = add_date(self._tools.environ, self._request)
+        environ = add_date(select_inherited(self._job.options, self._tools.environ), self._request)
         with self._request.cancellation.scope() if needs_lookups(self._job.options) else nullcontext():
             return await prepare(self._job, variables, environ=environ, threads=self._tools.threads)
         raise _CancelledBeforeSpawn

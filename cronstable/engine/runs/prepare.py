@@ -15,9 +15,10 @@ from cronstable.model.run_date import compute_date, get_date
 from cronstable.plugin.contract.system import Threads
 from cronstable.plugin.mounts import FILE_LANE
 from cronstable.plugin.text_files import read_secret_file
+from cronstable.process.clean_environment import make_clean_environment
 from cronstable.process.os_text import to_os_variables
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
-from cronstable.process.user import ProcessUser, UserSwitchError, resolve_process_user
+from cronstable.process.user import ProcessUser, UserSwitchError, read_own_variables, resolve_process_user
 
 T = TypeVar("T")
 
@@ -28,7 +29,13 @@ LOOKUP_TIMEOUT: Seconds = 10.0
 def needs_lookups(options: JobOptions) -> bool:
     """Return True if ``prepare`` may have to wait."""
     has_account = options.user is not None or options.group is not None
-    return has_account or bool(options.env_file or options.secret_files or options.working_directory)
+    has_paths = bool(options.env_file or options.secret_files or options.working_directory)
+    return has_account or has_paths or not options.inherits_environment
+
+
+def select_inherited(options: JobOptions, environ: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the variables that a job starts from, given the daemon's ``environ``."""
+    return environ if options.inherits_environment else make_clean_environment(environ)
 
 
 def add_date(environ: Mapping[str, str], request: RunRequest) -> dict[str, str]:
@@ -39,7 +46,7 @@ def add_date(environ: Mapping[str, str], request: RunRequest) -> dict[str, str]:
 
 
 async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[str, str], threads: Threads) -> SpawnSpec:
-    """Build the spawn specification of ``job`` from the run's ``variables`` and the daemon's ``environ``.
+    """Build the spawn specification of ``job`` from the run's ``variables`` and the ``environ`` that it inherits.
 
     Raise ``SpawnFailed`` if the user, the ``env_file``, a secret file or the working directory is unusable.
     """
@@ -49,6 +56,8 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
         identity = await _resolve_user(options.user, options.group, threads)
     # Each source overrides the ones before it.
     env = dict(environ)
+    if options.user is None and not options.inherits_environment:
+        env.update(await _look_up(threads, read_own_variables, "the account database"))
     if identity is not None:
         env.update(identity.variables)
         identity = identity if identity.needs_switch else None
@@ -57,9 +66,8 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
     secrets = await read_secret_variables(job, threads) if options.secret_files else {}
     env.update(to_os_variables((*options.environment, *secrets.items(), *variables.items())))
     directory = options.working_directory
-    if directory is not None and directory.startswith("~") and "\0" not in directory:
-        # The home of ~NAME is looked up for each run, like the job's user.
-        directory = await _look_up(threads, partial(os.path.expanduser, directory), "the account database")
+    if directory is not None:
+        directory = await _expand_home(directory, identity, threads)
     if directory is not None and identity is None:
         # With another user, the exec helper does this check, because that user's access differs from root's.
         await _check_directory(directory, threads)
@@ -88,6 +96,19 @@ async def _resolve_user(user: str | int | None, group: str | int | None, threads
         )
     except UserSwitchError as error:
         raise SpawnFailed(str(error)) from error
+
+
+async def _expand_home(directory: str, user: ProcessUser | None, threads: Threads) -> str:
+    """Replace ``~`` or ``~NAME``. A home is looked up for each run, like the job's user."""
+    if not directory.startswith("~") or "\0" in directory:
+        return directory
+    names_no_user = directory.partition("/")[0] == "~"
+    if names_no_user and user is not None and user.uid not in (None, os.geteuid()):
+        home = dict(user.variables).get("HOME")
+        if not home:
+            raise SpawnFailed(f"cannot enter the working directory {directory!r}: uid {user.uid} has no home")
+        return home + directory[1:]
+    return await _look_up(threads, partial(os.path.expanduser, directory), "the account database")
 
 
 async def _read_env_file(path: str, threads: Threads) -> Mapping[str, str]:

@@ -379,3 +379,16 @@ def test_a_job_of_the_service_gets_its_variables_or_is_refused(tmp_path, file, c
     assert re.findall(r"exits with (\d)", done.stdout) == [str(code), str(code), "0"]
     assert "got prod" not in done.stdout
     assert done.stderr.count(f"the systemd service runs as another, so it cannot run a job as {getpass.getuser()}") == 1
+
+
+@pytest.mark.parametrize("options", [[], ["--dry-run"]])
+def test_a_job_that_does_not_inherit_lacks_the_services_variables(tmp_path, options):
+    (file := tmp_path / "default").write_text("OF_SERVICE=1\nPATH=/of/service\nLC_TIME=C\n")
+    write_jobs(tmp_path, {"command": 'env; : "$OF_SERVICE"', "inheritEnvironment": False})
+    set_up = f"from cronstable_builtin.trial import service as s; s.DEFAULT_CONFIG, s._FILES = '.', [{str(file)!r}]\n"
+    script = f"{set_up}from cronstable.cli.subcommand import invoke; import sys; invoke('try', sys.argv[1:])"
+    command = [sys.executable, "-c", script, "job", "-c", ".", "-e", "GIVEN=1", *options]
+    done = subprocess.run(command, cwd=tmp_path, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True)
+    assert {"LC_TIME=C", "GIVEN=1", f"USER={ME}"} <= set(done.stdout.split())
+    assert ("OF_SERVICE=" in done.stdout, "/of/service" in done.stdout) == (False, False)
+    assert "the command uses OF_SERVICE, which nobody sets" in done.stderr

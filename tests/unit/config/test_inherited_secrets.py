@@ -80,3 +80,7 @@ def test_one_advisory_names_the_variable_the_jobs_and_the_remedy(advise):
     assert finding.message == f"the secret in X is inherited by job `a` of user `{OTHER}` and by 2 more jobs"
     assert finding.path == ("heartbeat", "url", "fromEnvVar")
     assert "`fromFile` and unset X" in finding.hint
+
+
+def test_a_job_that_does_not_inherit_is_no_heir(advise):
+    assert advise(HEARTBEAT, [{**JOB, "inheritEnvironment": False}]) == []

@@ -68,7 +68,7 @@ def test_all_typed_keys_reach_the_options(load_files: Any) -> None:
     assert (options.execution_timeout, options.kill_timeout) == (1.5, 0)
     assert options.fails_when == FailsWhen(produces_stdout=True, produces_stderr=False)
     assert options.environment == (("A", "1"),)
-    assert options.working_directory == "/home/cron/x"
+    assert options.working_directory == "~/x"
     assert (options.user, options.group, options.priority) == (12, 13, "idle")
     assert str(job.schedule.zone) == "Europe/Paris"
     assert options.raw == {"startingDeadlineSeconds": 60}
@@ -372,3 +372,9 @@ def test_an_empty_directory_is_valid_with_an_advisory(tmp_path: Path, plugins: P
     assert finding.severity is Severity.ADVISORY
     assert finding.file == str(tmp_path)
     assert "*.yaml" in finding.allowed
+
+
+def test_a_tilde_is_the_daemons_home_for_a_job_without_a_user(load_files) -> None:
+    text = "jobs: [{name: a, command: x, schedule: '@daily', workingDirectory: ~/x}]"
+    result = load_files({"cronstable.yaml": text}, environ={"HOME": "/home/cron"})
+    assert _jobs(result)["a"].options.working_directory == "/home/cron/x"
