@@ -1,4 +1,4 @@
-"""One machine with real systemd, the packaged unit and the file of ``init`` reboots with mistakes in its files."""
+"""One machine with real systemd, the packaged unit and the file of ``init`` reboots, or restarts its service."""
 
 import email.policy
 import json
@@ -87,3 +87,36 @@ def test_a_reboot_runs_the_other_jobs_and_a_refused_start_is_told_once(lab):
         wait_until(lambda job=job: lab.list_starts(job)[-1].at > mended_at, PATIENCE, job)
     wait_until(lambda: inbox.find("the configuration is valid again"), PATIENCE, "the message about the repair")
     assert "downtime" in machine.sh("/opt/cronstable/bin/cronstable runs report -n 500 --json")
+
+
+def test_a_server_that_has_left_cron_keeps_its_programs(lab):
+    machine = install(lab)
+    machine.write("/srv/talk", "while echo out && echo err >&2; do sleep 0.1; done\n")
+    starts = ("nohup {} &", "nohup {} >/dev/null 2>&1 &", "setsid -f {}", "setsid -f {} >/dev/null 2>&1")
+    jobs = [make_job(f"app-{n}", "@reboot", each.format("sh /srv/talk")) for n, each in enumerate(starts)]
+    backup = "while [ -e /srv/busy ]; do sleep 0.1; done"
+    jobs.append(make_job("backup", "* * * * * * *", backup, concurrencyPolicy="Forbid"))
+    machine.write("/etc/cronstable.d/jobs.yaml", json.dumps({"defaults": {"captureStdout": True}, "jobs": jobs}))
+    machine.sh("cp -r /srv/checkout/packaging/from-cron/* /etc/systemd/system/; systemctl enable --now cronstable")
+
+    def list_programs():
+        time.sleep(3)  # A second copy would have started by now, and a closed pipe would have ended a program.
+        # The shell forks for `sleep`, and the child briefly has the same command line.
+        return machine.sh("ps -o pid=,etimes=,args= -C sh | awk '$2 > 0 && $4 == \"/srv/talk\" { print $1 }'").split()
+
+    wait_until(lambda: all(lab.list_starts(job["name"]) for job in jobs), PATIENCE, "all jobs")
+    programs = list_programs()
+    assert len(programs) == len(starts)
+    machine.sh("systemctl restart cronstable; touch /srv/busy")
+    assert list_programs() == programs
+
+    before = lab.list_starts("backup")
+    machine.sh("systemctl kill --kill-who=main --signal=KILL cronstable")
+    wait_until(lambda: "outlived its daemon" in machine.read_log(), PATIENCE, "the next daemon")
+    assert (list_programs(), lab.list_starts("backup")) == (programs, before)
+    machine.sh("rm /srv/busy")
+    wait_until(lambda: lab.list_starts("backup") != before, PATIENCE, "the next backup")
+    assert "interrupted" in machine.sh("/opt/cronstable/bin/cronstable runs backup -n 500")
+
+    machine.sh("systemctl disable --now cronstable")
+    assert list_programs() == programs
