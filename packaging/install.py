@@ -24,6 +24,7 @@ REPO = Path(__file__).resolve().parents[1]
 DEFAULT_PLUGINS = ("fs", "logs", "flow", "notify-webhook")
 SERVICE_CONFIG = Path("/etc/cronstable.d")
 UNIT = Path("/etc/systemd/system/cronstable.service")
+NEEDRESTART_EXEMPTION = Path("/etc/needrestart/conf.d/cronstable.conf")
 OWN_PREFIX = "install-"
 """The beginning of the names of the environments that this script creates, and may remove."""
 
@@ -266,6 +267,9 @@ def print_service_steps() -> None:
         print("\nRestart the service:\n  sudo systemctl restart cronstable")
         if UNIT.read_bytes() != packaged.read_bytes():
             print(f"{UNIT} differs from {packaged}, and was left as it is.")
+        if not NEEDRESTART_EXEMPTION.exists():
+            print("\nKeep needrestart from restarting the service at each update of a library:")
+            print(f"  sudo install -D -m 644 packaging/needrestart/cronstable.conf {NEEDRESTART_EXEMPTION}")
     python = Path(sys.executable).resolve()
     if not all(folder.stat().st_mode & 0o001 for folder in python.parents):
         print(f"\nOther users cannot run {python}. For a service, install again with PYTHON=/usr/bin/python3.")

@@ -82,6 +82,14 @@ def test_root_installs_what_the_unit_runs(script):
     assert f"ExecStart={script.SYSTEM.current}/bin/cronstable -c {script.SERVICE_CONFIG}\n" in unit
 
 
+def test_an_upgrade_of_the_service_names_a_missing_exemption(script, tmp_path, capsys):
+    script.UNIT, script.NEEDRESTART_EXEMPTION = tmp_path / "cronstable.service", tmp_path / "exemption"
+    for file, is_named in [(script.UNIT, True), (script.NEEDRESTART_EXEMPTION, False)]:
+        file.touch()
+        script.print_service_steps()
+        assert ("packaging/needrestart/cronstable.conf" in capsys.readouterr().out) == is_named
+
+
 def test_an_upgrade_keeps_what_was_added(install, current):
     install()
     for name in ("cronstable", "cronstable_etcd", "sentry_sdk", "urllib3"):

@@ -1,4 +1,16 @@
 ---
+# This is first, because apt runs needrestart. A checkout of 2.9 or older lacks the file.
+- name: Exempt the service from needrestart
+  vars:
+    cronstable_exemption: "{{ cronstable_checkout | expanduser | realpath }}/packaging/needrestart/cronstable.conf"
+  ansible.builtin.copy:
+    src: "{{ cronstable_exemption }}"
+    dest: /etc/needrestart/conf.d/
+    mode: "0644"
+    directory_mode: "0755"
+    force: false
+  when: cronstable_exemption is file
+
 - name: Install what a bare Debian lacks
   ansible.builtin.apt:
     name: "{{ cronstable_before.missing_packages }}"
