@@ -107,7 +107,7 @@ class Shell:
         except OSError as error:
             raise NotDelivered(str(error)) from None
         # The host masks the output, and then shortens it.
-        detail = f"\n{end.output.decode('utf-8', 'ignore')}" if end.output else ""
+        detail = f"\n{end.output.decode('utf-8', 'replace')}" if end.output else ""
         if end.timed_out:
             raise NotDelivered(f"the command was terminated after {self._settings.timeout:g} s{detail}")
         if end.exit_code != 0:

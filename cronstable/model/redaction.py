@@ -197,35 +197,33 @@ class Mask:
         self._secrets.update(secrets)
         self._parts = None
 
-    def apply(self, text: str, *, is_piece: bool = False) -> str:
-        """Return the text without secrets. ``is_piece``: it was cut, so it may begin or end within one."""
+    def apply(self, text: str, *, start: int = 0, is_cut: bool = False, is_unfinished: bool = False) -> str:
+        """Return the text from ``start`` on, without secrets. One that begins before ``start`` is masked too.
+
+        ``is_cut``: the text may begin within a secret, so as much is left out as the rest of a secret can fill.
+        ``is_unfinished``: the text may end within a secret, so all of it is left out if there are any.
+        The text is never compared with the beginning or the end of a secret. The result would confirm a guess of it.
+        """
         if self._parts is None:
-            self._parts = _sort_parts({part for secret in self._secrets for part in _list_masked_parts(secret)})
+            parts = {part for secret in self._secrets for part in _list_masked_parts(secret)}
+            self._parts = sorted(parts, key=lambda part: (-len(part), part))
+        if not self._parts:
+            return text[start:]
+        if is_unfinished:
+            return ""
+        if is_cut:
+            start = max(start, len(self._parts[0]) - 1)
         # A substring search is many times faster than a regular expression, and most output has no secret.
         present = [part for part in self._parts if part in text]
-        if is_piece and len(text) >= MIN_SECRET_LENGTH:
-            cut_ends = (end for part in self._parts for end in _find_cut_ends(text, part))
-            present = _sort_parts({*present, *cut_ends})
         if not present:
-            return text
+            return text[start:]
         # The pattern has the mask too, so that a secret is not found inside an earlier mask.
-        return re.sub("|".join(map(re.escape, [*present, MASK])), MASK, text)
-
-
-def _sort_parts(parts: Iterable[str]) -> list[str]:
-    return sorted(parts, key=lambda part: (-len(part), part))
-
-
-def _find_cut_ends(text: str, secret: str) -> Iterator[str]:
-    """Yield the end of a secret with which ``text`` begins, and the start with which it ends."""
-    if text in secret:
-        yield text
-    elif text[:MIN_SECRET_LENGTH] in secret or text[-MIN_SECRET_LENGTH:] in secret:
-        for size in range(MIN_SECRET_LENGTH, min(len(secret), len(text))):
-            if text.startswith(secret[-size:]):
-                yield secret[-size:]
-            if text.endswith(secret[:size]):
-                yield secret[:size]
+        pattern = re.compile("|".join(map(re.escape, [*present, MASK])))
+        for found in pattern.finditer(text):
+            if found.end() > start:
+                start = min(start, found.start())
+                break
+        return pattern.sub(MASK, text[start:])
 
 
 def _list_masked_parts(secret: str) -> Iterator[str]:

@@ -13,6 +13,8 @@ from cronstable.model.runs import Line, RunKey
 
 SAVED_CHARACTERS = 1 << 20
 """The most characters saved per stream of a run."""
+CONTEXT_BYTES = 16 << 10
+"""How much of a long line is held before the cut, so that the mask sees the whole of a secret that the cut divides."""
 _ENDING = re.compile(rb"([\r\n])")
 
 
@@ -59,7 +61,7 @@ class LineSink(Protocol):
 class Masking(Protocol):
     """Removes secrets, as ``Mask.apply`` does."""
 
-    def __call__(self, text: str, *, is_piece: bool = False) -> str: ...
+    def __call__(self, text: str, *, start: int = 0, is_cut: bool = False, is_unfinished: bool = False) -> str: ...
 
 
 def format_prefix(template: str, job_name: str, stream_name: str) -> str:
@@ -155,7 +157,7 @@ class StreamCapture:
         end = max(data.rfind(b"\n"), data.rfind(b"\r")) + 1
         lines = self._take(data[:end]) if end else []
         self._partial += data[end:]
-        if (excess := len(self._partial) - self._max) > 0:
+        if (excess := len(self._partial) - self._max - CONTEXT_BYTES) > 0:
             del self._partial[:excess]
             self._dropped += excess
         return lines
@@ -174,15 +176,15 @@ class StreamCapture:
         """Return the present state of a line that is being redrawn, or None. A state above ``limit`` is passed over."""
         if not self._drawn:
             return None
-        latest = b"" if self._dropped or len(self._partial) > limit else self._partial
+        latest = b"" if len(self._partial) > min(limit, self._max) else self._partial
         # The rest of a character or of a secret may be yet to come.
-        text = self._mask(latest.decode("utf-8", "ignore"), is_piece=True)
+        text = self._mask(latest.decode("utf-8", "ignore"), is_unfinished=True)
         return redraw(self._drawn[-limit:] + text) or None
 
     def _take(self, ending: bytes) -> list[str]:
         """Add bytes that end in CR or LF. Neither occurs inside a UTF-8 sequence, so they can be decoded."""
         block = b"".join((self._partial, ending))
-        if self._dropped or len(block) > self._max:
+        if len(block) > self._max:
             text = "".join([self._cut(piece) for piece in _ENDING.split(block)])
         else:
             text = block.decode("utf-8", "replace")
@@ -200,11 +202,12 @@ class StreamCapture:
 
     def _cut(self, state: bytes) -> str:
         """Decode a state, or only its end if it is too long."""
-        dropped = self._dropped + max(0, len(state) - self._max)
+        if len(state) <= self._max:
+            return state.decode("utf-8", "replace")
+        dropped = self._dropped + len(state) - self._max
         self._dropped = 0
-        text = state[-self._max :].decode("utf-8", "replace")
-        if not dropped:
-            return text
         self.overlong += 1
-        end = self._mask(text.lstrip("\ufffd"), is_piece=True)
+        text = state[-self._max - CONTEXT_BYTES :].decode("utf-8", "replace")
+        kept = state[-self._max :].decode("utf-8", "replace").lstrip("\ufffd")
+        end = self._mask(text, start=len(text) - len(kept), is_cut=dropped > CONTEXT_BYTES)
         return f"[.... {dropped} bytes cut by maxLineLength ...] {end}"

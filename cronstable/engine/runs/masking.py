@@ -31,6 +31,8 @@ MAX_HELD_BYTES: Final = 1 << 20
 """How much of a line that is passed on uncaptured may wait for its end."""
 QUOTED_LENGTH: Final = 250
 """The characters that a reporter's error keeps from the end of the output that it quotes."""
+MAY_BE_CUT_LENGTH: Final = 1000
+"""From this length on, the quoted output may be only the end of what a program has written."""
 _NO_OPTIONS: Final = JobOptions()
 
 
@@ -108,10 +110,11 @@ class SecretReader:
         job = message.job if isinstance(message, Report) else None
         mask = self._make_mask(job, list_given=list, params=[])
         await mask.refresh()
+        is_cut = len(text) >= MAY_BE_CUT_LENGTH
         head, _, quoted = strip_controls(text).partition("\n")
         if quoted.strip() and mask.unreadable:
             quoted = f"its output is withheld, because {mask.unreadable} cannot be read"
-        quoted = redact_urls(mask.apply(quoted, is_piece=True), paths=True)
+        quoted = redact_urls(mask.apply(quoted, is_cut=is_cut), paths=True)
         quoted = " ".join(quoted.split())[-QUOTED_LENGTH:]
         head = redact_urls(mask.apply(head), paths=True)
         return f"{head}: {quoted}" if quoted else head
@@ -172,12 +175,12 @@ class RunMask:
         """True if some secrets must be read first."""
         return bool(self._files)
 
-    def apply(self, text: str, *, is_piece: bool = False) -> str:
+    def apply(self, text: str, *, start: int = 0, is_cut: bool = False, is_unfinished: bool = False) -> str:
         """Return the text without secrets. See ``Mask.apply``."""
         if text and self._list_values is not None:
             self._known.add(self._list_values())
             self._list_values = None
-        return text and self._known.apply(text, is_piece=is_piece)
+        return text and self._known.apply(text, start=start, is_cut=is_cut, is_unfinished=is_unfinished)
 
     async def apply_to_error(self, text: str) -> str:
         """Return a runner's error without secrets."""

@@ -50,11 +50,18 @@ async def test_each_kind_of_secret_is_masked(tmp_path, source):
 
 @pytest.mark.parametrize(
     ("quoted", "shown"),
-    [(f"{SECRET}{'.' * 242}", f"edacted]{'.' * 242}"), (f"{SECRET[7:]} failed", "[redacted] failed")],
+    [(f"{SECRET}{'.' * 242}", f"edacted]{'.' * 242}"), (f"{SECRET[7:]}{' ' * 4000}failed", "failed")],
+    ids=["by-the-daemon", "in-the-programs-output"],
 )
 @virtual
 async def test_no_cut_leaves_a_part_of_a_secret(tmp_path, quoted, shown):
     assert await fail_report(f"exit 1\n{quoted}", tmp_path) == f"exit 1: {shown}"
+
+
+@virtual
+async def test_a_part_of_a_guess_is_not_confirmed(tmp_path):
+    guesses = f"{SECRET[-6:]} or {SECRET[:6]}"
+    assert await fail_report(f"exit 1\n{guesses}", tmp_path) == f"exit 1: {guesses}"
 
 
 @virtual

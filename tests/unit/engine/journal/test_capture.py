@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.engine.journal.capture import LineBatch, StreamCapture, format_prefix
+from cronstable.engine.journal.capture import CONTEXT_BYTES, LineBatch, StreamCapture, format_prefix
 from cronstable.model.redaction import Mask
 from cronstable.model.runs import Line, RunKey
 
@@ -59,12 +59,19 @@ def test_a_carriage_return_redraws_the_line(data, line):
     assert (lines, stream.text().rstrip("\n")) == ([line], line)
 
 
-def test_a_line_that_is_being_redrawn_has_a_state_until_it_ends():
-    stream, states = StreamCapture(10, 100, Mask([SECRET]).apply), []
+@pytest.mark.parametrize(
+    ("secrets", "shown"),
+    [
+        ([], ["2", "2%", "2%", "3% hunter-22", f"3% {SECRET} ", f"3% {SECRET} ä"]),
+        ([SECRET], ["1%", "1%", "2%", "2%", "2%", "3% [redacted] ä"]),
+    ],
+)
+def test_a_line_that_is_being_redrawn_has_a_state_until_it_ends(secrets, shown):
+    stream, states = StreamCapture(10, 100, Mask(secrets).apply), []
     for data in (b"1%", b"\r2", b"%", b"\r", b"3% hunter-22", b"22-secret \xc3", b"\xa4\r" + b"x" * 50, b"\n"):
         stream.feed(data)
         states.append(stream.format_unfinished(40))
-    assert states == [None, "2", "2%", "2%", "3% [redacted]", "3% [redacted] ", "3% [redacted] ä", None]
+    assert states == [None, *shown, None]
 
 
 def test_the_states_of_a_progress_bar_do_not_count_for_its_length():
@@ -128,11 +135,28 @@ def test_a_line_that_is_too_long_keeps_its_end_and_is_counted(chunks, cut, end):
     assert [Line(1, "stdout", text, 0).cut_reason is None for text in lines] == [True, False, True]
 
 
-@pytest.mark.parametrize("kept", range(4, len(SECRET) + 1))
-def test_the_cut_leaves_no_part_of_a_secret(kept):
+@pytest.mark.parametrize("padding", [1, CONTEXT_BYTES * 2])
+@pytest.mark.parametrize("kept", range(1, len(SECRET) + 1))
+def test_the_cut_leaves_no_part_of_a_secret(kept, padding):
     stream = StreamCapture(10, kept + 4, Mask([SECRET]).apply)
-    (line,) = stream.feed(f"token {SECRET} end\n".encode())
+    stream.feed(f"{'ä' * padding}{SECRET} end".encode())
+    (line,) = stream.feed(b"\n")
     assert line.endswith("...] [redacted] end")
+
+
+def test_the_cut_leaves_no_part_of_a_secret_that_is_longer_than_the_context():
+    secret = "S" * (CONTEXT_BYTES + 50)
+    stream = StreamCapture(10, 200, Mask([secret]).apply)
+    (line,) = stream.feed(f"{secret}{'.' * 100}\n".encode())
+    assert "S" not in line
+
+
+@pytest.mark.parametrize("padding", [30, CONTEXT_BYTES * 2])
+@pytest.mark.parametrize("kept", [SECRET[-9:] + " end", "end " + SECRET[:9], SECRET[3:12]])
+def test_the_cut_confirms_no_part_of_a_guess(kept, padding):
+    stream = StreamCapture(10, len(kept), Mask([SECRET]).apply)
+    (line,) = stream.feed(f"{'.' * padding}{kept}\n".encode())
+    assert line.endswith(f"...] {kept}")
 
 
 @pytest.mark.parametrize("chunks", [[b"12345\r\n"], [b"12345\r", b"\n"], [b"12345", b"\r\n"], [b"12345"]])

@@ -123,3 +123,10 @@ async def test_a_file_that_was_never_read_withholds_output_if_the_run_may_know_i
     files.error = error
     await files.load()
     assert bool((await files.open()).unreadable) == is_withheld
+
+
+def test_the_variables_of_one_job_do_not_mask_the_output_of_another():
+    secrets = make_secrets(VirtualClock(), None)
+    jobs = make_job(environment=(("API_TOKEN", "failed"),)), make_job()
+    masks = [secrets.open(RunRequest(RunKey("r", "job", None), job)) for job in jobs]
+    assert [mask.apply("it failed") for mask in masks] == ["it [redacted]", "it failed"]
