@@ -17,6 +17,7 @@ _MAX_INTERPRETERS: Final = 6
 _MAX_PLAIN_DEPTH: Final = 3
 """A script, its interpreter and the loader."""
 _SYSTEM_FOLDERS: Final = ("/bin/", "/lib", "/usr/")
+_OWN_DESCRIPTORS: Final = "/proc/self/fd"
 _PT_INTERP: Final = 3
 _ELF_LAYOUTS: Final = {b"\x7fELF\1": ("=28xI10xHH", "=II8xI"), b"\x7fELF\2": ("=32xQ14xHH", "=I4xQ16xQ")}
 """For 32 and 64 bits: the offset, size and count of the segments' headers; a segment's type, offset and size."""
@@ -71,8 +72,29 @@ def is_program(path: str) -> bool:
 
 
 def _is_binary(path: str) -> bool:
-    with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+    with open(_open_regular_file(path), "rb") as file:
         return file.read(5) in _ELF_LAYOUTS
+
+
+def _open_regular_file(path: str) -> int:
+    """Raise OSError for any other file. A job's user may have chosen the path, and root's open acts on a device."""
+    # Another process's lease on the file would block a plain open.
+    flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY
+    if not hasattr(os, "O_PATH") or not os.path.isdir(_OWN_DESCRIPTORS):
+        _require_regular(os.stat(path))
+        return os.open(path, flags)
+    # This descriptor opens nothing yet. It keeps the user from exchanging the file after the check.
+    handle = os.open(path, os.O_PATH)
+    try:
+        _require_regular(os.fstat(handle))
+        return os.open(f"{_OWN_DESCRIPTORS}/{handle}", flags)
+    finally:
+        os.close(handle)
+
+
+def _require_regular(status: os.stat_result) -> None:
+    if not stat.S_ISREG(status.st_mode):
+        raise OSError("not a regular file")
 
 
 def _read_interpreter(path: str) -> bytes | None:
@@ -83,8 +105,7 @@ def _read_interpreter(path: str) -> bytes | None:
         return None  # The start fails with the same error.
     if not stat.S_ISREG(mode) or not mode & 0o111:
         return None
-    # Another process's lease on the file would block a plain open.
-    fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    fd = _open_regular_file(path)
     try:
         head = os.read(fd, _HEAD_BYTES)
         if script := re.match(rb"#![ \t]*([^ \t\n\0]+)", head):

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import pwd
+import tempfile
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from cronstable.engine.journal.request import RunRequest
 from cronstable.model.runs import LAUNCH_FAILED, RunKey
+from cronstable.process import exec_paths, setpriv, spawn
 from cronstable.process.clean_environment import STANDARD_PATH
 from tests.commands import run_command
 
@@ -82,3 +85,39 @@ async def test_a_tilde_stays_the_daemons_home_for_its_own_user(run, tmp_path, mo
     monkeypatch.setenv("HOME", str(tmp_path))
     record = await run("pwd -P", capture_stdout=True, user=OWN.pw_name, working_directory="~")
     assert record.stdout == f"{tmp_path.resolve()}\n"
+
+
+@as_root
+@pytest.mark.parametrize("has_setpriv", [True, False])
+async def test_root_starts_nothing_with_the_variables_shell_or_home_of_a_user(run, monkeypatch, has_setpriv):
+    starts, start_process = [], spawn.start_process
+
+    def record_start(argv, *, env, cwd=None, **streams):
+        starts.append(repr((argv, env, cwd)))
+        return start_process(argv, env=env, cwd=cwd, **streams)
+
+    monkeypatch.setattr(spawn, "start_process", record_start)
+    if not has_setpriv:
+        monkeypatch.setattr(setpriv, "SETPRIV", "/no/setpriv")
+    with tempfile.TemporaryDirectory(dir="/tmp") as home:
+        Path(home).chmod(0o755)
+        (shell := Path(home, "shell")).write_text('#!/bin/sh\necho "$(/usr/bin/id -u) $PWD $PYTHONHOME"')
+        shell.chmod(0o755)
+        variables = tuple((name, home) for name in ("LD_PRELOAD", "LD_LIBRARY_PATH", "PYTHONHOME", "PATH", "ENV"))
+        options = {"shell": str(shell), "working_directory": home, "environment": variables}
+        for _ in range(2):  # The first start tries setpriv out, and the second uses it.
+            record = await run("true", capture_stdout=True, user=OTHER.pw_name, **options)
+            assert record.stdout == f"{OTHER.pw_uid} {home} {home}\n"
+    assert starts
+    assert [start for start in starts if home in start] == []
+
+
+def test_the_daemon_opens_no_special_file_that_a_script_names(tmp_path):
+    os.mkfifo(fifo := tmp_path / "fifo")
+    fifo.chmod(0o777)
+    (script := tmp_path / "script").write_text(f"#!/usr/..{fifo}\n")
+    script.chmod(0o755)
+    with open(os.open(fifo, os.O_RDWR | os.O_NONBLOCK), "r+b", buffering=0) as pipe:
+        pipe.write(b"unread")
+        assert not exec_paths.is_program(str(script))
+        assert pipe.read(6) == b"unread"
