@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import os
+from collections.abc import Iterator, Mapping, Sequence, Set
+from typing import Final
 
+from cronstable.config.validation.accounts import is_other_user
 from cronstable.model.job import Json
 from cronstable.plugin.descriptors import Section
+
+_MAILTO: Final = "mailto"
+_HOOKS: Final = ("alert", "onPermanentFailure", "onFailure")
 
 
 def get_reporters(hook: Json | Section) -> Section:
@@ -20,6 +26,7 @@ def list_refusal_reporters(notify: Section, shared: Section, job_keys: Sequence[
     """Return the ``report`` blocks that can tell of a refused start, best first.
 
     ``shared`` is ``sharedDefaults``. ``job_keys`` has the ``defaults`` of the files, and then the keys of the jobs.
+    The errors quote root's files, so no block has the ``mailto`` of an ordinary user's job.
     """
     distinct = {repr(block): block for block in _list_blocks(notify, shared, job_keys) if block}
     return tuple(distinct.values())
@@ -31,9 +38,49 @@ def _list_blocks(notify: Section, shared: Section, job_keys: Sequence[Section]) 
         yield get_reporters(notify)
     yield get_reporters(shared.get("alert"))
     yield get_reporters(notify)
-    for keys in job_keys:
-        yield get_reporters(keys.get("alert"))
-    for hook in ("onPermanentFailure", "onFailure"):
+    of_users = _list_recipients_of_users(job_keys)
+    for hook in _HOOKS:
         for keys in job_keys:
-            # The command of a job's hook may clean up after that job, and not tell anybody.
-            yield {name: section for name, section in get_reporters(keys.get(hook)).items() if name != "shell"}
+            block = dict(get_reporters(keys.get(hook)))
+            if hook != "alert":
+                block.pop(
+                    "shell", None
+                )  # The command of a job's hook may clean up after that job, and not tell anybody.
+            if _MAILTO in block and not _may_hear_of_errors(keys, _list_recipients(block), of_users):
+                del block[_MAILTO]
+            yield block
+
+
+def _list_recipients_of_users(job_keys: Sequence[Section]) -> set[str]:
+    """Return those to whom the ``mailto`` of an ordinary user's job sends."""
+    found: set[str] = set()
+    for keys in job_keys:
+        recipients = set[str]().union(*(_list_recipients(get_reporters(keys.get(hook))) for hook in _HOOKS))
+        if recipients and _has_other_user(keys):
+            found |= recipients
+    return found
+
+
+def _may_hear_of_errors(keys: Section, recipients: Set[str], of_users: Set[str]) -> bool:
+    if _has_other_user(keys):
+        return False
+    if recipients == {"root"}:
+        return True
+    if recipients & of_users:
+        return False  # A job of root's can inherit a user's address from `defaults`.
+    if keys.get("user") is not None or os.geteuid() != 0:
+        return True
+    # A mistake can hide the user: the jobs below these `defaults` are lost, or an imported job has lost its key.
+    is_job = "user" in keys
+    return is_job and keys.get("inheritEnvironment") is not False
+
+
+def _has_other_user(keys: Section) -> bool:
+    user = keys.get("user")
+    return isinstance(user, str | int) and is_other_user(user)
+
+
+def _list_recipients(block: Section) -> set[str]:
+    section = block.get(_MAILTO)
+    text = section.get("to") if isinstance(section, Mapping) else None
+    return {each.strip() for each in str(text or "").split(",")} - {""}

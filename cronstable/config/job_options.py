@@ -101,8 +101,10 @@ class OptionsBuilder(Struct):
         return any(key in raw for raw, _ in self._raw_cache.values())
 
     def list_raw_keys(self) -> list[Mapping[str, Json]]:
-        """Return each distinct ``JobOptions.raw``, also those of invalid jobs."""
-        return [raw for raw, _ in self._raw_cache.values()]
+        """Return each distinct ``JobOptions.raw`` with its ``user``, which may be None. Invalid jobs count too."""
+        all_options = (settings.options for settings in self._cache.values())
+        distinct = {(id(each.raw), _guess_user(each)): each.raw for each in all_options}
+        return [{**raw, "user": user} for (_, user), raw in distinct.items()]
 
     def prepare(self, keys: Mapping[str, Json], defaults: FileDefaults) -> JobSettings:
         """Return the options for a job's keys (without name, command and schedule). Equal keys share one object."""
@@ -265,6 +267,14 @@ class OptionsBuilder(Struct):
             message = f"env_file {path} cannot be read: {error.strerror}"
             return [LookupProblem(("env_file",), message, hint=hint_at_home(path), subject=f"the env_file {path}")]
         return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
+
+
+def _guess_user(options: JobOptions) -> str | int | None:
+    """Return the job's user. If that key is lost to a typo, a directory such as ``~ann`` still names the user."""
+    directory = options.working_directory or ""
+    if options.user is not None or not directory.startswith("~"):
+        return options.user
+    return directory[1:].partition("/")[0] or None
 
 
 def _check_after_failures(options: JobOptions) -> Iterator[Problem]:
