@@ -245,6 +245,7 @@ from cronstable.plugin.contract.system import Processes as Processes
 from cronstable.plugin.contract.system import Rng as Rng
 from cronstable.plugin.contract.system import Started as Started
 from cronstable.plugin.contract.system import Threads as Threads
+from cronstable.plugin.contract.system import UserProcesses as UserProcesses
 from cronstable.plugin.delivery import check_delivery as check_delivery
 from cronstable.plugin.descriptors import API_VERSION as API_VERSION
 from cronstable.plugin.descriptors import CalendarSource as CalendarSource

@@ -43,7 +43,9 @@ class OfflineHost:
         self.fs = SystemFiles()
         self.http = HttpxClient()
         self.threads = ThreadLanes()
-        self.processes = HostProcesses(PosixSpawner(create_scanner(self.threads, clock)), clock, os.environ)
+        self.processes = HostProcesses(
+            PosixSpawner(create_scanner(self.threads, clock)), clock, self.threads, os.environ
+        )
 
     async def events(self, *kinds: type[Event]) -> AsyncIterator[Event]:
         """Wait forever, because only a daemon has events."""

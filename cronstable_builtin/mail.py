@@ -33,7 +33,7 @@ from cronstable.builtin.sections import reporter, secret, template, text
 if TYPE_CHECKING:
     from email.message import EmailMessage
 
-    from cronstable.api import Host, Message, NotDelivered, Notifier
+    from cronstable.api import Host, JobOptions, Message, NotDelivered, Notifier, ProcessEnd
     from cronstable_builtin.smtp_errors import SmtpSession
     from cronstable_builtin.templating import Templates
 
@@ -45,6 +45,9 @@ _NOT_FOUND: Final = 127  # the exit code of a shell that cannot find a program
 _MAX_SUBJECT_LENGTH: Final = 200
 _PART_LENGTH: Final = 30_000
 """So many characters always fit into one environment variable, which Linux limits to 128 KiB."""
+_FILE_OR_COMMAND: Final = re.compile(r"""\s*"?[-/|.~$`\\]""")
+"""The beginning of a path, a pipe, an option or a shell's variable."""
+_LOCAL_NAME: Final = re.compile(r"\w[\w.!%+=$-]*")
 
 SCHEMA = reporter(
     "mail",
@@ -73,7 +76,10 @@ _MAILTO_SCHEMA = reporter(
 
 
 class MailSettings(Struct, frozen=True):
-    """The parsed ``mail`` or ``mailto`` section. ``server`` is a host, or the path of sendmail."""
+    """The parsed ``mail`` or ``mailto`` section. ``server`` is a host, or the path of sendmail.
+
+    ``is_of_owner``: sendmail runs as the job's user.
+    """
 
     sender: str
     receivers: tuple[str, ...]
@@ -86,6 +92,7 @@ class MailSettings(Struct, frozen=True):
     username: str | None
     password: SecretSource | None
     templates: tuple[tuple[str, str], ...]
+    is_of_owner: bool = False
 
     @property
     def uses_sendmail(self) -> bool:
@@ -165,11 +172,29 @@ def parse(section: Section) -> MailSettings | None:
 
 def parse_mailto(section: Section) -> MailSettings | None:
     """Parse a ``mailto`` section, whose addresses may be the names of local users."""
+    if _is_refused_by_cron(str(section.get("to") or "")):
+        return None
     settings = parse(_add_mailto_defaults(section))
-    if settings is None or settings.uses_sendmail:
-        return settings
+    if settings is None:
+        return None
+    if settings.uses_sendmail:
+        return structs.replace(settings, is_of_owner=True)
     # A mail server refuses an address without a domain. Only sendmail adds one.
     return structs.replace(settings, sender=_qualify(settings.sender), receivers=(*map(_qualify, settings.receivers),))
+
+
+def _is_refused_by_cron(recipients: str) -> bool:
+    """Return True if a recipient is neither an address nor a name, such as ``/dev/null`` or ``|command``."""
+    if _FILE_OR_COMMAND.match(recipients) and "<" not in recipients:
+        return True  # The parser may find no address in such a text, or a harmless one.
+    addresses = (address for _, address in getaddresses([recipients]) if address)
+    return not all(map(_is_mailbox, addresses))
+
+
+def _is_mailbox(address: str) -> bool:
+    if "@" not in address:
+        return _LOCAL_NAME.fullmatch(address) is not None
+    return "|" not in address and _FILE_OR_COMMAND.match(address) is None
 
 
 def _review_mailto_password(section: Section, problem: Problem, is_empty: bool) -> Problem | None:
@@ -266,13 +291,18 @@ class Mail:
 
     async def send(self, message: Message) -> str:
         """Send the message as one mail, unless it reports a success with an empty body."""
-        from cronstable.api import template_variables
+        from cronstable.api import Report, template_variables
 
         variables = template_variables(message, os.environ)
         mail = self.compose(variables)
         if mail is None:
             return "no mail is sent for a success with an empty body"
-        return await self._pass_to_sendmail(mail) if self._settings.uses_sendmail else await self._send(mail)
+        if not self._settings.uses_sendmail:
+            return await self._send(mail)
+        owner = None
+        if self._settings.is_of_owner and isinstance(message, Report):
+            owner = message.job.options
+        return await self._pass_to_sendmail(mail, owner)
 
     def compose(self, variables: Mapping[str, Json]) -> EmailMessage | None:
         """Build the mail. Return None for a success with an empty body."""
@@ -315,7 +345,7 @@ class Mail:
         plain = f"<pre>{escape(text)}</pre>\n" if text else ""
         return self._html.render("body", variables, self._host, plain)
 
-    async def _pass_to_sendmail(self, mail: EmailMessage) -> str:
+    async def _pass_to_sendmail(self, mail: EmailMessage, owner: JobOptions | None) -> str:
         """A plugin's process has no standard input, so a shell feeds the mail to sendmail from its environment."""
         from cronstable.api import NotDelivered
 
@@ -324,13 +354,8 @@ class Mail:
         starts = range(0, len(content), _PART_LENGTH)
         parts = {f"CRONSTABLE_MAIL_{start}": content[start : start + _PART_LENGTH] for start in starts}
         script = "printf %s " + " ".join(f'"${name}"' for name in parts) + ' | "$@"'
-        sender = getaddresses([self._settings.sender])[0][1]
-        # Without -f, the mail system chooses the address for bounces, as it does for cron.
-        is_local = _qualify(sender).endswith("@localhost")
-        sender_option = [] if is_local else ["-f", sender]
-        argv = ["/bin/sh", "-c", script, "sh", program, "-i", "-t", *sender_option]
         try:
-            end = await self._host.processes.run(argv, env=parts, timeout=SMTP_TIMEOUT)
+            end = await self._run_sendmail(["/bin/sh", "-c", script, "sh", program, "-i", "-t"], parts, owner)
         except OSError as error:
             raise NotDelivered(str(error)) from None
         if end.timed_out:
@@ -338,8 +363,28 @@ class Mail:
         if end.exit_code == _NOT_FOUND:
             raise NotDelivered(f"{program} is not installed; install a mail system, or set `smtpHost`")
         if end.exit_code != 0:
-            raise NotDelivered(f"{program} ended with {end.exit_code}\n{end.output.decode('utf-8', 'ignore')}".strip())
+            detail = f"\n{end.output.decode('utf-8', 'replace')}" if end.output else ""
+            raise NotDelivered(f"{program} ended with {end.exit_code}{detail}")
         return f"{program} took the mail for {', '.join(self._recipients)}"
+
+    async def _run_sendmail(self, argv: list[str], env: Mapping[str, str], owner: JobOptions | None) -> ProcessEnd:
+        """Run sendmail as the job runs, if this node can. The daemon never vouches for another user's sender."""
+        from cronstable.api import UserProcesses
+
+        processes = self._host.processes
+        sender = getaddresses([self._settings.sender])[0][1]
+        # Without -f, the mail system chooses the address for bounces, as it does for cron.
+        is_local = _qualify(sender).endswith("@localhost")
+        with_sender = argv if is_local else [*argv, "-f", sender]
+        if owner is None or (owner.user is None and owner.inherits_environment):
+            return await processes.run(with_sender, env=env, timeout=SMTP_TIMEOUT)
+        if not isinstance(processes, UserProcesses):
+            return await processes.run(argv, env=env, timeout=SMTP_TIMEOUT)
+        try:
+            return await processes.run_as(owner.user, with_sender, env=env, timeout=SMTP_TIMEOUT)
+        except OSError as error:
+            self._host.log.warning("mailto: sendmail runs as the daemon's user, and not as %s: %s", owner.user, error)
+            return await processes.run_as(None, argv, env=env, timeout=SMTP_TIMEOUT)
 
     async def _send(self, mail: EmailMessage) -> str:
         import aiosmtplib

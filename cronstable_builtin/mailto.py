@@ -12,9 +12,12 @@ from cronstable_builtin import mail
 
 _SUBJECT: Final = (
     "{% if success and not alert and schedule %}Cron job '{{ name }}' has printed output on {{ host }}"
+    "{% elif schedule and host and not success %}{{ subject }} on {{ host }}"
     "{% else %}{{ subject }}{% endif %}"
 )
-"""A run that exits with 0 may have printed an error, so its subject must not say that it has succeeded."""
+"""A run that exits with 0 may have printed an error, so its subject must not say that it has succeeded.
+A failure's subject names the host, as cron's did.
+"""
 
 
 def make(settings: object, host: Host) -> Notifier:

@@ -167,7 +167,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
             fs=SystemFiles(),
             http=HttpxClient(),
             threads=threads,
-            processes=HostProcesses(spawner, clock, os.environ),
+            processes=HostProcesses(spawner, clock, threads, os.environ),
             make_node_lock=partial(NodeLockFile, os.environ.get("TMPDIR") or "/tmp"),
             node_files=StateDirectoryFiles(os.environ, options.path),
         ),

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
+from functools import partial
 from types import MappingProxyType
 
 import anyio
 
 from cronstable.model.clock import Clock, Seconds
-from cronstable.plugin.contract.system import ProcessEnd
+from cronstable.plugin.contract.system import ProcessEnd, Threads
+from cronstable.process.clean_environment import make_clean_environment
 from cronstable.process.os_text import to_os_variables
 from cronstable.process.process_tree import kill, terminate, wait_until_gone
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream, abort_start
+from cronstable.process.user import ProcessUser, UserSwitchError, read_own_variables, resolve_process_user
 
 OUTPUT_TAIL_BYTES = 4096
 """The number of trailing output bytes that are kept."""
@@ -20,16 +24,18 @@ OUTPUT_GRACE: Seconds = 1.0
 KILL_TIMEOUT: Seconds = 2.0
 """Seconds between SIGTERM and SIGKILL."""
 EXIT_TIMEOUT: Seconds = 5.0
+LOOKUP_TIMEOUT: Seconds = 10.0
 
 _STREAMS: tuple[Stream, ...] = ("stdout", "stderr")
 
 
 class HostProcesses:
-    """Implements ``cronstable.api.Processes``. ``environ``: the daemon's own environment."""
+    """Implements ``Processes`` and ``UserProcesses``. ``environ``: the daemon's own environment."""
 
-    def __init__(self, spawner: Spawner, clock: Clock, environ: Mapping[str, str]) -> None:
+    def __init__(self, spawner: Spawner, clock: Clock, threads: Threads, environ: Mapping[str, str]) -> None:
         self._spawner = spawner
         self._clock = clock
+        self._threads = threads
         self._environ = environ
 
     async def run(
@@ -37,7 +43,18 @@ class HostProcesses:
     ) -> ProcessEnd:
         """Run ``argv`` for at most ``timeout`` seconds. Raise OSError if it cannot be started."""
         variables = {**self._environ, **dict(to_os_variables(env.items()))}
-        spec = SpawnSpec(tuple(argv), variables, capture_stdout=True, capture_stderr=True)
+        return await self._run(SpawnSpec(tuple(argv), variables, capture_stdout=True, capture_stderr=True), timeout)
+
+    async def run_as(
+        self, user: str | int | None, argv: Sequence[str], *, env: Mapping[str, str], timeout: Seconds
+    ) -> ProcessEnd:
+        """Run ``argv`` as ``user``, without the daemon's variables. Raise OSError if it cannot be started."""
+        identity, of_account = await self._threads.run(partial(_look_up, user), timeout=LOOKUP_TIMEOUT, lane="spawn")
+        variables = {**make_clean_environment(self._environ), **of_account, **dict(to_os_variables(env.items()))}
+        spec = SpawnSpec(tuple(argv), variables, "/", capture_stdout=True, capture_stderr=True, identity=identity)
+        return await self._run(spec, timeout)
+
+    async def _run(self, spec: SpawnSpec, timeout: Seconds) -> ProcessEnd:
         try:
             process = self._spawner.spawn(spec)
         except SpawnFailed as error:
@@ -82,6 +99,17 @@ class HostProcesses:
             with anyio.move_on_after(timeout):
                 await wait_until_gone(tree, self._clock, is_killed=send is kill)
                 await process.wait()
+
+
+def _look_up(user: str | int | None) -> tuple[ProcessUser | None, dict[str, str]]:
+    """Return the ids to switch to, if any, and the variables of the account."""
+    if user is None:
+        return None, read_own_variables()
+    try:
+        found = resolve_process_user(user, None, effective_uid=os.geteuid(), effective_gid=os.getegid())
+    except UserSwitchError as error:
+        raise OSError(str(error)) from error
+    return found if found.needs_switch else None, dict(found.variables)
 
 
 async def _wait_started(process: Process, timeout: Seconds) -> None:

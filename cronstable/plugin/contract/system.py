@@ -187,6 +187,19 @@ class Processes(Protocol):
         """
 
 
+@runtime_checkable
+class UserProcesses(Protocol):
+    """A ``Processes`` that can run a program as a job's user."""
+
+    async def run_as(
+        self, user: str | int | None, argv: Sequence[str], *, env: Mapping[str, str], timeout: Seconds
+    ) -> ProcessEnd:
+        """Like ``run``, but as ``user``, in ``/``, and with the variables of ``inheritEnvironment: false``.
+
+        None is the daemon's user. Raise ``OSError`` also if the node lacks the user, or cannot become that user.
+        """
+
+
 class Started(Protocol):
     """The object through which a ``run`` coroutine signals readiness (an ``anyio.abc.TaskStatus``)."""
 

@@ -16,6 +16,7 @@ from cronstable.model.runs import Outcome
 from cronstable.process import drain, spawn
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.system.clock import SystemClock
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -71,7 +72,8 @@ async def test_it_survives_its_output_after_the_run_which_is_not_shown(run, spaw
 
 
 async def test_it_survives_the_program_of_a_plugin(spawner, program):
-    await HostProcesses(spawner, SystemClock(), os.environ).run(("/bin/sh", "-c", program.command), timeout=60)
+    processes = HostProcesses(spawner, SystemClock(), ThreadLanes(), os.environ)
+    await processes.run(("/bin/sh", "-c", program.command), timeout=60)
     await program.finish()
     await wait_for_helpers(spawner)
 

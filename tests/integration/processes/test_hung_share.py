@@ -74,7 +74,7 @@ async def test_a_command_on_a_share_starts_like_any_other(share, run):
 
 
 async def test_a_reporters_program_that_hangs_or_is_missing_is_an_error(share, tools):
-    run = partial(HostProcesses(tools.spawner, tools.clock, {}).run, [str(share.path / "tool")])
+    run = partial(HostProcesses(tools.spawner, tools.clock, tools.threads, {}).run, [str(share.path / "tool")])
     with pytest.raises(OSError, match="No such file"):
         await run(timeout=30)
     share.write("tool", "#!/bin/sh\n")

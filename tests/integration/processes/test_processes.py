@@ -12,6 +12,7 @@ import pytest
 from cronstable.process.plugin_processes import OUTPUT_TAIL_BYTES, HostProcesses
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
+from cronstable.system.threads import ThreadLanes
 from cronstable.testing.clock import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -19,7 +20,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 @pytest.fixture
 def processes(spawner: PosixSpawner) -> HostProcesses:
-    return HostProcesses(spawner, SystemClock(), {"PATH": os.environ["PATH"], "A": "daemon", "B": "daemon"})
+    environ = {"PATH": os.environ["PATH"], "A": "daemon", "B": "daemon"}
+    return HostProcesses(spawner, SystemClock(), ThreadLanes(), environ)
 
 
 def sh(script: str) -> list[str]:

@@ -112,7 +112,7 @@ async def test_other_runs_their_leftovers_and_reporters_are_left_alone(tools, jo
     async with cancelled_afterwards(requests[0], tools):
         async with cancelled_afterwards(requests[1], tools):
             await own.wait_started()
-            processes = HostProcesses(tools.spawner, tools.clock, os.environ)
+            processes = HostProcesses(tools.spawner, tools.clock, tools.threads, os.environ)
             env = {"CRONSTABLE_RUN_ID": requests[1].key.run_id}
             await processes.run(["setsid", "-f", *reporter.command.split()], env=env, timeout=60)
             for step in (left, other, reporter):

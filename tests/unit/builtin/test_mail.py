@@ -205,6 +205,20 @@ def test_mailto_takes_the_names_of_local_users(section, expected):
     assert (settings and (settings.sender, settings.receivers, settings.server)) == expected
 
 
+@pytest.mark.parametrize(
+    "to",
+    ["/dev/null", "|/usr/bin/logger -t x", '"|cat"', "-oQ/tmp", "-x@example.org", "ann,/dev/null", "ann|cat", "~/mbox"],
+)
+@pytest.mark.parametrize("server", ["", "localhost"])
+def test_mailto_sends_nothing_where_cron_sends_nothing(to, server):
+    assert mail_reporter.parse_mailto({"to": to, "smtpHost": server}) is None
+
+
+@pytest.mark.parametrize("to", ["_apt", "www-data, a.b", "o'neil/ops@example.org", '"-Ops | A/B" <ops@example.org>'])
+def test_mailto_takes_unusual_addresses(to):
+    assert mail_reporter.parse_mailto({"to": to}) is not None
+
+
 class RealProcesses:
     async def run(self, argv, *, env, timeout):
         done = subprocess.run(argv, env=env, capture_output=True, timeout=timeout, check=False)  # noqa: ASYNC221 - short

@@ -1,0 +1,89 @@
+"""``mailto`` runs sendmail as the job's user. The other reporters run their programs as the daemon."""
+
+import logging
+import os
+import pwd
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.offline_host import OfflineHost
+from cronstable.plugin.contract.notifier import Report
+from cronstable.system.clock import SystemClock
+from cronstable_builtin import mail, mailto, shell
+from tests.daemons import make_job
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.anyio,
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to switch users"),
+]
+
+OTHER = pwd.getpwnam("daemon")
+ROOT_HOME = pwd.getpwuid(0).pw_dir
+SENDMAIL = """#!/bin/sh
+{ echo "$(id -un) $HOME ${OF_DAEMON:-none} ${OF_JOB:-none} $*"; cat; } >"$0.seen"
+"""
+SENDER = "-i -t -f boss@example.org"
+
+
+@pytest.fixture
+def program(monkeypatch):
+    monkeypatch.setenv("OF_DAEMON", "secret")
+    monkeypatch.setenv("HOME", "/service")
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        Path(folder).chmod(0o777)
+        (path := Path(folder, "sendmail")).write_text(SENDMAIL)
+        path.chmod(0o755)
+        yield path
+
+
+@pytest.fixture
+def host():
+    return OfflineHost(SystemClock(), logging.getLogger("cronstable.test"))
+
+
+def make_failure(**options):
+    job = make_job(environment=(("OF_JOB", "own"),), **options)
+    record = RunRecord(RunKey("run", job.name, 60), Outcome.FAILURE, 1, 60.0, 61.0, 1.0, stderr="oops")
+    return Report("onFailure", job, record, "web1")
+
+
+def read_seen(program):
+    return program.with_suffix(".seen").read_text().splitlines()
+
+
+@pytest.mark.parametrize(
+    ("options", "seen"),
+    [
+        ({"user": OTHER.pw_name}, f"{OTHER.pw_name} {OTHER.pw_dir} none none {SENDER}"),
+        ({"user": "root"}, f"root {ROOT_HOME} none none {SENDER}"),
+        ({"user": "no-such-user"}, f"root {ROOT_HOME} none none -i -t"),
+        ({"raw": {"inheritEnvironment": False}}, f"root {ROOT_HOME} none none {SENDER}"),
+        ({}, f"root /service secret none {SENDER}"),
+    ],
+)
+async def test_sendmail_runs_as_the_job_does(host, program, options, seen):
+    settings = mail.parse_mailto({"to": "ann", "from": "boss@example.org", "smtpHost": str(program)})
+    for _ in range(2):  # The second start goes through setpriv.
+        await mailto.make(settings, host).send(make_failure(**options))
+        assert read_seen(program)[0] == seen
+    assert "Subject: Cron job 'job' failed on web1" in read_seen(program)
+
+
+async def test_a_daemon_that_cannot_switch_sends_as_itself(host, program, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: pwd.getpwnam("nobody").pw_uid)
+    settings = mail.parse_mailto({"to": "ann", "from": "boss@example.org", "smtpHost": str(program)})
+    await mailto.make(settings, host).send(make_failure(user=OTHER.pw_name))
+    assert read_seen(program)[0].endswith(" none none -i -t")
+
+
+async def test_the_sites_reporters_run_as_the_daemon_without_the_jobs_variables(host, program):
+    report = make_failure(user=OTHER.pw_name, raw={"inheritEnvironment": False})
+    settings = mail.parse({"to": "ops", "from": "boss@example.org", "smtpHost": str(program)})
+    await mail.make(settings, host).send(report)
+    assert read_seen(program)[0] == f"root /service secret none {SENDER}"
+    await shell.make(shell.parse({"command": [str(program), "hook"]}), host).send(report)
+    assert read_seen(program) == ["root /service secret none hook"]
