@@ -157,7 +157,7 @@ class _Loader(Struct):
         if not self.findings.has_errors:
             self._check_effects()
             check_alerts(self.job_set, self.plugins)
-            all_jobs.check_all_jobs(self.job_set, self.plugins, path, self.top.sections, self.top.documents)
+            all_jobs.check_all_jobs(self.job_set, self.plugins, path, self._list_sections(), self.top.documents)
         all_jobs.warn_of_unseen_crontabs(self.job_set, self.plugins)
         self.reader.warn_of_ignored_crontabs()
         if "state" not in self.top.documents:
@@ -196,6 +196,13 @@ class _Loader(Struct):
         uses = list_uses(config, self.job_set, self.top.documents, node, path)
         config = structs.replace(config, plugin_uses=uses)
         return LoadResult(config, findings, watched, stamps=self.reader.stamps, reporters=reporters)
+
+    def _list_sections(self) -> Mapping[str, Section]:
+        """Return the sections as ``cronstable_check_jobs`` gets them."""
+        if (cluster := self.top.cluster) is None:
+            return self.top.sections
+        in_force: Section = {"nodeName": cluster.node_name, "electLeader": cluster.elect_leader}
+        return {**self.top.sections, "cluster": {**cluster.section, **in_force}}
 
     def _list_refusal_reporters(self) -> tuple[Section, ...]:
         job_keys = [*(defaults.merged for defaults in self._done.values()), *self.options.list_raw_keys()]

@@ -213,7 +213,7 @@ def cronstable_check_jobs(jobs: Sequence[Job], sections: Mapping[str, Mapping[st
     the job, in the ``defaults`` that it inherits, or in its crontab. An error of a disabled job becomes an advisory.
 
     A plugin may leave out the argument ``sections``. It has the sections of all files by name, such as ``web``. A
-    problem's path may also begin with such a name.
+    problem's path may also begin with such a name. ``cluster`` has the ``nodeName`` and ``electLeader`` in force.
 
     A whole plugin::
 
