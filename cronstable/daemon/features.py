@@ -49,6 +49,7 @@ class SnapshotFields(Struct, kw_only=True):
     different_jobs: tuple[JobDifference, ...] = ()
     output_faults: Mapping[str, str] = {}
     peer_faults: Mapping[str, str] = {}
+    warnings: Mapping[str, str] = {}
     run_logs: RunLogs | None = None
     actions: Actions | None = None
 

@@ -194,6 +194,8 @@ class HostSnapshot:
     """The messages about other nodes' broken plugins and undelivered reports, by the reason of their condition."""
     left_out_jobs: frozenset[str] | None = None
     """None, unless errors in the files have left out some jobs. It then has those whose names are known."""
+    warnings: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    """Further messages about this node that leave it healthy, by the reason of their condition."""
 
 
 class Host(Protocol):

@@ -51,6 +51,7 @@ def describe_conditions(snapshot: HostSnapshot, **messages: str) -> WithConditio
         messages["report-undelivered"] = "; ".join(report.describe() for report in reports[:NAMED_REPORTS]) + more
         details["report-undelivered"] = {"reports": [_describe_report(report) for report in reports[:LISTED_REPORTS]]}
     messages |= snapshot.peer_faults
+    messages |= snapshot.warnings
     rows = [
         ConditionJson(reason=key, message=text, **details.get(key, ConditionDetailsJson()))
         for key, text in messages.items()
