@@ -12,7 +12,10 @@ from unittest.mock import patch
 import anyio
 import pytest
 from click.testing import CliRunner
+from msgspec import convert
 
+from cronstable.api import Document, LeaseRecord
+from cronstable.builtin.memory_state import Contents
 from cronstable.cli.state.commands import state_command
 from cronstable.config import load
 from cronstable.engine.claims.rules import clocks
@@ -20,9 +23,10 @@ from cronstable.leadership import CasBackend
 from cronstable.plugin.manager import load_factory
 from cronstable.system.http import HttpxClient
 from cronstable.testing.clock import VirtualLoop
+from cronstable.testing.memory import MemoryLease
 from tests.compatibility.stores import STORES
 from tests.conftest import RELEASES, IdleTimeLoop
-from tests.daemons import Node
+from tests.daemons import Fleet, Node
 from tests.terminal import _request
 
 CONFIG = "cronstable.yaml"
@@ -55,6 +59,29 @@ def open_store(name, directory, free_ports):
     """Yield the empty store ``name``, with ``directory`` as the working directory."""
     with chdir(directory), ExitStack() as stack:
         yield STORES[name](stack, free_ports)
+
+
+def load_contents(stored):
+    streams = {name: {key: text.encode() for key, text in texts.items()} for name, texts in stored["streams"].items()}
+    documents = {name: Document(text.encode(), version) for name, (text, version) in stored["documents"].items()}
+    return Contents(streams, documents, written=stored["written"])
+
+
+def load_lease(stored):
+    lease = MemoryLease(**stored)
+    lease.record = convert(stored["record"], LeaseRecord | None)
+    lease.returned = tuple(stored["returned"])
+    lease.records = {int(number): text.encode() for number, text in stored["records"].items()}
+    lease.entries = {int(slot): text.encode() for slot, text in stored["entries"].items()}
+    return lease
+
+
+def load_story(released, kind=Fleet, **keys):
+    """Return a fleet with the jobs and the stores of a story, one second after its end."""
+    fleet = kind(*released["jobs"], at=released["ended"] + 1, **keys)
+    fleet.stores = {node: load_contents(stored) for node, stored in released["stores"].items()}
+    fleet.lease = load_lease(released["lease"])
+    return fleet
 
 
 def read_time(text):

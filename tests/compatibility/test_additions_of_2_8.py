@@ -11,16 +11,14 @@ import pytest
 from cronstable_etcd.record import decode_nonce
 from msgspec import convert
 
-from cronstable.api import Actor, Document, LeaseRecord, Refused, Resume, template_variables
-from cronstable.builtin.memory_state import Contents
+from cronstable.api import Actor, Refused, Resume, template_variables
 from cronstable.election.rules.seen_write import SeenWrite
 from cronstable.engine.gate.rules.pauses import decode_changes
 from cronstable.engine.state.rules import late_rows
 from cronstable.testing.clock import until
-from cronstable.testing.memory import MemoryLease
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus
 from tests.audits import ask
-from tests.compatibility.replay import open_store, run_daemon
+from tests.compatibility.replay import load_story, open_store, run_daemon
 from tests.daemons import DUE, REPORT, Fleet, virtual
 from tests.gossip import Gossip
 from tests.scenarios import runners
@@ -34,28 +32,8 @@ def read_recording(name):
     return json.loads((DATA / f"{name}.json").read_bytes())
 
 
-def load_contents(stored):
-    streams = {name: {key: text.encode() for key, text in texts.items()} for name, texts in stored["streams"].items()}
-    documents = {name: Document(text.encode(), version) for name, (text, version) in stored["documents"].items()}
-    return Contents(streams, documents, written=stored["written"])
-
-
-def load_lease(stored):
-    lease = MemoryLease(**stored)
-    lease.record = convert(stored["record"], LeaseRecord | None)
-    lease.returned = tuple(stored["returned"])
-    lease.records = {int(number): text.encode() for number, text in stored["records"].items()}
-    lease.entries = {int(slot): text.encode() for slot, text in stored["entries"].items()}
-    return lease
-
-
 def continue_story(name, kind=Fleet, **keys):
-    """Return a fleet with the jobs and the stores of a story, one second after its end."""
-    released = read_recording("additions")[name]
-    fleet = kind(*released["jobs"], at=released["ended"] + 1, **keys)
-    fleet.stores = {node: load_contents(stored) for node, stored in released["stores"].items()}
-    fleet.lease = load_lease(released["lease"])
-    return fleet
+    return load_story(read_recording("additions")[name], kind, **keys)
 
 
 def continue_cluster(name, **keys):

@@ -13,14 +13,15 @@ import pytest
 from cronstable.system.node_files import StateDirectoryFiles
 from tests.audits import ask
 from tests.compatibility.recording import run_release
-from tests.compatibility.replay import list_releases, open_store, read_actions, run_daemon, run_state_command
+from tests.compatibility.replay import list_repeats, open_store, read_actions, run_daemon, run_state_command
 from tests.compatibility.stores import load_files
 from tests.daemons import Fleet
 from tests.integration.daemon import wait_until
 
 
-@pytest.fixture(params=list_releases("2.7.0"))
+@pytest.fixture(params=["release_2_7", *list_repeats("2.8.0")])
 def released(request):
+    """CI also takes 2.7, because the node's file has changed since."""
     return json.loads((Path(__file__).with_name(request.param) / "data/restore.json").read_bytes())
 
 

@@ -16,18 +16,19 @@ pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 CONFTEST = str(Path(__file__).parents[2] / "plugins/cronstable-ssh/tests/conftest.py")
 CURRENT = runpy.run_path(CONFTEST)
 VERSIONS = [*dropwhile(lambda version: version != "2.6.0", RELEASES)]
-CASES = [
-    pytest.param(each, marks=() if each in (VERSIONS[0], LAST_RELEASE) else pytest.mark.release) for each in VERSIONS
-]
-"""CI takes the first and the last release, unless a test names its releases."""
 WAIT = "touch began; until [ -e go ]; do sleep 0.1; done"
+
+
+def list_cases(first, *later):
+    """Return the releases as parameters. CI takes the first and the last."""
+    return [first, *(pytest.param(each, marks=() if each == LAST_RELEASE else pytest.mark.release) for each in later)]
 
 
 def unload_plugin():
     return {name: sys.modules.pop(name) for name in [*sys.modules] if name.startswith("cronstable_ssh")}
 
 
-@pytest.fixture(scope="module", params=CASES)
+@pytest.fixture(scope="module", params=list_cases(*VERSIONS))
 def released(request, export_release):
     """The same test support, on the plugin of a release."""
     source, current = export_release(request.param) / "plugins/cronstable-ssh/src", unload_plugin()
@@ -81,7 +82,7 @@ async def test_a_cancel_ends_all_steps(site, order):
     assert (end.exit_code, end.interrupted, db1.find("began")) == (143, True, [])
 
 
-@pytest.mark.parametrize("released", CASES[1:], indirect=True)
+@pytest.mark.parametrize("released", list_cases(*VERSIONS)[1:], indirect=True)
 async def test_the_start_and_the_end_of_a_long_output_are_read_as_by_the_release(site, monkeypatch):
     monkeypatch.setattr("cronstable.plugin.transfer_limit.MAX_LAG", float("inf"))
     old, new, _ = site
@@ -112,7 +113,7 @@ async def test_2_6_notices_a_timeout_and_the_parts_that_it_cannot_read(site):
     assert (end.interrupted, bool(end.missing_output)) == (True, True)
 
 
-@pytest.mark.parametrize("released", VERSIONS[1:], indirect=True)
+@pytest.mark.parametrize("released", list_cases(*VERSIONS[1:]), indirect=True)
 @pytest.mark.parametrize("order", [1, -1], ids=["upgrade", "downgrade"])
 async def test_a_night_is_found_and_runs_once(site, order):
     """2.7 knows no site. Since 2.8, the name of a night's folder has the site's digits."""
