@@ -58,6 +58,6 @@ def import_command() -> None:
     """Convert the configuration of another scheduler.
 
     \b
-    cronstable import crontab --all > jobs.yaml
+    cronstable import crontab --all --into /etc/cronstable.d
     cronstable import crontab --system /etc/cron.d/shop > shop.yaml
     """

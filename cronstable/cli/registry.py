@@ -50,6 +50,13 @@ _LOCAL_COMMANDS: Final = {
     "import": Subcommand(
         Task.WRITE, 2, "convert a crontab or other schedules to YAML", "cronstable.cli.importers:import_command"
     ),
+    "switch": Subcommand(
+        Task.WRITE,
+        2,
+        "move imported lines out of cron, or back",
+        "cronstable.cli.crontab_import.switch:switch_command",
+        replaceable=True,
+    ),
     "explain": Subcommand(
         Task.WRITE, 3, "explain a cron expression in plain words", "cronstable.cli.schedule_tools:explain_command"
     ),

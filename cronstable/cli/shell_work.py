@@ -126,6 +126,18 @@ def has_guard(text: str) -> bool:
     return False
 
 
+def ends_in_grep(text: str) -> bool:
+    """Return True if the exit code is that of a ``grep`` after a pipe, also within ``sh -c``."""
+    steps = [step for step in _split_steps(text) if step.words != ["}"]]
+    if not steps:
+        return False
+    last = steps[-1].words
+    if len(steps) > 1 and steps[-2].operator in ("|", "|&"):
+        return any(_match_start("[efz]?grep", words) for words in list_commands(shlex.join(last)))
+    runs_script = any(_match_start(_TAKES_SCRIPT, words) for words in _unwrap(last, 0))
+    return runs_script and len(last[-1]) < len(text) and ends_in_grep(last[-1])
+
+
 def skips_if_locked(text: str) -> bool:
     """Return True if the command takes a lock with ``flock``, and gives up if the lock is held."""
     return any(_match_start(_FLOCK_WITHOUT_WAIT, words) for words in _list_layers(text, 0))

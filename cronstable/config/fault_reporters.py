@@ -43,9 +43,8 @@ def _list_blocks(notify: Section, shared: Section, job_keys: Sequence[Section]) 
         for keys in job_keys:
             block = dict(get_reporters(keys.get(hook)))
             if hook != "alert":
-                block.pop(
-                    "shell", None
-                )  # The command of a job's hook may clean up after that job, and not tell anybody.
+                # The command of a job's hook may clean up after that job, and not tell anybody.
+                block.pop("shell", None)
             if _MAILTO in block and not _may_hear_of_errors(keys, _list_recipients(block), of_users):
                 del block[_MAILTO]
             yield block

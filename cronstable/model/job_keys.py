@@ -245,7 +245,7 @@ _BASICS: Final = (
     JobKey(
         "inheritEnvironment",
         InId.UNLESS_DEFAULT,
-        _flag("Pass the daemon's variables to the job. If false, the job gets only the locale from them."),
+        _flag("Pass the daemon's variables to the job. If false, it gets only the locale, and a fixed `PATH`."),
         default=True,
         overridable=True,
     ),
@@ -253,7 +253,9 @@ _BASICS: Final = (
         "workingDirectory",
         InId.NEVER,
         _optional_text(
-            "The directory to run in. `~NAME` is that user's home. Not checked until a run starts.", "/srv/app"
+            "The directory to run in. `~` is the home of the job's user, and `~NAME` that of another. "
+            "Not checked until a run starts.",
+            "/srv/app",
         ),
         field="working_directory",
     ),

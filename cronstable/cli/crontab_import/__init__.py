@@ -1,1 +1,1 @@
-"""``cronstable import crontab``. Start at ``command.py``."""
+"""Moves jobs from cron: ``cronstable import crontab`` starts at ``command.py``, and ``switch`` at ``switch.py``."""

@@ -3,31 +3,33 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Iterator, Sequence
-from functools import cache, partial
+from collections.abc import Iterable, Iterator, Sequence
 from typing import BinaryIO, Final
 
 import click
-from msgspec import Struct, field
+from msgspec.structs import replace
 
-from cronstable.cli.crontab_import.entries import Entry, read_entries
-from cronstable.cli.crontab_import.handover import MARK, format_handover
-from cronstable.cli.crontab_import.jobs import ImportedJob, build_job
+from cronstable.cli.crontab_import.converter import Converter
+from cronstable.cli.crontab_import.drafts import Draft, has_room, select_valid
+from cronstable.cli.crontab_import.folder import import_into
+from cronstable.cli.crontab_import.handover import format_handover
+from cronstable.cli.crontab_import.jobs import Conversion, ImportedJob, list_changes
 from cronstable.cli.crontab_import.machine import Crontab, Machine, find_owner
+from cronstable.cli.crontab_import.marks import MARK
 from cronstable.cli.crontab_import.names import choose_names
-from cronstable.cli.crontab_import.yaml_text import format_yaml
-from cronstable.cli.loading import load_once, warn
+from cronstable.cli.crontab_import.report import Reporter, say
+from cronstable.cli.crontab_import.yaml_text import choose_common_defaults, format_common_file
+from cronstable.cli.loading import load_once
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.service_user import PACKAGED_USER, explain_refused_users, find_service_user
 from cronstable.config.validation.accounts import find_account
-from cronstable.model.finding import Severity
-from cronstable.model.printable import format_count, format_names
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_stream
+from cronstable.model.printable import escape_line, format_names
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_stream, split_lines
 
 _NAMES_SHOWN: Final = 10
 _NOT_CARRIED_OVER: Final = (
-    "not carried over: PAM's limits, access rules and session settings, as in /etc/security; "
-    "a job gets the limits, the umask and the other variables of the daemon"
+    "not carried over: PAM's session settings; a job gets the limits and the umask of the daemon, "
+    "and goes on if its account expires later"
 )
 _NO_SENDMAIL: Final = (
     "this machine has no /usr/sbin/sendmail, so cron has sent no mail here; "
@@ -35,65 +37,78 @@ _NO_SENDMAIL: Final = (
 )
 
 
-class _Reporter(Struct):
-    """Prints each problem of a crontab once. ``has_error`` is True after a line that cannot be converted."""
-
-    has_error: bool = False
-    _printed: set[str] = field(default_factory=set)
-
-    def report(self, path: str, number: int, message: str, hint: str | None, severity: Severity) -> None:
-        self.has_error |= severity is Severity.ERROR
-        place = f"{path}:{number}" if number else path
-        text = f"{place}: {message}; {hint}" if hint else f"{place}: {message}"
-        if text not in self._printed:
-            self._printed.add(text)
-            click.echo(text, err=True)
-
-    def note(self, path: str, message: str) -> None:
-        self.report(path, 0, message, None, Severity.NOTE)
-
-
 @click.command("crontab")
 @click.argument("file", type=click.File("rb"), required=False)
 @click.option("--all", "is_all", is_flag=True, help="Read all crontabs of this machine, but not those of packages.")
+@click.option(
+    "--into",
+    "folder",
+    metavar="DIR",
+    type=click.Path(file_okay=False, readable=False),
+    help="With --all, write one new file for each crontab into DIR.",
+)
 @click.option("--user", metavar="NAME", help="The user whose crontab FILE is.")
 @click.option("--system", is_flag=True, help="Read the sixth column as a user, as in /etc/crontab and /etc/cron.d.")
 @click.pass_context
-def crontab_command(context: click.Context, file: BinaryIO | None, is_all: bool, user: str | None, system: bool) -> int:
-    """Print the jobs of the crontab FILE, or of the whole machine, as YAML. Use - for standard input.
+def crontab_command(
+    context: click.Context, file: BinaryIO | None, is_all: bool, folder: str | None, user: str | None, system: bool
+) -> int:
+    """Convert the jobs of the whole machine, or of the crontab FILE, to YAML. Use - for standard input.
 
     \b
-    cronstable import crontab --all > jobs.yaml
+    cronstable import crontab --all --into /etc/cronstable.d
     cronstable import crontab --system /etc/cron.d/shop > shop.yaml
 
-    Each job keeps its user, its directory, its variables and its mail. Nothing is changed. With --all, the output ends
-    with the commands that take the jobs out of cron, and those that put them back.
+    Each job keeps its user, its directory, its variables and its mail. No crontab is changed: after --into,
+    `cronstable switch from-cron` takes the lines out of cron. Without --into, the YAML is printed, and that of --all
+    ends with shell commands for the switch.
 
-    Lines that cannot be converted are reported on standard error and make the exit code 1.
+    Standard error names each line that stays with cron. One that cannot be converted makes the exit code 1.
     """
+    _check_usage(file, is_all, folder, user, system)
+    machine = context.find_object(Machine) or Machine()  # A test passes its own.
+    reporter = Reporter()
+    known_lines = 0
+    try:
+        if folder is not None:
+            conversions, known_lines = import_into(folder, machine, reporter)
+        elif file is None:
+            conversions = _print_jobs(_list_crontabs(machine, reporter), machine, reporter)
+        else:
+            conversions = _print_jobs([_read_file(machine, file, user, system)], machine, reporter)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        remedy = "; repeat the command with sudo" if isinstance(error, PermissionError) else ""
+        raise click.ClickException(escape_line(f"{error.filename} cannot be read: {error.strerror}{remedy}")) from None
+    jobs = [job for conversion in conversions for job in conversion.jobs]
+    for job in jobs:
+        for change, hint in list_changes(job):
+            reporter.advise(job.entry.crontab, job.entry.line.number, f"{job.name} {change}", hint)
+    for warning in _list_warnings(machine, jobs):
+        _warn(warning)
+    if is_all:
+        reporter.summarise(len(jobs) + known_lines)
+    return 1 if reporter.has_error else 0
+
+
+def _check_usage(file: BinaryIO | None, is_all: bool, folder: str | None, user: str | None, system: bool) -> None:
     if is_all and (file is not None or user is not None or system):
         raise click.UsageError("--all takes no FILE, --user or --system")
+    if folder is not None and not is_all:
+        raise click.UsageError("--into needs --all")
+    if folder == "":
+        raise click.UsageError(f"--into is empty; name the folder of the configuration, such as {DEFAULT_CONFIG}")
     if not is_all and file is None:
         raise click.UsageError("name a FILE, or - for standard input, or use --all")
     if user is not None and system:
         raise click.UsageError("--system reads each job's user from the file, so leave out --user")
     if user is not None and not user.strip():
         raise click.UsageError("--user is empty; name the user whose crontab this is")
-    machine = context.find_object(Machine) or Machine()  # A test passes its own.
-    reporter = _Reporter()
-    crontabs = _read_machine(machine, reporter) if file is None else [_read_file(machine, file, user, system)]
-    entries = [entry for tab in crontabs for entry in read_entries(tab, partial(reporter.report, tab.path))]
-    jobs = _build_jobs(machine, entries, reporter, file_name="" if is_all else crontabs[0].path)
-    for warning in _list_warnings(machine, jobs):
-        warn(warning)
-    text = format_yaml(jobs, has_sendmail=machine.has_sendmail)
-    if is_all and jobs:
-        text += "".join(format_handover(entries))
-    # YAML is UTF-8 in any locale.
-    click.echo(text.encode(), nl=False)
-    if is_all:
-        click.echo(_summarise(jobs), err=True)
-    return 1 if reporter.has_error else 0
+
+
+def _warn(message: str) -> None:
+    say(f"cronstable: warning: {message}")
 
 
 def _read_file(machine: Machine, file: BinaryIO, user: str | None, is_system: bool) -> Crontab:
@@ -103,36 +118,44 @@ def _read_file(machine: Machine, file: BinaryIO, user: str | None, is_system: bo
     except OSError as error:
         raise click.ClickException(f"{name} cannot be read: {error.strerror}") from None
     if user is not None and find_account("user", user) is None:
-        warn(f"this machine has no user `{user}`; create it where the jobs will run")
-    return Crontab(name, text, machine.cron, is_system, None if is_system else user or find_owner(name))
+        _warn(f"this machine has no user `{user}`; create it where the jobs will run")
+    return Crontab(name, split_lines(text), machine.cron, is_system, None if is_system else user or find_owner(name))
 
 
-def _read_machine(machine: Machine, reporter: _Reporter) -> list[Crontab]:
-    try:
-        found = list(machine.list_crontabs(reporter.note))
-    except OSError as error:
-        remedy = "; repeat the command with sudo" if isinstance(error, PermissionError) else ""
-        raise click.ClickException(f"{error.filename} cannot be read: {error.strerror}{remedy}") from None
-    crontabs = []
-    for crontab in found:
-        if MARK in crontab.text:
-            reporter.note(crontab.path, "the lines of an earlier import are left out, so keep the file of that import")
-        # The commands at the end of the output are comments, which a line break in a path would end.
-        if (crontab.path + os.path.realpath(crontab.path)).isprintable():
-            crontabs.append(crontab)
-        else:
-            reporter.report(ascii(crontab.path), 0, "the name has a control character", "rename it", Severity.ERROR)
-    return crontabs
+def _list_crontabs(machine: Machine, reporter: Reporter) -> Iterator[Crontab]:
+    for crontab in machine.list_crontabs():
+        if any(line.startswith(MARK) for line in crontab.lines):
+            reporter.advise(crontab, 0, "the lines of an earlier import are left out, so keep the file of that import")
+        yield crontab
 
 
-def _build_jobs(machine: Machine, entries: Sequence[Entry], reporter: _Reporter, file_name: str) -> list[ImportedJob]:
-    names = choose_names([entry.line for entry in entries], file_name)
-    read_variables = cache(machine.read_variables)
-    jobs = []
-    for entry, name in zip(entries, names, strict=True):
-        report = partial(reporter.report, entry.crontab.path)
-        jobs.append(build_job(entry, name, read_variables(entry.crontab.cron), report))
-    return jobs
+def _print_jobs(crontabs: Iterable[Crontab], machine: Machine, reporter: Reporter) -> list[Conversion]:
+    """Print the jobs of all crontabs as one file, and return them."""
+    converted = map(Converter(machine, reporter).convert, crontabs)
+    conversions = [each for each in converted if each.jobs and has_room(each, choose_common_defaults([each]), reporter)]
+    drafts = {}
+    for number, each in enumerate(_name_jobs(conversions)):
+        drafts[f"import-{number}.yaml"] = Draft(each, format_common_file([each], has_sendmail=machine.has_sendmail))
+    conversions = [draft.conversion for draft in select_valid(drafts, None, reporter).values()]
+    text = format_common_file(conversions, has_sendmail=machine.has_sendmail)
+    if conversions and conversions[0].crontab.is_live:
+        text += "".join(format_handover(conversions, machine.root))
+    content = text.encode()  # YAML is UTF-8 in any locale.
+    if len(content) > MAX_CONFIG_BYTES:
+        raise click.ClickException(f"the daemon reads no file of more than {MAX_CONFIG_BYTES >> 20} MiB; use --into")
+    click.echo(content, nl=False)
+    names = {job.name for each in conversions for job in each.jobs}
+    if names and (repeated := sorted(names & _list_configured_names(machine))):
+        _warn(f"{DEFAULT_CONFIG} already has a job {format_names(repeated, _NAMES_SHOWN)}; rename the imported one")
+    return conversions
+
+
+def _name_jobs(conversions: Sequence[Conversion]) -> Iterator[Conversion]:
+    """Give each job a name that no job of another crontab has."""
+    file_name = next((each.crontab.path for each in conversions if not each.crontab.is_live), "")
+    names = iter(choose_names([job.entry.line for each in conversions for job in each.jobs], file_name))
+    for each in conversions:
+        yield replace(each, jobs=[replace(job, name=next(names)) for job in each.jobs])
 
 
 def _list_warnings(machine: Machine, jobs: Sequence[ImportedJob]) -> Iterator[str]:
@@ -148,7 +171,7 @@ def _list_warnings(machine: Machine, jobs: Sequence[ImportedJob]) -> Iterator[st
             f"the first start of the service runs {format_names(names, _NAMES_SHOWN)}, although cron has done so in "
             "this boot; first stop any program that such a job has left running"
         )
-    names = [job.name for job in at_boot if not job.at_each_start]
+    names = [job.name for job in at_boot if not job.at_each_start and not job.leaves_program]
     if names:
         yield (
             f"if {format_names(names, _NAMES_SHOWN)} keeps running, a restart of the service waits five minutes for "
@@ -161,8 +184,6 @@ def _list_warnings(machine: Machine, jobs: Sequence[ImportedJob]) -> Iterator[st
             f"the owner of this crontab is unknown, so its jobs will run as the daemon's user ({service_user} under "
             "systemd), and only MAILTO gets mail; name the owner with --user NAME"
         )
-    if names := sorted({job.name for job in jobs} & _list_configured_names(machine)):
-        yield f"{DEFAULT_CONFIG} already has a job {format_names(names, _NAMES_SHOWN)}; rename the imported one"
     if refusal := explain_refused_users(service_user, filter(None, owners)):
         yield refusal
 
@@ -172,10 +193,3 @@ def _list_configured_names(machine: Machine) -> set[str]:
     path = machine.root + DEFAULT_CONFIG
     config = load_once(path, offline=True).config if os.path.isdir(path) else None
     return set() if config is None else {job.name for job in config.jobs}
-
-
-def _summarise(jobs: Sequence[ImportedJob]) -> str:
-    if not jobs:
-        return "cronstable: this machine has no jobs to import"
-    count = format_count(len(jobs), "job")
-    return f"cronstable: imported {count}; cron keeps running each until you use the commands at the end of the output"

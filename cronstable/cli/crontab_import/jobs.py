@@ -1,88 +1,87 @@
-"""Gives each entry the settings that it had under cron, and warns of what changes."""
+"""Gives each entry the settings that it had under cron, and lists what changes. The rules are pure."""
 
 from __future__ import annotations
 
-import os.path
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
+from cronstable.cli.crontab_import.crons import Cron, Setup
 from cronstable.cli.crontab_import.entries import Entry
-from cronstable.cli.shell_work import has_guard, leaves_program, skips_if_locked
-from cronstable.config.crontabs.reader import ProblemCallback
-from cronstable.config.validation.accounts import find_account
-from cronstable.model.finding import Severity
-
-
-class Mail(Struct, frozen=True):
-    """Where cron has sent a job's output. An empty ``to`` means nowhere."""
-
-    to: str
-    sender: str | None = None
-    after_success: bool = True
+from cronstable.cli.crontab_import.machine import Crontab
+from cronstable.cli.crontab_import.mail import Mail
+from cronstable.cli.shell_work import ends_in_grep, has_guard, leaves_program, skips_if_locked
 
 
 class ImportedJob(Struct, frozen=True):
     """An entry with its settings. ``missing_home`` is set if ``directory`` replaces a home that does not exist."""
 
     entry: Entry
-    name: str
     directory: str
     variables: Mapping[str, str]
     mail: Mail
+    name: str = ""
     missing_home: str | None = None
     has_guard: bool = False
+    ends_in_grep: bool = False
     skips_if_locked: bool = False
-    at_each_start: bool = False
+    leaves_program: bool = False
+
+    @property
+    def never_overlaps(self) -> bool:
+        """True if cron has started no run of the line while another was active."""
+        crontab = self.entry.crontab
+        return crontab.is_live and crontab.cron is Cron.BUSYBOX
+
+    @property
+    def at_each_start(self) -> bool:
+        """True if the job starts its program again after a restart of the service."""
+        if self.entry.crontab.is_live:
+            return False  # On a server that has left cron, the program outlasts the restart.
+        return self.entry.is_at_boot and (self.entry.at_each_start or self.leaves_program)
 
 
-def build_job(entry: Entry, name: str, cron_variables: Mapping[str, str], report: ProblemCallback) -> ImportedJob:
-    """Return the job of an entry. ``cron_variables`` are those that it has if its crontab sets none."""
+class Conversion(Struct, frozen=True):
+    """The jobs of one crontab that can move."""
+
+    crontab: Crontab
+    setup: Setup
+    jobs: Sequence[ImportedJob]
+
+
+def build_job(entry: Entry, setup: Setup, mail: Mail, missing_home: str | None) -> ImportedJob:
+    """Return the job of an entry, without a name."""
     line = entry.line
-    variables = {**cron_variables, **line.variables}
+    variables = {**setup.variables, **line.variables}
     if line.shell:
         variables["SHELL"] = line.shell
-    if line.mailto is not None:
+    if line.mailto is not None and setup.cron is not Cron.BUSYBOX:
         variables["MAILTO"] = line.mailto
-    recipient = line.user if line.mailto is None else line.mailto
-    missing_home = _find_missing_home(entry)
-    job = ImportedJob(
+    home = line.variables.get("HOME") or f"~{line.user or ''}"
+    return ImportedJob(
         entry,
-        name,
-        directory="/" if missing_home else line.variables.get("HOME") or f"~{line.user or ''}",
+        directory="/" if missing_home else home,
         variables=variables,
-        mail=Mail(recipient or "", line.variables.get("MAILFROM"), after_success=not line.mails_only_failures),
+        mail=mail,
         missing_home=missing_home,
         has_guard=has_guard(line.command),
+        ends_in_grep=ends_in_grep(line.command),
         skips_if_locked=skips_if_locked(line.command),
-        at_each_start=entry.is_at_boot and (entry.at_each_start or leaves_program(line.command)),
+        leaves_program=leaves_program(line.command),
     )
-    _warn(job, report)
-    return job
 
 
-def _find_missing_home(entry: Entry) -> str | None:
-    """Return the home of a user of this machine if it does not exist, as that of ``nobody`` does not."""
-    line = entry.line
-    if line.user is None or line.variables.get("HOME"):
-        return None
-    if find_account("user", line.user) is None:
-        return None
-    home = os.path.expanduser(f"~{line.user}")
-    return None if os.path.isdir(home) else home
-
-
-def _warn(job: ImportedJob, report: ProblemCallback) -> None:
-    def advise(message: str, hint: str) -> None:
-        report(job.entry.line.number, f"{job.name} {message}", hint, Severity.ADVISORY)
-
+def list_changes(job: ImportedJob) -> Iterator[tuple[str, str]]:
+    """Yield what the job's owner should know, each with a hint. The job's name goes before it."""
     if job.has_guard:
-        advise(
-            "begins with a guard, so no exit code fails it",
-            "to be told of failures, write `if GUARD; then WORK; fi`, and remove `failsWhen`",
-        )
+        hint = "to be told of failures, write `if GUARD; then WORK; fi`, and remove `failsWhen`"
+        yield "begins with a guard, so no exit code fails it", hint
+    elif job.ends_in_grep:
+        yield "ends in grep, so no exit code fails it", "to be told of failures, remove the filter and `failsWhen`"
     elif job.skips_if_locked:
-        advise("is skipped while it still runs", "if another program holds its lock, flock exits with 1 and fails it")
-    if job.entry.is_at_boot and leaves_program(job.entry.line.command):
+        yield "is skipped while it still runs", "if another program holds its lock, flock exits with 1 and fails it"
+    if job.entry.line.mailto and not job.mail.to:
+        yield "sends no mail, because cron sends none to its MAILTO", "to get mail, write an address into `to`"
+    if job.at_each_start and job.leaves_program:
         hint = "such a program is safer in a systemd service of its own"
-        advise("leaves a program running, which a restart of the service ends, so it runs at each start", hint)
+        yield "leaves a program running, which a restart of the service ends, so it runs at each start", hint

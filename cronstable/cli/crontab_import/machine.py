@@ -1,99 +1,200 @@
-"""Finds the crontabs that this machine's cron runs, and what cron gives to their jobs. It only reads."""
+"""Finds the crontabs of this machine, and what its cron gives to their jobs. It only reads."""
 
 from __future__ import annotations
 
+import errno
+import glob
 import os
 import re
 import shutil
+import socket
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from pathlib import Path
+from functools import cached_property
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from cronstable.cli.crontab_import import crons
-from cronstable.cli.crontab_import.crons import BUSYBOX, CRONIE, DEBIAN, Cron
+from cronstable.cli.crontab_import.crons import Cron, Setup
+from cronstable.cli.crontab_import.marks import decode_lines
+from cronstable.cli.crontab_import.reasons import Doubt, Reason
 from cronstable.config.validation.accounts import find_account
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
+from cronstable.config.zones import find_zone
+from cronstable.plugin.text_files import read_leniently
+from cronstable.process.clean_environment import STANDARD_PATH
 
+MAX_CRONTAB_BYTES: Final = 1 << 20
 _PACKAGE_QUERIES: Final = (("dpkg-query", "--search"), ("rpm", "--query", "--file"), ("apk", "info", "--who-owns"))
 _QUERY_TIMEOUT: Final = 60.0
 _SET_BY_CRON: Final = ("HOME", "LOGNAME", "USER", "SHELL")
 """The variables that come from a job's account or its crontab, whatever PAM's files say."""
+_PAM_VARIABLES: Final = "/etc/security/pam_env.conf"
+_NEWEST_CRONIE: Final = (1, 7)
 
 
 class Crontab(Struct, frozen=True):
     """A file to import. ``owner`` is the user of all its jobs, if that is known and they have no user column.
 
-    ``content``, the file's bytes, is set only if ``cron`` is known to run the file.
+    ``is_live``: it is one of this machine's own crontabs. ``doubt``: why the whole file stays with cron.
     """
 
     path: str
-    text: str
+    lines: Sequence[str]
     cron: Cron
     is_system: bool = False
     owner: str | None = None
-    content: bytes | None = None
+    is_live: bool = False
+    doubt: Doubt | None = None
 
 
-class Machine(Struct, frozen=True):
-    """The machine whose files are below ``root``."""
+class Machine(Struct, frozen=True, dict=True):
+    """The machine whose files are below ``root``. No path that it takes or returns has that prefix."""
 
     root: str = ""
+    host: str = field(default_factory=socket.gethostname)
 
-    @property
+    @cached_property
     def cron(self) -> Cron:
         """The cron that reads /etc/crontab and /etc/cron.d."""
+        if self._cronie_version is not None:
+            return Cron.CRONIE
         if self._has("/etc/alpine-release") and not self._has("/etc/pam.d/crond"):
-            return BUSYBOX
-        return DEBIAN if self._has("/etc/debian_version") else CRONIE
+            return Cron.BUSYBOX
+        return Cron.DEBIAN if self._has("/etc/debian_version") else Cron.CRONIE
+
+    @cached_property
+    def _cronie_version(self) -> tuple[int, int] | None:
+        folders = [self.root + folder for folder in (*os.get_exec_path(), "/usr/sbin")]
+        if (program := shutil.which("crond", path=os.pathsep.join(folders))) is None:
+            return None
+        found = re.match(rb"cronie (\d+)\.(\d+)", _ask([program, "-V"], program).stdout)
+        return (int(found[1]), int(found[2])) if found else None
 
     @property
     def has_sendmail(self) -> bool:
         """True if cron can send mail."""
         return self._has("/usr/sbin/sendmail")
 
-    def read_variables(self, cron: Cron) -> dict[str, str]:
-        """Return the variables that a job has if its crontab sets none."""
-        variables: dict[str, str] = {}
-        for path in cron.variable_files:
-            variables |= crons.parse_pam_variables(self._read_or_empty(path))
+    def read_setup(self, cron: Cron) -> Setup:
+        """Return what a job has if its crontab sets nothing."""
+        variables = self._read_variables(crons.VARIABLE_FILES[cron])
         for name in _SET_BY_CRON:
             variables.pop(name, None)
-        pam_path = variables.pop("PATH", crons.SERVICE_PATH)
+        version = self._cronie_version or _NEWEST_CRONIE
+        path = self._find_default_path(cron, variables.pop("PATH", STANDARD_PATH), version)
+        settings = self._read_variables(crons.SETTING_FILES[cron])
+        zone = settings.get("TZ", "").strip().removeprefix(":") or None
+        return Setup(
+            cron,
+            {"PATH": path, "SHELL": "/bin/sh", **variables},
+            zone=zone,
+            has_random_times=cron is Cron.CRONIE and version >= (1, 6),
+            doubt=self._check_settings(cron, zone, crons.find_unknown_options(settings)),
+        )
+
+    def _read_variables(self, paths: Sequence[str]) -> dict[str, str]:
+        return crons.parse_pam_variables("\n".join(map(self._read_or_empty, paths)))
+
+    def _find_default_path(self, cron: Cron, pam_path: str, cronie_version: tuple[int, int]) -> str:
+        if cron is Cron.BUSYBOX:
+            return STANDARD_PATH  # It passes on the PATH of its own service.
         # Ubuntu starts cron with -P, which keeps the PATH that a job inherits.
-        inherits_path = re.search(r"(?m)^ExecStart=.* -P\b", self._read_or_empty("/lib/systemd/system/cron.service"))
-        return {"PATH": pam_path if inherits_path else cron.path, "SHELL": "/bin/sh", **variables}
+        if re.search(r"(?m)^ExecStart=.* -P\b", self._read_or_empty("/lib/systemd/system/cron.service")):
+            return pam_path
+        if cron is Cron.CRONIE and cronie_version >= (1, 7):
+            return "/usr/bin:/bin:/usr/sbin:/sbin"
+        return "/usr/bin:/bin"
 
-    def list_crontabs(self, on_left: Callable[[str, str], None]) -> Iterator[Crontab]:
-        """Yield the files that cron runs, without those of packages. Raise ``OSError`` if one cannot be read.
+    def _check_settings(self, cron: Cron, zone: str | None, options: str | None) -> Doubt | None:
+        files = " or ".join(filter(self._has, crons.SETTING_FILES[cron]))
+        if options is not None:
+            return Doubt(Reason.CRON_OPTION, f"{options} in {files}")
+        if zone is not None and find_zone(zone) is None:
+            return Doubt(Reason.CRON_OPTION, f"TZ in {files}", "write a name such as Europe/Berlin, and restart cron")
+        if self.find_pam_service(cron) and re.search(r"(?m)^[ \t]*\w", self._read_or_empty(_PAM_VARIABLES)):
+            return Doubt(Reason.PAM_VARIABLES, _PAM_VARIABLES)
+        return None
 
-        ``on_left`` gets the path of each other file, and the reason.
-        """
-        for path, cron, owner in self._list_candidates():
-            if reason := _explain_skipped(path, cron, owner):
-                on_left(path, f"cron skips this file, because {reason}, so it is not imported")
-            elif owner is None and os.path.basename(os.path.dirname(path)) == "cron.d" and _is_packaged(path):
-                on_left(path, "it belongs to a package, so it stays with cron")
-            else:
-                text = read_leniently(path, MAX_CONFIG_BYTES)
-                yield Crontab(path, text, cron, is_system=owner is None, owner=owner, content=Path(path).read_bytes())
+    def find_pam_service(self, cron: Cron) -> str | None:
+        """Return the name under which cron uses PAM, or None if it does not."""
+        if cron is Cron.CRONIE:
+            return next((name for name in ("crond", "cronie") if self._has(f"/etc/pam.d/{name}")), None)
+        return "cron" if cron is Cron.DEBIAN else None
 
-    def _list_candidates(self) -> Iterator[tuple[str, Cron, str | None]]:
-        """Yield each file's path, its cron, and the user whose crontab it is."""
+    def list_limit_files(self) -> Iterator[tuple[str, str]]:
+        """Yield the path and the text of each file with PAM's limits."""
+        parts = sorted(glob.glob("*.conf", root_dir=f"{self.root}/etc/security/limits.d"))
+        for path in ("/etc/security/limits.conf", *(f"/etc/security/limits.d/{name}" for name in parts)):
+            yield path, self._read_or_empty(path)
+
+    def list_crontabs(self) -> Iterator[Crontab]:
+        """Yield all crontabs. Raise ``OSError`` if a folder cannot be read."""
+        for path, spool in self.list_paths():
+            cron = self._choose_cron(spool)
+            owner = None if spool is None else os.path.basename(path)
+            lines: Sequence[str] = ()
+            try:
+                lines = self.read_lines(path)
+                doubt = self._check_file(path, cron, owner)
+            except PermissionError:
+                raise
+            except OSError as error:
+                doubt = Doubt(Reason.UNREADABLE, error.strerror)
+                if error.errno == errno.EFBIG:
+                    doubt = Doubt(Reason.OVER_LIMIT, f"{MAX_CRONTAB_BYTES >> 20} MiB")
+            yield Crontab(path, lines, cron, is_system=owner is None, owner=owner, is_live=True, doubt=doubt)
+
+    def list_paths(self) -> Iterator[tuple[str, Cron | None]]:
+        """Yield the path of each crontab. That of a user comes with the cron in whose usual folder it is."""
         spools: dict[str, Cron] = {}
-        # On Alpine, Debian's folder is a link to BusyBox's.
-        for cron in (BUSYBOX, DEBIAN, CRONIE):
-            spools.setdefault(os.path.realpath(self.root + cron.spool), cron)
-        for folder, cron in spools.items():
-            for path in _list_files(folder):
-                yield path, cron, os.path.basename(path)
+        for cron in Cron:
+            spools.setdefault(os.path.realpath(self.root + cron.value), cron)
+        for cron in spools.values():
+            for path in self._list_files(cron.value):
+                yield path, cron
         if self._has("/etc/crontab"):
-            yield f"{self.root}/etc/crontab", self.cron, None
-        for path in _list_files(f"{self.root}/etc/cron.d"):
-            yield path, self.cron, None
+            yield "/etc/crontab", None
+        for path in self._list_files("/etc/cron.d"):
+            yield path, None
+
+    def read_lines(self, path: str, limit: int = MAX_CRONTAB_BYTES) -> list[str]:
+        """Return the lines of a crontab, or raise ``OSError``."""
+        # Without the flag, a named pipe in place of the file would block.
+        with open(self.root + path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
+            content = file.read(limit + 1) or b""
+        if len(content) > limit:
+            raise OSError(errno.EFBIG, f"it has more than {limit >> 20} MiB", path)
+        return decode_lines(content)
+
+    def _choose_cron(self, spool: Cron | None) -> Cron:
+        if spool is Cron.BUSYBOX and not self._has("/etc/alpine-release"):
+            return Cron.BUSYBOX  # Other small systems have this folder too, and no other cron reads it there.
+        return self.cron
+
+    def _check_file(self, path: str, cron: Cron, owner: str | None) -> Doubt | None:
+        file, folder = self.root + path, os.path.dirname(path)
+        if not os.path.realpath(file).isprintable() or not path.isprintable():
+            return Doubt(Reason.ODD_NAME)  # A line break would end a comment of the output.
+        if cron is Cron.DEBIAN and folder == Cron.CRONIE.value:
+            return Doubt(Reason.OTHER_CRON)
+        if cause := _explain_skipped(file, cron, owner):
+            return Doubt(Reason.SKIPPED_FILE, cause)
+        if folder == "/etc/cron.d" and _is_packaged(file):
+            return Doubt(Reason.PACKAGE)
+        if cron is not Cron.DEBIAN and os.path.islink(file):
+            return Doubt(Reason.LINK)
+        return None
+
+    def _list_files(self, folder: str) -> list[str]:
+        """Return a folder's files in name order, without the hidden ones, which no cron reads."""
+        try:
+            names = sorted(os.listdir(self.root + folder))
+        except FileNotFoundError:
+            return []
+        paths = (f"{folder}/{name}" for name in names if not name.startswith("."))
+        return [path for path in paths if os.path.isfile(self.root + path)]
 
     def _has(self, path: str) -> bool:
         return os.path.exists(self.root + path)
@@ -107,41 +208,33 @@ class Machine(Struct, frozen=True):
 def find_owner(path: str) -> str | None:
     """Return the user whose crontab this is, if the file lies in a folder that is named like cron's."""
     folder, name = os.path.split(os.path.abspath(path))
-    is_in_spool = os.path.basename(folder) == "crontabs" or folder.endswith(CRONIE.spool)
+    is_in_spool = os.path.basename(folder) == "crontabs" or folder.endswith(Cron.CRONIE.value)
     return name if is_in_spool and find_account("user", name) is not None else None
 
 
-def _list_files(folder: str) -> list[str]:
-    """Return a folder's files in name order, without the hidden ones, which no cron reads."""
+def _explain_skipped(file: str, cron: Cron, owner: str | None) -> str | None:
+    owner_id = None
+    if owner is None:
+        if cause := crons.explain_skipped_name(cron, os.path.basename(file)):
+            return cause
+    elif (owner_id := find_account("user", owner)) is None:
+        return "there is no such user"
+    elif cron is Cron.BUSYBOX and "." in owner:
+        return "its name has a dot"
+    if cron is Cron.DEBIAN and os.path.islink(file):
+        is_allowed = owner is None and os.lstat(file).st_uid == 0
+        if not is_allowed:
+            return "it is a user's link"
+    return crons.explain_refused_file(cron, os.stat(file), owner_id)
+
+
+def _is_packaged(file: str) -> bool:
+    queries = (query for query in _PACKAGE_QUERIES if shutil.which(query[0]))
+    return any(_ask([*query, file], file).returncode == 0 for query in queries)
+
+
+def _ask(command: Sequence[str], subject: str) -> subprocess.CompletedProcess[bytes]:
     try:
-        names = sorted(os.listdir(folder))
-    except FileNotFoundError:
-        return []
-    paths = (os.path.join(folder, name) for name in names if not name.startswith("."))
-    return [path for path in paths if os.path.isfile(path)]
-
-
-def _explain_skipped(path: str, cron: Cron, owner: str | None) -> str | None:
-    if owner is not None:
-        owner_id = find_account("user", owner)
-        if owner_id is None:
-            return "there is no such user"
-        return crons.explain_refused_file(cron, os.stat(path), owner_id)
-    if cron is BUSYBOX:
-        return "BusyBox reads only the users' crontabs"
-    if re.fullmatch(cron.ignored_names, os.path.basename(path), re.DOTALL):
-        return "of its name"
-    return crons.explain_refused_file(cron, os.stat(path), None)
-
-
-def _is_packaged(path: str) -> bool:
-    for program, *options in _PACKAGE_QUERIES:
-        if shutil.which(program) is None:
-            continue
-        try:
-            done = subprocess.run([program, *options, path], capture_output=True, timeout=_QUERY_TIMEOUT, check=False)
-        except subprocess.TimeoutExpired:
-            raise OSError(0, f"{program} has not said whether it belongs to a package", path) from None
-        if done.returncode == 0:
-            return True
-    return False
+        return subprocess.run(command, capture_output=True, timeout=_QUERY_TIMEOUT, check=False)
+    except subprocess.TimeoutExpired:
+        raise OSError(errno.ETIMEDOUT, f"{command[0]} has not answered", subject) from None

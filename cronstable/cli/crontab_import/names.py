@@ -52,8 +52,8 @@ def choose_names(entries: Sequence[CronLine], file: str) -> list[str]:
             naming.name += f"-{zlib.crc32(ascii(naming.command).encode()) & 0xFFFF:04x}"
     # The names of comments go first, so that no other line takes them. Two crontabs can have the same one.
     taken: dict[str, int] = {}
-    given = [entry.name and _number(entry.name, taken) for entry in entries]
-    return [name or _number(namings[entry.command].name, taken) for entry, name in zip(entries, given, strict=True)]
+    given = [entry.name and take_name(entry.name, taken) for entry in entries]
+    return [name or take_name(namings[entry.command].name, taken) for entry, name in zip(entries, given, strict=True)]
 
 
 def _describe(command: str, fallback: str) -> _Naming:
@@ -129,7 +129,7 @@ def _to_name(path: str) -> str:
     return re.sub(r"[^A-Za-z0-9._-]+", "-", path.rpartition("/")[2]).strip("-.")
 
 
-def _number(base: str, taken: dict[str, int]) -> str:
+def take_name(base: str, taken: dict[str, int]) -> str:
     """Add a number if the name is in ``taken``, which keeps each name's last number."""
     name = base
     while name in taken:

@@ -8,8 +8,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from cronstable.cli.crontab_import.entries import EVERY
-from cronstable.cli.crontab_import.jobs import ImportedJob, Mail
+from cronstable.cli.crontab_import.jobs import Conversion, ImportedJob
+from cronstable.cli.crontab_import.mail import Mail
+from cronstable.cli.crontab_import.marks import SHORT_CHECKSUM, hash_crontab, hash_line
 from cronstable.config.crontabs.reader import CronLine
 
 _HEAD: Final = """\
@@ -21,6 +25,13 @@ defaults:
     producesStdout: false
     producesStderr: false
 """
+_ORIGIN: Final = """\
+  importedFrom:                 # `cronstable switch` finds the lines by these
+    host: {host}
+    crontab: {path}
+    crontabChecksum: "{checksum}"
+"""
+_OWN_VARIABLES: Final = "  inheritEnvironment: false     # a job gets none of the service's variables\n"
 _MAIL: Final = """\
   # Cron's mail. An empty `to` sends none. An alert in `sharedDefaults` is sent as well.
   onSuccess:                    # the output of a run that exits with 0
@@ -42,33 +53,55 @@ _GUARD: Final = """\
     # The command begins with a guard, which can fail when there is nothing to do. As in cron, only output is reported.
     failsWhen: {nonzeroReturn: false}
 """
+_GREP: Final = """\
+    # The command ends in grep, which exits with 1 if it prints nothing. As in cron, only output is reported.
+    failsWhen: {nonzeroReturn: false}
+"""
 _LOCK: Final = """\
     # Otherwise flock would fail each run that overlaps another.
     concurrencyPolicy: Forbid
 """
+_NO_OVERLAP: Final = "    concurrencyPolicy: Forbid   # as under BusyBox\n"
 _NO_MAIL: Final = Mail("")
+_BYTES_OF_ENTRY: Final = 32
 
 
-def format_yaml(jobs: Sequence[ImportedJob], *, has_sendmail: bool) -> str:
-    """Return a whole configuration. What the jobs have in common is in its ``defaults``."""
-    if not jobs:
-        return "jobs: []\n"
-    variables = _find_usual_variables(jobs)
-    parts = [_HEAD, *_format_variables(variables, indent="  ")]
-    mail = _NO_MAIL
-    if addresses := {job.mail.to for job in jobs} - {""}:
-        # A job that is added to the file later must not mail its output to one of several users.
+class Defaults(Struct, frozen=True):
+    """What the jobs of a file inherit, also those that somebody adds later. Without ``mail``, no job sends any."""
+
+    variables: Mapping[str, str]
+    mail: Mail | None
+    user: str | None = None
+    directory: str | None = None
+
+
+def choose_own_defaults(conversion: Conversion) -> Defaults:
+    """Return the defaults of a crontab's own file. A job that is added to it runs as that crontab's user."""
+    jobs = conversion.jobs
+    users = {job.entry.line.user for job in jobs}
+    if len(users) > 1:
+        return choose_common_defaults([conversion])
+    mail = None
+    if any(job.mail.to for job in jobs):
+        mail = Mail(_find_most_common(job.mail.to for job in jobs))
+    variables = _find_usual_variables([job.variables for job in jobs])
+    return Defaults(variables, mail, users.pop(), _find_most_common(job.directory for job in jobs))
+
+
+def choose_common_defaults(conversions: Sequence[Conversion]) -> Defaults:
+    """Return the defaults of a file without a user. A job that is added to it runs as root, so no other user counts."""
+    variables = []
+    addresses = set()
+    for conversion in conversions:
+        for job in conversion.jobs:
+            is_trusted = job.entry.line.user in (None, "root")
+            variables.append(job.variables if is_trusted else conversion.setup.variables)
+            if job.mail.to:
+                addresses.add(job.mail.to if is_trusted else "root")
+    mail = None
+    if addresses:
         mail = Mail(addresses.pop() if len(addresses) == 1 else "root")
-        keys = f"        to: {_quote_literal(mail.to)}\n"
-        parts.append(_MAIL.format(keys=keys if has_sendmail else keys + _SMTP))
-    parts.append("jobs:\n")
-    crontab = None
-    for job in jobs:
-        if job.entry.crontab is not crontab:
-            crontab = job.entry.crontab
-            parts.append(f"  # From {_quote(crontab.path)}\n")
-        parts += _format_job(job, variables, mail)
-    return "".join(parts)
+    return Defaults(_find_usual_variables(variables), mail)
 
 
 def _find_most_common(values: Iterable[str]) -> str:
@@ -76,13 +109,63 @@ def _find_most_common(values: Iterable[str]) -> str:
     return value
 
 
-def _find_usual_variables(jobs: Sequence[ImportedJob]) -> dict[str, str]:
+def _find_usual_variables(each_job: Sequence[Mapping[str, str]]) -> dict[str, str]:
     """Return the variables that all jobs have, because a job can change an inherited one but not remove it."""
-    names = [name for name in jobs[0].variables if all(name in job.variables for job in jobs)]
-    return {name: _find_most_common(job.variables[name] for job in jobs) for name in names}
+    names = [name for name in each_job[0] if all(name in variables for variables in each_job)]
+    return {name: _find_most_common(variables[name] for variables in each_job) for name in names}
 
 
-def _format_job(job: ImportedJob, usual_variables: Mapping[str, str], usual_mail: Mail) -> Iterator[str]:
+def measure_own_variables(jobs: Sequence[ImportedJob], defaults: Defaults) -> int:
+    """Return about how many bytes the variables need that the jobs do not inherit."""
+    pairs = (pair for job in jobs for pair in _find_own_variables(job, defaults).items())
+    return sum(len(name) + len(value) + _BYTES_OF_ENTRY for name, value in pairs)
+
+
+def _find_own_variables(job: ImportedJob, defaults: Defaults) -> dict[str, str]:
+    return {name: value for name, value in job.variables.items() if defaults.variables.get(name) != value}
+
+
+def format_own_file(conversion: Conversion, host: str, *, has_sendmail: bool) -> str:
+    """Return the file of one crontab of the server ``host``."""
+    crontab, defaults = conversion.crontab, choose_own_defaults(conversion)
+    checksum = hash_crontab(crontab.lines)[:SHORT_CHECKSUM]
+    origin = _ORIGIN.format(host=_quote_literal(host), path=_quote_literal(crontab.path), checksum=checksum)
+    parts = [_HEAD, origin, _OWN_VARIABLES, *_format_defaults(defaults, has_sendmail), "jobs:\n"]
+    for job in conversion.jobs:
+        parts += _format_job(job, defaults)
+        line = crontab.lines[job.entry.line.number - 1]
+        parts.append(f'    importedFrom: {{lineChecksum: "{hash_line(line)}"}}\n')
+    return "".join(parts)
+
+
+def format_common_file(conversions: Sequence[Conversion], *, has_sendmail: bool) -> str:
+    """Return the printed form, which has the jobs of all crontabs."""
+    if not conversions:
+        return "jobs: []\n"
+    defaults = choose_common_defaults(conversions)
+    parts = [_HEAD]
+    if conversions[0].crontab.is_live:
+        parts.append(_OWN_VARIABLES)
+    parts += [*_format_defaults(defaults, has_sendmail), "jobs:\n"]
+    for conversion in conversions:
+        parts.append(f"  # From {_quote(conversion.crontab.path)}\n")
+        for job in conversion.jobs:
+            parts += _format_job(job, defaults)
+    return "".join(parts)
+
+
+def _format_defaults(defaults: Defaults, has_sendmail: bool) -> Iterator[str]:
+    if defaults.user is not None:
+        yield f"  user: {_quote_literal(defaults.user)}\n"
+    if defaults.directory is not None:
+        yield f"  workingDirectory: {_quote_literal(defaults.directory)}\n"
+    yield from _format_variables(defaults.variables, indent="  ")
+    if defaults.mail is not None:
+        keys = f"        to: {_quote_literal(defaults.mail.to)}\n"
+        yield _MAIL.format(keys=keys if has_sendmail else keys + _SMTP)
+
+
+def _format_job(job: ImportedJob, defaults: Defaults) -> Iterator[str]:
     line = job.entry.line
     yield f"  - name: {_quote(job.name)}\n"
     yield from _format_command(line.command)
@@ -91,19 +174,23 @@ def _format_job(job: ImportedJob, usual_variables: Mapping[str, str], usual_mail
         yield f"    timezone: {_quote(line.zone)}\n"
     if job.at_each_start:
         yield "    atEachStart: true           # also after a restart of the service\n"
-    if line.user is not None:
+    if line.user is not None and line.user != defaults.user:
         yield f"    user: {_quote_literal(line.user)}\n"
     if line.shell is not None:
         yield f"    shell: {_quote(line.shell)}\n"
-    note = f"  # the home {_quote(job.missing_home)} does not exist" if job.missing_home else ""
-    yield f"    workingDirectory: {_quote_literal(job.directory)}{note}\n"
-    own = {name: value for name, value in job.variables.items() if usual_variables.get(name) != value}
-    yield from _format_variables(own, indent="    ")
-    yield from _format_own_mail(job.mail, usual_mail)
+    if job.directory != defaults.directory:
+        note = f"  # the home {_quote(job.missing_home)} does not exist" if job.missing_home else ""
+        yield f"    workingDirectory: {_quote_literal(job.directory)}{note}\n"
+    yield from _format_variables(_find_own_variables(job, defaults), indent="    ")
+    yield from _format_own_mail(job.mail, defaults.mail or _NO_MAIL)
     if job.has_guard:
         yield _GUARD
+    elif job.ends_in_grep:
+        yield _GREP
     if job.skips_if_locked:
         yield _LOCK
+    elif job.never_overlaps:
+        yield _NO_OVERLAP
 
 
 def _format_command(command: str) -> Iterator[str]:

@@ -89,7 +89,10 @@ class CrontabJobs:
         if line.shell is not None:
             keys["shell"] = line.shell
         home = line.variables.get("HOME")
-        if like_cron and not home and "workingDirectory" not in self._shared.merged:
+        starts_in_own_home = like_cron and not home and "workingDirectory" not in self._shared.merged
+        if starts_in_own_home and self._shared.merged.get("user") is not None:
+            keys["workingDirectory"] = "~"
+        elif starts_in_own_home:
             home = self._options.environ.get("HOME") or os.path.expanduser("~")
         if home and check_in_time(_can_enter, home):
             keys["workingDirectory"] = home

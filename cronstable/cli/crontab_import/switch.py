@@ -1,0 +1,205 @@
+"""``cronstable switch``, which takes the imported lines out of cron, and puts them back."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import NoReturn
+
+import click
+
+from cronstable.cli.crontab_import import marks
+from cronstable.cli.crontab_import.duplicates import find_duplicates
+from cronstable.cli.crontab_import.machine import Machine
+from cronstable.cli.crontab_import.marks import MARK, SHORT_CHECKSUM
+from cronstable.cli.crontab_import.report import say
+from cronstable.cli.crontab_import.rewrite import Edit, apply_edits
+from cronstable.cli.loading import load_once, print_findings
+from cronstable.cli.registry import DEFAULT_CONFIG
+from cronstable.cli.service_user import explain_refused_users, find_service_user
+from cronstable.config import Config
+from cronstable.model.job import Job
+from cronstable.model.printable import format_count
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES
+
+
+@click.group("switch")
+def switch_command() -> None:
+    """Move the imported lines out of cron, or back.
+
+    \b
+    cronstable switch from-cron
+    cronstable switch to-cron
+    """
+
+
+@switch_command.command("from-cron")
+@click.option("-c", "--config", "path", default=DEFAULT_CONFIG, metavar="PATH", help="The service's configuration.")
+@click.pass_context
+def from_cron_command(context: click.Context, path: str) -> None:
+    """Turn the lines that `import crontab --all --into` has imported into comments. Then start the service.
+
+    \b
+    cronstable switch from-cron && systemctl enable --now cronstable
+
+    A line leaves cron only if its job is in the configuration. Nothing changes if the configuration has an error, if a
+    crontab has been edited since the import, or if one cannot be written.
+    """
+    machine = context.find_object(Machine) or Machine()  # A test passes its own.
+    config = _load(path)
+    jobs = [job for job in config.jobs if _is_imported(job, machine.host)]
+    if not jobs:
+        _refuse([f"{path} has no job that was imported on {machine.host}; run `import crontab --all --into {path}`"])
+    crontabs = _read_crontabs(machine, jobs)
+    leaving = _find_active_lines(crontabs, jobs)
+    problems = [*_check_service(machine), *_check_files(crontabs, jobs), *_check_jobs(config, machine, leaving)]
+    if problems:
+        _refuse(problems)
+    edits = []
+    for crontab, numbers in leaving.items():
+        lines = crontabs[crontab]
+        marked = marks.add_marks(lines, numbers)
+        edits.append(Edit(machine.root + crontab, marks.encode_lines(lines), marks.encode_lines(marked)))
+    try:
+        apply_edits(edits)
+    except OSError as error:
+        _refuse([f"{error.filename} cannot be replaced: {error.strerror}"])
+    count = sum(map(len, leaving.values()))
+    if count:
+        click.echo(f"Took {format_count(count, 'line')} out of cron. Their jobs run only while the service does.")
+    else:
+        click.echo("The imported lines have already left cron.")
+
+
+def _refuse(problems: Sequence[str]) -> NoReturn:
+    for problem in problems:
+        say(problem)
+    raise click.ClickException("no crontab was changed")
+
+
+def _load(path: str) -> Config:
+    result = load_once(path)
+    if result.config is None:
+        print_findings(result, "text")
+        _refuse([f"{path} has errors; correct them, or delete an imported file to leave its crontab with cron"])
+    return result.config
+
+
+def _is_imported(job: Job, host: str) -> bool:
+    origin = job.options.imported_from
+    return origin.get("host") == host and {"crontab", "lineChecksum"} <= origin.keys()
+
+
+def _get_line(job: Job) -> tuple[str, str]:
+    """Return the crontab of an imported job, and the checksum of its line."""
+    origin = job.options.imported_from
+    return origin["crontab"], origin["lineChecksum"]
+
+
+def _read_crontabs(machine: Machine, jobs: Sequence[Job]) -> dict[str, list[str]]:
+    """Return the lines of each job's crontab. One that is gone has none."""
+    crontabs: dict[str, list[str]] = {_get_line(job)[0]: [] for job in jobs}
+    try:
+        for path, _ in machine.list_paths():
+            if path in crontabs:
+                crontabs[path] = machine.read_lines(path, MAX_CONFIG_BYTES)
+    except OSError as error:
+        _refuse([f"{error.filename} cannot be read: {error.strerror}"])
+    return crontabs
+
+
+def _find_active_lines(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> dict[str, dict[int, Job]]:
+    """Return the job of each line that cron still runs, by crontab and number."""
+    by_line = {_get_line(job): job for job in jobs}
+    active = defaultdict[str, dict[int, Job]](dict)
+    for path, lines in crontabs.items():
+        for number, line in enumerate(lines, start=1):
+            if not line.startswith(MARK) and (job := by_line.get((path, marks.hash_line(line)))):
+                active[path][number] = job
+    return dict(active)
+
+
+def _check_service(machine: Machine) -> Iterator[str]:
+    # Only root can read the imported files. A machine without the unit starts the daemon in its own way.
+    if refusal := explain_refused_users(find_service_user(machine.root) or "root", ["root"]):
+        yield refusal
+
+
+def _check_files(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> Iterator[str]:
+    """Name each file whose jobs may no longer be what their crontab says."""
+    checksums = {path: marks.hash_crontab(lines)[:SHORT_CHECKSUM] for path, lines in crontabs.items()}
+    groups = defaultdict[tuple[str, str], list[Job]](list)
+    for job in jobs:
+        groups[job.source.rpartition(":")[0], _get_line(job)[0]].append(job)
+    for (file, path), own in groups.items():
+        expected = {job.options.imported_from.get("crontabChecksum", checksums[path]) for job in own}
+        if expected == {checksums[path]}:
+            continue
+        wanted = {_get_line(job)[1] for job in own}
+        lines = [line for line in crontabs[path] if marks.hash_line(line) in wanted]
+        has_left = bool(lines) and all(line.startswith(MARK) for line in lines)
+        if not has_left:
+            yield (
+                f"{path} has changed since the import; delete {file} and import again, "
+                "or delete its `crontabChecksum` to keep its jobs as they are"
+            )
+
+
+def _check_jobs(config: Config, machine: Machine, leaving: dict[str, dict[int, Job]]) -> Iterator[str]:
+    """Name each line that would run neither under cron nor in the daemon, or in both."""
+    node = machine.host if config.cluster is None else config.cluster.node_name
+    running = [job for job in config.jobs if job.options.enabled and job.options.runs_on(node)]
+    spare = Counter(_get_line(job) for job in running if _is_imported(job, machine.host))
+    for path, lines in leaving.items():
+        for number, job in lines.items():
+            spare[_get_line(job)] -= 1
+            if spare[_get_line(job)] < 0:
+                remedy = f"enable {job.name} at {job.source}, or delete that job to leave the line with cron"
+                yield f"{path}:{number}: no job would run this line here; {remedy}"
+    for each in find_duplicates(running, machine, machine.host):
+        if each.number not in leaving.get(each.crontab, {}):
+            remedy = f"remove the line, or the job at {each.job.source}"
+            yield f"{each.crontab}:{each.number}: cron would go on to run the command of {each.job.name}; {remedy}"
+
+
+@switch_command.command("to-cron")
+@click.pass_context
+def to_cron_command(context: click.Context) -> int:
+    """Put all imported lines back into cron. Stop the service first.
+
+    \b
+    systemctl disable --now cronstable && cronstable switch to-cron
+
+    This reads no configuration, so it also works if that is broken. A line that a tool has written back is not added
+    a second time.
+    """
+    machine = context.find_object(Machine) or Machine()
+    try:
+        paths = [path for path, _ in machine.list_paths()]
+    except OSError as error:
+        _refuse([f"{error.filename} cannot be read: {error.strerror}; repeat the command with sudo"])
+    count = 0
+    has_error = False
+    # The service has stopped, so one file that cannot be written must not keep the others from cron.
+    for path in paths:
+        try:
+            count += _put_back(machine, path)
+        except OSError as error:
+            say(f"{path} was not changed: {error.strerror}; correct that, and repeat the command")
+            has_error = True
+    click.echo(f"Put {format_count(count, 'line')} back into cron.")
+    return 1 if has_error else 0
+
+
+def _put_back(machine: Machine, path: str) -> int:
+    """Remove the marks of one crontab. Return the number of lines that cron gains."""
+    lines = machine.read_lines(path, MAX_CONFIG_BYTES)
+    marked = sum(line.startswith(MARK) for line in lines)
+    if not marked:
+        return 0
+    restored = marks.remove_marks(lines)
+    apply_edits([Edit(machine.root + path, marks.encode_lines(lines), marks.encode_lines(restored))])
+    dropped = len(lines) - len(restored)
+    if dropped:
+        say(f"{path}: it already has {format_count(dropped, 'imported line')} again, which it keeps only once")
+    return marked - dropped
