@@ -48,11 +48,13 @@ def import_into(folder: str, machine: Machine, reporter: Reporter) -> tuple[list
         prefix = _name_crontab(machine.host, crontab)
         conversion = _name_jobs(conversion, prefix, taken)
         path = next(path for path in _list_paths(folder, prefix) if path not in drafts and not os.path.lexists(path))
-        drafts[path] = Draft(conversion, format_own_file(conversion, machine.host, has_sendmail=machine.has_sendmail))
+        drafts[path] = Draft(conversion, format_own_file(conversion, machine))
     valid = select_valid(drafts, folder, reporter)
     for path, draft in valid.items():
         _create(path, draft.text)
         say(f"cronstable: wrote {path}, with {format_count(len(draft.conversion.jobs), 'job')}")
+    if valid and machine.zone is None:
+        say("cronstable: warning: this machine's time zone has no name; for a cluster, add `timezone` to these files")
     return [draft.conversion for draft in valid.values()], sum(map(len, known.values()))
 
 

@@ -12,7 +12,9 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
+from pathlib import Path
 from typing import Final
+from zoneinfo import available_timezones
 
 from msgspec import Struct, field
 
@@ -21,7 +23,7 @@ from cronstable.cli.crontab_import.crons import Cron, Setup
 from cronstable.cli.crontab_import.marks import decode_lines
 from cronstable.cli.crontab_import.reasons import Doubt, Reason
 from cronstable.config.validation.accounts import find_account
-from cronstable.config.zones import find_zone
+from cronstable.config.zones import LOCALTIME, find_zone, list_zone_files
 from cronstable.plugin.text_files import read_leniently
 from cronstable.process.clean_environment import STANDARD_PATH
 
@@ -76,6 +78,22 @@ class Machine(Struct, frozen=True, dict=True):
     def has_sendmail(self) -> bool:
         """True if cron can send mail."""
         return self._has("/usr/sbin/sendmail")
+
+    @cached_property
+    def zone(self) -> str | None:
+        """The name of the machine's time zone, or None if its rules have no name. A shell's ``TZ`` does not count."""
+        localtime = self.root + LOCALTIME
+        try:
+            rules = Path(localtime).read_bytes()
+        except FileNotFoundError:
+            return "UTC"
+        linked = os.path.realpath(localtime).rpartition("/zoneinfo/")[2]
+        likely = (linked, self._read_or_empty("/etc/timezone").strip())
+        # A copy or a mount of the file has lost its name, and /etc/timezone can be out of date.
+        for names in (likely, sorted(available_timezones() - {"localtime"})):
+            if found := next((name for name in names if _has_rules(name, rules)), None):
+                return found
+        return None
 
     def read_setup(self, cron: Cron) -> Setup:
         """Return what a job has if its crontab sets nothing."""
@@ -210,6 +228,11 @@ def find_owner(path: str) -> str | None:
     folder, name = os.path.split(os.path.abspath(path))
     is_in_spool = os.path.basename(folder) == "crontabs" or folder.endswith(Cron.CRONIE.value)
     return name if is_in_spool and find_account("user", name) is not None else None
+
+
+def _has_rules(zone: str, rules: bytes) -> bool:
+    files = list_zone_files(zone)
+    return bool(files) and os.path.isfile(files[-1]) and Path(files[-1]).read_bytes() == rules
 
 
 def _explain_skipped(file: str, cron: Cron, owner: str | None) -> str | None:

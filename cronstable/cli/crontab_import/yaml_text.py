@@ -12,24 +12,32 @@ from msgspec import Struct
 
 from cronstable.cli.crontab_import.entries import EVERY
 from cronstable.cli.crontab_import.jobs import Conversion, ImportedJob
+from cronstable.cli.crontab_import.machine import Machine
 from cronstable.cli.crontab_import.mail import Mail
 from cronstable.cli.crontab_import.marks import SHORT_CHECKSUM, hash_crontab, hash_line
 from cronstable.config.crontabs.reader import CronLine
 
-_HEAD: Final = """\
+_COMMON_HEAD: Final = """\
 # As in cron, schedules use the host's time zone unless CRON_TZ was set, and output is kept but fails no run.
 defaults:
   utc: false
+"""
+_OWN_HEAD: Final = """\
+# These jobs run only on the host below. In a cluster, give a job `clusterPolicy: Leader` to let it fail over.
+defaults:
+  importedFrom:
+    host: {host}
+    crontab: {path}
+    crontabChecksum: "{checksum}"
+  clusterPolicy: EveryNode
+  {zone}
+  # As in cron, output is kept but fails no run.
+"""
+_OUTPUT: Final = """\
   captureStdout: true
   failsWhen:
     producesStdout: false
     producesStderr: false
-"""
-_ORIGIN: Final = """\
-  importedFrom:                 # `cronstable switch` finds the lines by these
-    host: {host}
-    crontab: {path}
-    crontabChecksum: "{checksum}"
 """
 _OWN_VARIABLES: Final = "  inheritEnvironment: false     # a job gets none of the service's variables\n"
 _MAIL: Final = """\
@@ -125,12 +133,17 @@ def _find_own_variables(job: ImportedJob, defaults: Defaults) -> dict[str, str]:
     return {name: value for name, value in job.variables.items() if defaults.variables.get(name) != value}
 
 
-def format_own_file(conversion: Conversion, host: str, *, has_sendmail: bool) -> str:
-    """Return the file of one crontab of the server ``host``."""
+def format_own_file(conversion: Conversion, machine: Machine) -> str:
+    """Return the file of one crontab, which ties its jobs to the machine and to its time zone."""
     crontab, defaults = conversion.crontab, choose_own_defaults(conversion)
-    checksum = hash_crontab(crontab.lines)[:SHORT_CHECKSUM]
-    origin = _ORIGIN.format(host=_quote_literal(host), path=_quote_literal(crontab.path), checksum=checksum)
-    parts = [_HEAD, origin, _OWN_VARIABLES, *_format_defaults(defaults, has_sendmail), "jobs:\n"]
+    zone = conversion.setup.zone or machine.zone
+    head = _OWN_HEAD.format(
+        host=_quote_literal(machine.host),
+        path=_quote_literal(crontab.path),
+        checksum=hash_crontab(crontab.lines)[:SHORT_CHECKSUM],
+        zone="utc: false" if zone is None else f"timezone: {_quote(zone)}",
+    )
+    parts = [head, _OUTPUT, _OWN_VARIABLES, *_format_defaults(defaults, machine.has_sendmail), "jobs:\n"]
     for job in conversion.jobs:
         parts += _format_job(job, defaults)
         line = crontab.lines[job.entry.line.number - 1]
@@ -143,7 +156,7 @@ def format_common_file(conversions: Sequence[Conversion], *, has_sendmail: bool)
     if not conversions:
         return "jobs: []\n"
     defaults = choose_common_defaults(conversions)
-    parts = [_HEAD]
+    parts = [_COMMON_HEAD, _OUTPUT]
     if conversions[0].crontab.is_live:
         parts.append(_OWN_VARIABLES)
     parts += [*_format_defaults(defaults, has_sendmail), "jobs:\n"]
