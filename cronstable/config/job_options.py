@@ -115,8 +115,19 @@ class OptionsBuilder(Struct):
                 if keys.get(name) == []:
                     # Other lists add to the inherited one. An empty list can only mean to drop it.
                     merged = {**merged, name: []}
-            self._cache[key] = self._prepare(merged)
+            self._cache[key] = self._prepare(self._tie_to_server(merged))
         return self._cache[key]
+
+    def _tie_to_server(self, merged: Mapping[str, Json]) -> Mapping[str, Json]:
+        """Give an imported ``EveryNode`` job its server as ``onNodes``, unless it has that key."""
+        origin = merged.get("importedFrom")
+        if not isinstance(origin, dict) or not origin.get("host"):
+            return merged
+        if "onNodes" in merged or merged.get("clusterPolicy") != ClusterPolicy.EVERY_NODE:
+            return merged
+        if not {"jobs[].importedFrom", "jobs[].onNodes"}.isdisjoint(self.plugins.overridden):
+            return merged
+        return {**merged, "onNodes": [origin["host"]]}
 
     def _prepare(self, merged: Mapping[str, Json]) -> JobSettings:
         fields: dict[str, object] = {_FIELD_BY_KEY[key]: value for key, value in merged.items() if key in _FIELD_BY_KEY}
