@@ -23,7 +23,7 @@ needs_ansible = pytest.mark.skipif(not ANSIBLE.exists(), reason="Ansible is not 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(ROLE / "module_utils")
     from cronstable_role import environments, files, probe, unit, upgrade
-    from cronstable_role.plan import _compare_jobs, list_risks
+    from cronstable_role.plan import _compare_jobs, describe_lost_imports, list_risks
 
 
 def write_tree(folder, texts):
@@ -37,8 +37,9 @@ def read_tree(folder):
     return {str(path.relative_to(folder)): path.read_text() for path in paths}
 
 
-def plan(folder, texts):
-    return files.Deployment(folder, {name: files.File(text.encode()) for name, text in texts.items()}, os.getgid())
+def plan(folder, texts, user=0):
+    wanted = {name: files.File(text.encode()) for name, text in texts.items()}
+    return files.Deployment(folder, wanted, files.Account(user, os.getgid()))
 
 
 @pytest.fixture(autouse=True)
@@ -75,6 +76,43 @@ def test_a_deployment_loses_only_what_the_role_wrote(deployed, by_hand, wanted, 
     assert {(folder / name).stat().st_mode & 0o777 for name in wanted} == {0o640}
     assert not plan(folder, wanted).has_changes
     assert set(os.listdir(tmp_path)) <= {"etc", "backups"}
+
+
+IMPORTED = "defaults:\n  importedFrom:\n    host: web1\n"
+PRINTED = (REPO / "tests/compatibility/release_2_9/data/from-cron.yaml").read_text()
+
+
+@pytest.mark.parametrize("text", [IMPORTED, PRINTED], ids=["importedFrom", "printed"])
+@pytest.mark.parametrize(
+    ("is_deployed", "wanted", "is_lost"),
+    [
+        pytest.param(False, {"a.yaml": "{}"}, False, id="taken over"),
+        pytest.param(False, {"b.yaml": ""}, False, id="left alone"),
+        pytest.param(False, {"a.yaml": "{}# another server's"}, True, id="overwritten"),
+        pytest.param(True, {"a.yaml": "{}# edited"}, False, id="edited"),
+        pytest.param(True, {"a.yaml": "jobs: []"}, True, id="emptied"),
+        pytest.param(True, {"b.yaml": ""}, True, id="removed"),
+    ],
+)
+def test_the_loss_of_an_imported_file_is_a_risk(text, is_deployed, wanted, is_lost, tmp_path):
+    folder = tmp_path / "etc"
+    write_tree(folder, {"a.yaml": text})
+    if is_deployed:
+        plan(folder, {"a.yaml": text, "own.yaml": "# importedFrom: nowhere"}).apply(tmp_path)
+    deployment = plan(folder, {name: content.format(text) for name, content in wanted.items()})
+    assert list(describe_lost_imports(deployment)) == (["imported:a.yaml"] if is_lost else [])
+
+
+def test_only_root_can_read_an_imported_file(tmp_path):
+    folder, texts = tmp_path / "etc", {"a.yaml": IMPORTED, "b.yaml": PRINTED, "c.yaml": "jobs: []"}
+    plan(folder, texts).apply(tmp_path)
+    assert [(folder / name).stat().st_mode & 0o777 for name in texts] == [0o600, 0o600, 0o640]
+    assert not plan(folder, texts).has_changes
+
+    with pytest.raises(files.Failure, match=r"a\.yaml.*User=root"):
+        plan(folder, texts, user=1)
+    plan(folder, {"b.yaml": PRINTED}, user=1).apply(tmp_path)
+    assert (folder / "b.yaml").stat().st_mode & 0o777 == 0o640
 
 
 def test_nothing_is_written_through_a_link(tmp_path):
@@ -305,6 +343,8 @@ def test_the_guard_takes_each_confirmation_only_from_the_command_line(run, tmp_p
     assert (passes, "give it with -e" in output) == (False, True)
     passes, output = review(newer, cronstable_guard=False)
     assert (passes, output.count("WARNING (localhost)")) == (True, 2)
+    passes, output = review(older, cronstable_guard=False, cronstable_plan={"risks": {"imported:a": "", "store": ""}})
+    assert (passes, '-e cronstable_confirm=imported:a"' in output) == (False, True)
 
 
 @pytest.mark.integration

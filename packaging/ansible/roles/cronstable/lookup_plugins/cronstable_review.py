@@ -12,6 +12,8 @@ from ansible.plugins.lookup import LookupBase
 from ansible.utils.vars import load_extra_vars
 
 CONFIRM = "cronstable_confirm"
+ALWAYS_GUARDED = "imported:"
+"""Begins the words of the risks that need a confirmation even without ``cronstable_guard``."""
 
 
 class History:
@@ -57,11 +59,11 @@ def review(plans: Mapping[str, Any], history: History, confirmed: list[str], *, 
         lines.append("Keep your site in git. Without a commit, the guard cannot notice an older copy of it.")
     elif is_guarded and history.has_edits():
         lines.append("Commit and push your edits. Until you deploy that commit, the guard does not protect them.")
+    words = sorted({word for word, _ in risks if is_guarded or word.startswith(ALWAYS_GUARDED)})
     for (word, text), nodes in risks.items():
-        label = "Confirmed" if word in confirmed else "NOT CONFIRMED" if is_guarded else "WARNING"
+        label = "Confirmed" if word in confirmed else "NOT CONFIRMED" if word in words else "WARNING"
         lines.append(f"{label} ({', '.join(nodes)}): {text}")
-    words = sorted({word for word, _ in risks})
-    is_refused = is_guarded and not set(words).issubset(confirmed)
+    is_refused = not set(words).issubset(confirmed)
     if is_refused:
         lines.append(f"No daemon was changed. If you mean all of this, add: -e {CONFIRM}={','.join(words)}")
     return {"lines": lines, "is_refused": is_refused, "commit": history.head}

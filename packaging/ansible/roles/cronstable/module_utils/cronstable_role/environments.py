@@ -17,8 +17,9 @@ _BY_HAND = "by-hand-"
 _RELEASED_UNITS = (
     "c709ae048a2ea059a7d8d3989f7d80235ae70579c434017a666461861550e816",
     "5b3f8611a5d4680353bbff2e57212067d0e21bc559656055fd728d56b0ff688d",
+    "6bdba5cfc4bd5a4e53467fda8d51f16ff8c279a4821c1bd9f3c40e49755ebf57",
 )
-"""The SHA-256 of the units of releases 2.1 to 2.8. An installation by hand keeps no copy to compare its unit with."""
+"""The SHA-256 of the units of releases 2.1 to 2.9. An installation by hand keeps no copy to compare its unit with."""
 
 
 def locate(bundle: str, python: str) -> Path:

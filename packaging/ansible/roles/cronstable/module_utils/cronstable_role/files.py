@@ -16,11 +16,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from .service import CONFIG, MANIFEST, Failure, call, find_files_group, require
+from .service import CONFIG, MANIFEST, Account, Failure, call, find_files_group, require
 
 BACKUPS = Path("/var/backups/cronstable")
 _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 _SHORTEST_SECRET = 4
+_IMPORT_KEY = re.compile(rb"""(?m)^(?:[ -]*|[^#\n]*[{,] *)["']?importedFrom["']? *:""")
+_IMPORT_COMMENT = re.compile(rb"(?m)^# (?:As in cron, schedules use |return: sed )")
+"""Matches what the import prints without ``--into``. That form has no key of its own."""
 
 
 class File(NamedTuple):
@@ -36,6 +39,27 @@ def decode(text: str) -> dict[str, File]:
         for name, each in json.loads(base64.b64decode(text)).items()
         if name != MANIFEST
     }
+
+
+def is_imported(name: str, content: bytes) -> bool:
+    """Return True for a file of jobs that ``cronstable import crontab`` has written."""
+    return name.endswith((".yaml", ".yml")) and bool(_IMPORT_KEY.search(content) or _IMPORT_COMMENT.search(content))
+
+
+def protect_imported(files: Mapping[str, File], user: int) -> dict[str, File]:
+    """Return the files with a mode that hides the imported ones from the service's group. They have users' secrets."""
+    protected = dict(files)
+    for name, file in files.items():
+        if not is_imported(name, file.content):
+            continue
+        if user == 0:
+            protected[name] = file._replace(mode=0o600)
+        elif _IMPORT_KEY.search(file.content):  # A printed import may be meant for the service's own user.
+            raise Failure(
+                f"only root may read the imported file {name}, and this node's service runs as another user; "
+                "set User=root under [Service] in cronstable_unit_override"
+            )
+    return protected
 
 
 def hide_secrets(text: str, files: Mapping[str, File], values: Iterable[str] = ()) -> list[str]:
@@ -75,10 +99,10 @@ def _exchange(first: Path, second: Path) -> None:
 class Deployment:
     """The difference between a folder on the node and the user's files."""
 
-    def __init__(self, folder: Path, wanted: Mapping[str, File], group: int) -> None:
+    def __init__(self, folder: Path, wanted: Mapping[str, File], account: Account) -> None:
         if folder.is_symlink() or folder.is_mount():
             raise Failure(f"{folder} is a link or a mount; make it an ordinary folder")
-        self._folder, self._wanted, self._group = folder, wanted, group
+        self._folder, self._wanted, self._group = folder, protect_imported(wanted, account.user), account.group
         self._known = self._read_manifest()
         self._hashes = {name: _hash(file.content) for name, file in wanted.items()}
         paths = (path for path in folder.rglob("*") if path.is_symlink() or not path.is_dir())
@@ -92,6 +116,12 @@ class Deployment:
         )
         """The files that are replaced or removed, although someone else wrote them."""
         self.has_changes = bool(self.written) or self._known != self._hashes
+
+    def list_lost_imports(self) -> list[str]:
+        """Return the imported files that go, or whose replacement is no edit of what the role has deployed."""
+        emptied = [name for name in self.written if not is_imported(name, self._wanted[name].content)]
+        paths = {name: self._folder / name for name in sorted({*self.removed, *self.saved, *emptied})}
+        return [name for name, path in paths.items() if path.is_file() and is_imported(name, path.read_bytes())]
 
     def _read_manifest(self) -> dict[str, str]:
         try:

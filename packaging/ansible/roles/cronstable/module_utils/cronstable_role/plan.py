@@ -33,7 +33,7 @@ def make_plan(environment: Path, bundle: str, wanted: Mapping[str, File], additi
     service = environments.find_service(environment)
     is_running = service.is_running()
     with unit.try_out(environments.find_unit(environment), additions) as planned:
-        deployment = Deployment(CONFIG, wanted, planned.find_account().group)
+        deployment = Deployment(CONFIG, wanted, planned.find_account())
         is_edit = deployment.has_changes or additions != unit.Additions.read()
         with deployment.stage() as staged:
             validated = planned.run("--validate-config", environment=environment, staged=staged)
@@ -45,7 +45,7 @@ def make_plan(environment: Path, bundle: str, wanted: Mapping[str, File], additi
             if is_running and is_edit:
                 changes = _compare_jobs(planned, environment, staged, after["job_set_id"])
                 report.append(changes.replace(validated.stderr, ""))
-        risks = _compare_code(bundle)
+        risks = {**_compare_code(bundle), **describe_lost_imports(deployment)}
         if is_edit and CURRENT.exists() and any(CONFIG.iterdir()):
             is_encrypted = any(file.is_secret for name, file in wanted.items() if name.endswith((".yaml", ".yml")))
             risks.update(list_risks(_describe_present_files(service, environment), after, is_encrypted=is_encrypted))
@@ -83,6 +83,18 @@ def list_risks(before: Facts | None, after: Facts, *, is_encrypted: bool) -> Ite
         yield "store", f"The store changes: {'; '.join(moves)}. A store without the history can repeat or lose work."
     for name in sorted(set(before["run_all_jobs"]).difference(after["jobs"])):
         yield f"remove:{quote(name)}", f"The job {name} is removed or renamed, and it needs each occurrence (run-all)."
+
+
+def describe_lost_imports(deployment: Deployment) -> dict[str, str]:
+    """Return a risk for each imported file that the node loses. Cron has given up its jobs, so they would stop."""
+    risks = {}
+    for name in deployment.list_lost_imports():
+        change = "removed" if name in deployment.removed else "replaced by another file"
+        risks[f"imported:{quote(name)}"] = (
+            f"The imported file {name} is {change}, and cron does not take its jobs back. "
+            f"To keep them, copy {CONFIG / name} into your folder."
+        )
+    return risks
 
 
 def _compare_code(bundle: str) -> dict[str, str]:

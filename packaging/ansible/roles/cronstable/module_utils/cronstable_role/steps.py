@@ -74,7 +74,7 @@ class Steps:
     def log_in(self, environment: str) -> Result:
         """Open the state store of the new files. That creates a new store, so it comes after the confirmation."""
         with unit.try_out(environments.find_unit(Path(environment)), self._additions) as planned:
-            deployment = Deployment(CONFIG, self._wanted, planned.find_account().group)
+            deployment = Deployment(CONFIG, self._wanted, planned.find_account())
             with deployment.stage() as staged:
                 planned.log_in(Path(environment), staged)
         return {}
@@ -94,7 +94,7 @@ class Steps:
             switch(self._service, Path(environment), self._additions)
         elif not environments.is_current(Path(environment)) or self._additions != unit.Additions.read():
             raise Failure("the daemon has just been started with another version or unit; deploy again")
-        deployment, reloaded_at = Deployment(CONFIG, self._wanted, self._service.find_account().group), 0.0
+        deployment, reloaded_at = Deployment(CONFIG, self._wanted, self._service.find_account()), 0.0
         if deployment.has_changes:
             deployment.apply(BACKUPS)
         COMMIT.write_text(commit)
