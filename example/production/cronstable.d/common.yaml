@@ -1,8 +1,8 @@
 # These apply to the jobs of all files. A file's own `defaults` override them.
+# They also reach imported crontabs, so a timeout, a retry or a zone belongs in the file of its jobs.
 sharedDefaults:
   captureStdout: true
   archiveOutput: true           # you can read the start and the end of the output while its node is down
-  executionTimeout: 1h          # a run that hangs is ended, and fails
   failsWhen:
     producesStderr: false       # only the exit code counts
   alert:
