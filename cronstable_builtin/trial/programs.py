@@ -7,8 +7,8 @@ import shlex
 import shutil
 from collections.abc import Iterator
 
-from cronstable.cli.shell_work import list_programs
 from cronstable.config.shell_text import is_builtin
+from cronstable.config.shell_work import list_programs
 from cronstable.model.job import Job
 
 

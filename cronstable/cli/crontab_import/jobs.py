@@ -10,7 +10,7 @@ from cronstable.cli.crontab_import.crons import Cron, Setup
 from cronstable.cli.crontab_import.entries import Entry
 from cronstable.cli.crontab_import.machine import Crontab
 from cronstable.cli.crontab_import.mail import Mail
-from cronstable.cli.shell_work import ends_in_grep, has_guard, leaves_program, skips_if_locked
+from cronstable.config.shell_work import ends_in_grep, has_guard, leaves_program, skips_if_locked
 
 
 class ImportedJob(Struct, frozen=True):

@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.cli.shell_work import find_work, is_guard, list_commands, split_commands
 from cronstable.config.crontabs.reader import CronLine
+from cronstable.config.shell_work import find_work, is_guard, list_commands, split_commands
 from cronstable.model.redaction import looks_secret
 
 _NEEDS_ARGUMENT: Final = re.compile(
