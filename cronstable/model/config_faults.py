@@ -9,6 +9,7 @@ from cronstable.model.printable import format_count
 RELOAD_EVENTS: Final = ("reload_failure", "reload_recovery")
 NOT_STARTED: Final = "the daemon does not start: "
 PARTLY_USABLE: Final = "only a part of the configuration can be used: "
+ALSO_IN_CRON: Final = "cron runs imported jobs too: "
 _MAX_LINES: Final = 10
 _MAX_LINE_LENGTH: Final = 300
 

@@ -22,6 +22,7 @@ BUILTIN_MODULES: tuple[str, ...] = (
     "cronstable_builtin.sentry",
     "cronstable_builtin.heartbeat",
     "cronstable_builtin.web",
+    "cronstable_builtin.cron_lines",
 )
 """Module names in loading order. A built-in plugin wins a name conflict, except for ``hints.OVERRIDABLE_KEYS``."""
 
@@ -38,6 +39,7 @@ FEATURES: tuple[str, ...] = (
     "cronstable_builtin.audit.feature:AuditFeature",
     "cronstable_builtin.repairs.feature:RepairsFeature",
     "cronstable_builtin.control.feature:ControlFeature",
+    "cronstable_builtin.cron_lines.feature:CronLinesFeature",
 )
 """The plugins that only the daemon loads, each after those that it needs. ``daemon/features.py`` has their hooks."""
 

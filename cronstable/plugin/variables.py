@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.model.config_faults import NOT_STARTED, PARTLY_USABLE
+from cronstable.model.config_faults import ALSO_IN_CRON, NOT_STARTED, PARTLY_USABLE
 from cronstable.model.decision import UNSTORED
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
@@ -65,6 +65,7 @@ _CONFIG_TEXTS: Final = {
         "node {node} can use only a part of its configuration",
         "Node {node} can use only a part of its configuration. The other jobs run.\n{detail}",
     ),
+    ALSO_IN_CRON: ("jobs run twice on node {node}", "Both cron and the daemon start jobs of node {node}:\n{detail}"),
 }
 """The texts of a ``reload_failure`` whose detail has such a beginning."""
 

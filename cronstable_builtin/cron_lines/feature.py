@@ -1,0 +1,35 @@
+"""Builds the watch over cron's lines, and connects it to the daemon."""
+
+from __future__ import annotations
+
+from cronstable.cli.crontab_import.machine import Machine
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.dependencies import Dependencies
+from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.phases import Phases
+from cronstable_builtin.cron_lines.watch import CrontabWatch
+
+
+class CronLinesFeature:
+    """Tells of imported jobs that cron runs too."""
+
+    def __init__(self, core: Components, deps: Dependencies) -> None:
+        self._watch = CrontabWatch(
+            machine=Machine(),
+            loaded=core.loaded_config,
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            reports=core.report_sender,
+            threads=deps.seams.threads,
+            clock=core.clock,
+            log=core.log,
+        )
+
+    @feature_hook
+    def list_phases(self) -> Phases:
+        return Phases(on_load=[self._watch.load], scheduling_loops=[self._watch.run])
+
+    @feature_hook
+    def fill_snapshot(self, fields: SnapshotFields) -> None:
+        if self._watch.warning:
+            fields.warnings = {**fields.warnings, "cron-warning": self._watch.warning}
