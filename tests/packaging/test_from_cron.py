@@ -9,6 +9,7 @@ import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 
@@ -33,6 +34,7 @@ FILES = {
         "@reboot /run/see alice-silent; echo word-silent\n"
     ),
     "/var/spool/cron/crontabs/bob": 'PATH=/run:/usr/bin:/bin\n@reboot see bob "$(cat)"%input\n@reboot echo word-bob\n',
+    "/var/spool/cron/crontabs/left": "@reboot /run/see left\n",
     "/var/spool/cron/crontabs/gone": "@reboot /run/see gone\n",
     "/etc/crontab": "@reboot root run-parts /etc/cron.hourly\n@reboot root /run/see root; echo word-root\n",
     "/etc/cron.d/shop": "HOME=/run/seen\n@reboot bob /run/see shop\n",
@@ -55,14 +57,15 @@ for folder in /run /var/log /var/spool /etc/cron.d /etc/cron.hourly; do mount -t
 mkdir -p /var/spool/cron/crontabs /run/{home,cronstable} /etc/systemd/system
 mkdir -m 777 /run/{seen,mail}
 rm -rf /etc/cronstable.d /var/lib/cronstable /etc/systemd/system/cronstable.* /usr/sbin/sendmail
-for user in alice bob gone; do userdel $user 2>/dev/null || true; done
+for user in alice bob left gone; do userdel $user 2>/dev/null || true; done
 useradd -m -d /run/home/alice -G adm alice
 useradd -m -d /run/home/bob bob
+useradd -m -d /run/home/left --expiredate 1 left
 sudo() { "$@"; }
 make() { :; }
 systemctl() {
   case $1 in
-    enable) env -i PATH=/daemon:/usr/bin:/bin LANG=C.UTF-8 $BIN/cronstable -c /etc/cronstable.d & daemon=$! ;;
+    enable) env -i PATH=/daemon LANG=C.UTF-8 RUNTIME_DIRECTORY=/run $BIN/cronstable -c /etc/cronstable.d & daemon=$! ;;
     disable) kill $daemon; wait $daemon ;;
   esac
 }
@@ -111,25 +114,25 @@ def follow(shell, heading):
 
 
 def test_jobs_see_the_same_and_the_same_people_get_mail(shell):
-    assert sum(block.count("\n") for heading in ("Import", "Switch") for block in PAGE[heading]) == 6
+    assert sum(block.count("\n") for heading in ("Import", "Switch") for block in PAGE[heading]) == 7
     list_files = "cd /var/spool/cron/crontabs; stat -c '%n %U %a' *; cat * /etc/crontab /etc/cron.d/*; cd - >/dev/null"
     files = shell.run(list_files)
     shell.run("boot_cron")
     under_cron, mails = collect(shell)
     assert (set(under_cron), mails) == ({*JOBS, "package"}, sorted(MAILS))
 
-    shell.run("set +e")  # The import exits with 1, because one file has a typo.
     warnings = follow(shell, "Import")
-    shell.run("set -e")
     assert shell.run(list_files) == files
     assert "/etc/cron.d/typo:2: " in warnings
+    assert "crontabs/left:1: PAM refuses" in warnings
     assert "cannot run a job as" not in warnings
+    assert "to move at the switch: 9 lines; to stay with cron: 6 lines" in warnings
     *advisories, verdict = shell.run("cronstable --validate-config -c /etc/cronstable.d").splitlines()
     assert verdict == "/etc/cronstable.d: valid, 10 jobs"
-    assert [re.findall(r"told of a failure of (.*?);", line) for line in advisories] == [
-        ["hello"],
-        ["see-alice-silent"],
-    ]
+    assert sum("cron runs line" in line for line in advisories) == 4
+    untold = re.findall(r"told of a failure of (.*?);", "\n".join(advisories))
+    assert sorted(untold) == sorted(["hello", f"{socket.gethostname()}.alice.see-alice-silent"])
+    assert len(advisories) == 6
     follow(shell, "Switch")
     shell.run(f"wait_for '[ $(ls /run/seen | wc -l) -ge {len(JOBS)} -a $(ls /run/mail | wc -l) -ge {len(MAILS)} ]'")
     shell.run("systemctl disable", "boot_cron")

@@ -7,6 +7,8 @@ from collections.abc import Callable, Container
 from functools import cache
 from typing import Final
 
+from msgspec.structs import replace
+
 from cronstable.cli.crontab_import import accounts, crons
 from cronstable.cli.crontab_import.crons import Cron, Setup
 from cronstable.cli.crontab_import.entries import Entry, check_whole_file, read_entries
@@ -67,6 +69,9 @@ class Converter:
         missing_home = _find_missing_home(line)
         if entry.crontab.is_live and (doubt := self._check_start(setup.cron, line, missing_home)):
             return doubt
+        if setup.cron is Cron.CRONIE and entry.crontab.is_system and line.user == "root":
+            # cronie opens no PAM session for root's lines in a system crontab.
+            setup = replace(setup, variables={name: setup.variables[name] for name in ("PATH", "SHELL")})
         mail = find_mail(setup.cron, line)
         return mail if isinstance(mail, Doubt) else build_job(entry, setup, mail, missing_home)
 

@@ -93,7 +93,7 @@ def read_entries(crontab: Crontab, setup: Setup) -> Reading:
         reading.doubts |= _find_doubts(crontab, setup)
     else:
         reading.remarks += _list_remarks(crontab)
-    reader = CrontabReader(reading.report, system=crontab.is_system, for_import=True)
+    reader = CrontabReader(reading.report, system=crontab.is_system, for_import=True, passes_all=crontab.is_live)
     lines = list(_parse(reader, _translate(crontab)))
     for number, doubt in _follow_variables(crontab):
         reading.doubts.setdefault(number, doubt)
@@ -188,8 +188,6 @@ def _keep_known_settings(line: CronLine, setup: Setup, reading: Reading) -> Cron
     if setup.cron is Cron.BUSYBOX:
         return replace(line, zone=None, delay=None, variables={})
     variables = {name: value for name, value in line.variables.items() if name not in _SET_BY_CRON[setup.cron]}
-    if line.zone is not None:
-        variables["CRON_TZ"] = line.zone
     if setup.cron is Cron.DEBIAN:
         return replace(line, zone=setup.zone, delay=None, variables=variables)
     return replace(line, zone=line.zone or setup.zone, variables=variables)

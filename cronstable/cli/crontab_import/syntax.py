@@ -222,7 +222,7 @@ def _read_value(word: str, column: _Column) -> int | None:
 def _check_command(cron: Cron, command: str) -> Doubt | None:
     if cron is Cron.CRONIE:
         command = re.sub(r"^-n[ \t]+", "", command)
-    if command.startswith(("-", "*")):
+    if command.startswith(("-", "*", "#")):
         return Doubt(Reason.ODD_COMMAND, f"the `{command[0]}` before the command")
     if cron is Cron.BUSYBOX and re.search(r"\\[ \t]+#", command):
         return Doubt(Reason.ODD_COMMAND, "the backslash before `#`")
@@ -232,7 +232,7 @@ def _check_command(cron: Cron, command: str) -> Doubt | None:
     if cron is Cron.BUSYBOX or program == command:
         return None
     # The input becomes a here-document after the program, which must be whole. The reader drops blanks at the end.
-    is_whole = re.search(r"^#|^$|<<|(?:\\|\||&&)[ \t]*$", program) is None
+    is_whole = re.search(r"^$|<<|(?:\\|\||&&)[ \t]*$", program) is None
     if not is_whole or command.endswith(("\\", " ", "\t")):
         return Doubt(Reason.ODD_COMMAND, "the text around `%`")
     return None

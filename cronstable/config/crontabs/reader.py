@@ -108,7 +108,8 @@ class CrontabReader(Struct):
     ``system`` selects the format of /etc/crontab, whose sixth column is a user. ``path`` is the PATH used to tell a
     program from a user name. ``for_import`` rejects a line that cron accepts but that cannot work. Without it, such a
     line is an advisory, so that it does not stop the file's other jobs. If ``offline``, the jobs run on another
-    machine, which has other programs and users.
+    machine, which has other programs and users. With ``passes_all``, ``CRON_TZ`` and the switches are also variables of
+    the jobs, as under cron.
 
     After parsing, ``switches`` holds the line number and value of each switch that is set, such as ``LIKE_CRON``.
     """
@@ -118,6 +119,7 @@ class CrontabReader(Struct):
     path: str | None = None
     for_import: bool = False
     offline: bool = False
+    passes_all: bool = False
     switches: dict[str, tuple[int, str]] = field(default_factory=dict)
     _name: tuple[int, str] | None = None  # the comment that waits for its entry
     _variables: dict[str, str] = field(default_factory=dict)
@@ -199,7 +201,8 @@ class CrontabReader(Struct):
             if not self.for_import:
                 hint = "`cronstable import crontab` converts it" if value else "remove it"
                 self._advise(number, "`MAILTO` has no effect; reports are configured in YAML", hint)
-        else:
+        is_setting = name in ("CRON_TZ", LIKE_CRON, AT_EACH_START, CAPTURE_STDOUT)
+        if name not in ("SHELL", "MAILTO") and (self.passes_all or not is_setting):
             # Earlier entries share the old mapping.
             self._variables = {**self._variables, name: value}
         if name == "TZ":

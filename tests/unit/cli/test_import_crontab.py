@@ -175,7 +175,10 @@ def refuse(number: int, message: str, hint: str | None, severity: Severity) -> N
 
 @pytest.mark.parametrize(
     "arguments",
-    [["/nowhere/tab"], [], ["--all", "-"], ["--all", "--user=a"], ["--system", "--user=a", "-"], ["--user=", "-"]],
+    [
+        *(["/nowhere/tab"], [], ["--all", "-"], ["--all", "--user=a"], ["--system", "--user=a", "-"], ["--user=", "-"]),
+        *(["--into=a", "-"], ["--all", "--into="], ["--all", "--into=/etc/passwd"]),
+    ],
 )
 def test_wrong_usage_is_2(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["import", "crontab", *arguments]) == 2
@@ -235,7 +238,12 @@ GUARDED, LOCKED, DETACHED = {"failsWhen"}, {"concurrencyPolicy"}, {"atEachStart"
         ("@daily if [ -x /a ] && [ -d /b ]; then /a; fi", set()),
         ("@daily cd /srv && sleep 5 && /a", set()),
         ("@daily /a && test -s /out && /b", set()),
-        ("@daily /a | grep -v noise", set()),
+        ('@daily /a 2>&1 | grep -v "Ran jobs" >> /log', GUARDED),
+        ("@daily flock /a.lock sh -c '/a | /bin/egrep -v noise'", GUARDED),
+        ("@daily /a | grep -v noise%text", GUARDED),
+        ("@daily /a | grep -v noise || true", set()),
+        ("@daily /a | grep b | sort", set()),
+        ("@daily grep -q ok /status", set()),
         ("@daily test -s /backup", set()),
         ("@daily /opt/shop/test --all && /a", set()),
         ("@daily /usr/bin/flock -xn /run/a.lock /a", LOCKED),
@@ -257,3 +265,25 @@ def test_a_line_that_relies_on_cron_gets_a_key_and_a_warning(capsys, tmp_path, l
     assert ("tab:1: " in err) is bool(keys)
     assert ("systemd service" in err.replace("the systemd service", "")) is line.startswith("@reboot")
     assert "%" in line or line.endswith(f" {job['command']}")
+
+
+def test_no_value_of_an_ordinary_user_is_a_default(capsys, tmp_path):
+    text = "PATH=/home/ann/bin\nMAILTO=ann@x.org\n@daily /a\n"
+    out = imported(capsys, tmp_path, text, "--user", "daemon")[1]
+    own, added = loaded(out + "  - {name: added, command: tar, schedule: '@daily'}\n", tmp_path).config.jobs
+    assert "ann" in str(own.options)
+    assert "ann" not in str(added.options)
+
+
+def test_a_job_is_left_out_with_a_variable_that_is_not_utf_8(capsys, tmp_path):
+    (tmp_path / "tab").write_bytes(b"@daily /a\nDIR=/b\xfcro\n@daily rm -r $DIR/cache\nDIR=/buero\n@daily /c\n")
+    assert run(["import", "crontab", str(tmp_path / "tab")]) == 1
+    out, err = capsys.readouterr()
+    assert [job["command"] for job in yaml.safe_load(out)["jobs"]] == ["/a", "/c"]
+    assert "tab:3: the variable in line 2 cannot be carried over, so the line is left out" in err
+
+
+def test_a_managed_line_of_a_named_file_is_converted_with_a_warning(capsys, tmp_path):
+    code, out, err = imported(capsys, tmp_path, "#Ansible: a\n@daily /a\n")
+    assert (code, out.count("- name:")) == (0, 1)
+    assert "tab:2: Ansible manages this line" in err

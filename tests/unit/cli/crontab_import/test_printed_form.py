@@ -1,46 +1,21 @@
-"""``cronstable import crontab --all`` on the files of Debian, Red Hat and Alpine."""
+"""The printed form of ``cronstable import crontab --all`` on the files of Debian, Red Hat and Alpine."""
 
-import os
 import re
 import subprocess
 from types import SimpleNamespace
 
 import pytest
-import yaml
-from click.testing import CliRunner
 
 from cronstable.cli.crontab_import import crons
-from cronstable.cli.crontab_import.command import crontab_command
-from cronstable.cli.crontab_import.crons import BUSYBOX, CRONIE, DEBIAN
-from cronstable.cli.crontab_import.machine import Machine
+from cronstable.cli.crontab_import.crons import Cron
+from tests.unit.cli.crontab_import.machines import DEBIAN, as_root
 
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="cron reads only the files of root")
-DEBIAN_FILES = {"etc/debian_version": "12", "usr/sbin/sendmail": ""}
 RUN_PARTS = "25 6 * * * root test -x /usr/sbin/anacron || { cd / && run-parts --report /etc/cron.daily; }\n"
 
 
 @pytest.fixture
-def import_all(tmp_path, monkeypatch):
-    """Write the files of a machine, on which only ``packaged`` belongs to a package, and import it."""
-    query = tmp_path / "bin/rpm"
-    query.parent.mkdir()
-    query.write_text("#!/bin/sh\ncase $3 in */packaged) ;; *) exit 1; esac\n")
-    query.chmod(0o755)
-    monkeypatch.setenv("PATH", f"{query.parent}:{os.environ['PATH']}")
-    monkeypatch.setattr("cronstable.cli.crontab_import.machine._PACKAGE_QUERIES", [("rpm", "--query", "--file")])
-
-    def run(files):
-        for name, text in files.items():
-            (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-            (tmp_path / name).write_text(text)
-            (tmp_path / name).chmod(0o600)
-        result = CliRunner().invoke(crontab_command, ["--all"], obj=Machine(str(tmp_path)), catch_exceptions=False)
-        config = yaml.safe_load(result.stdout)
-        defaults = {each["key"]: each["value"] for each in config.get("defaults", {}).get("environment", ())}
-        jobs = {job["name"]: job for job in config["jobs"]}
-        return SimpleNamespace(jobs=jobs, variables=defaults, out=result.stdout, err=result.stderr)
-
-    return run
+def import_all(server):
+    return server.print_all
 
 
 def run_commands(output, prefix):
@@ -52,7 +27,7 @@ def run_commands(output, prefix):
 def test_debian(import_all):
     found = import_all(
         {
-            **DEBIAN_FILES,
+            **DEBIAN,
             "etc/environment": "PATH=/opt\nA=1\n",
             "etc/crontab": RUN_PARTS + "@daily daemon /srv/own\n",
             "etc/cron.d/packaged": "@daily root /srv/packaged\n",
@@ -70,6 +45,7 @@ def test_debian(import_all):
     for name in ("packaged: ", "old.dpkg-old: ", "stranger:2: ", "who-left: ", "CRON_TZ", "run-parts", "User=root"):
         assert name in found.err
     assert "already has a job own;" in found.err
+    assert found.err.endswith("to move at the switch: 2 lines; to stay with cron: 6 lines\n")
     assert "smtpHost" not in found.out
     assert "mailto: &mailto\n        to: root\n" in found.out
 
@@ -77,7 +53,7 @@ def test_debian(import_all):
 @as_root
 def test_ubuntu_keeps_the_path_of_pam(import_all):
     unit = {"lib/systemd/system/cron.service": "[Service]\nExecStart=/usr/sbin/cron -f -P $EXTRA_OPTS\n"}
-    files = {**DEBIAN_FILES, **unit, "etc/environment": 'PATH="/snap/bin:/bin"\n', "etc/crontab": "@daily root /a\n"}
+    files = {**DEBIAN, **unit, "etc/environment": 'PATH="/snap/bin:/bin"\n', "etc/crontab": "@daily root /a\n"}
     assert import_all(files).variables["PATH"] == "/snap/bin:/bin"
 
 
@@ -87,7 +63,7 @@ def test_red_hat(import_all):
         {
             "etc/cron.d/shop.cron": "CRON_TZ=Asia/Tokyo\n@daily who-left /srv/gone\n@daily root /srv/shop\n",
             "etc/cron.d/shop.rpmsave": "@daily root /srv/old\n",
-            "var/spool/cron/daemon": "61 * * * * /srv/bad\n@daily -n /srv/mine",
+            "var/spool/cron/daemon": "61 * * * * /srv/bad\n@daily -n /srv/mine\n",
         }
     )
     assert {name: job["user"] for name, job in found.jobs.items()} == {"mine": "daemon", "shop": "root"}
@@ -120,7 +96,7 @@ def test_only_the_imported_lines_leave_cron_and_all_come_back(import_all, tmp_pa
     files = {"etc/crontab": system, "srv/it's linked": "# cronstable: name=a\n@daily root /srv/c\n"}
     (tmp_path / "etc/cron.d").mkdir(parents=True)
     (tmp_path / "etc/cron.d/link").symlink_to("../../srv/it's linked")
-    first = import_all(DEBIAN_FILES | files)
+    first = import_all(DEBIAN | files)
     assert list(first.jobs) == ["a", "b", "a-2"]
 
     assert [run_commands(first.out, "leave") for _ in range(2)] == [0, 0]
@@ -136,6 +112,34 @@ def test_only_the_imported_lines_leave_cron_and_all_come_back(import_all, tmp_pa
     (tmp_path / "etc/cron.d/link").write_text("@daily root /srv/new\n@daily root /srv/newer\n")
     assert run_commands(first.out, "leave") != 0
     assert (tmp_path / "etc/crontab").read_text() == system
+
+
+@as_root
+def test_the_printed_way_back_adds_no_line_that_a_tool_has_written_back(import_all, tmp_path):
+    out = import_all({**DEBIAN, "etc/crontab": "@daily root /a\n@daily root /b\n@daily root /b\n"}).out
+    assert run_commands(out, "leave") == 0
+    with (tmp_path / "etc/crontab").open("a") as file:
+        file.write("@daily\troot /a\n@daily root /b\n")
+    assert run_commands(out, "return") == 0
+    assert (tmp_path / "etc/crontab").read_text() == "@daily root /b\n@daily\troot /a\n@daily root /b\n"
+
+
+@as_root
+def test_the_printed_switch_changes_nothing_if_one_file_cannot_be_replaced(import_all, tmp_path, server):
+    out = import_all({**DEBIAN, "etc/crontab": "@daily root /a\n", "etc/cron.d/locked": "@daily root /b\n"}).out
+    server.write({"bin/sed": '#!/bin/sh\ncase "$*" in -i*/locked) exit 4; esac\nexec /bin/sed "$@"\n'})
+    assert run_commands(out, "leave") == 1
+    assert (tmp_path / "etc/crontab").read_text() == "@daily root /a\n"
+
+
+@as_root
+def test_no_value_of_an_ordinary_user_is_a_default(import_all):
+    own = "PATH=/home/ann/bin\nMAILTO=ann@x.org\n"
+    files = {"var/spool/cron/crontabs/daemon": own + "@daily /a\n", "etc/cron.d/app": own + "@daily daemon /b\n"}
+    found = import_all(DEBIAN | files)
+    assert len(found.jobs) == 2
+    assert "ann" not in found.out.partition("jobs:")[0]
+    assert "inheritEnvironment: false" in found.out
 
 
 @as_root
@@ -157,35 +161,22 @@ def test_the_user_of_the_installed_service_counts(import_all, unit, drop_in, is_
 @pytest.mark.parametrize(
     ("cron", "mode", "uid", "owner_id", "is_refused"),
     [
-        (DEBIAN, 0o600, 7, 7, False),
-        (DEBIAN, 0o600, 0, 7, False),
-        (DEBIAN, 0o600, 8, 7, True),
-        (DEBIAN, 0o644, 7, 7, True),
-        (DEBIAN, 0o755, 0, None, False),
-        (DEBIAN, 0o664, 0, None, True),
-        (DEBIAN, 0o644, 7, None, True),
-        (CRONIE, 0o644, 7, 7, False),
-        (CRONIE, 0o755, 0, None, True),
-        (BUSYBOX, 0o666, 0, 7, False),
-        (BUSYBOX, 0o600, 7, 7, True),
+        (Cron.DEBIAN, 0o600, 7, 7, False),
+        (Cron.DEBIAN, 0o600, 0, 7, False),
+        (Cron.DEBIAN, 0o600, 8, 7, True),
+        (Cron.DEBIAN, 0o644, 7, 7, True),
+        (Cron.DEBIAN, 0o755, 0, None, False),
+        (Cron.DEBIAN, 0o664, 0, None, True),
+        (Cron.DEBIAN, 0o644, 7, None, True),
+        (Cron.CRONIE, 0o644, 7, 7, False),
+        (Cron.CRONIE, 0o755, 0, None, True),
+        (Cron.BUSYBOX, 0o666, 0, 7, False),
+        (Cron.BUSYBOX, 0o600, 7, 7, True),
     ],
 )
 def test_owners_and_modes(cron, mode, uid, owner_id, is_refused):
-    reason = crons.explain_refused_file(cron, SimpleNamespace(st_mode=mode, st_uid=uid), owner_id)
+    reason = crons.explain_refused_file(cron, SimpleNamespace(st_mode=mode, st_uid=uid, st_nlink=1), owner_id)
     assert (reason is not None) is is_refused
-
-
-@pytest.mark.parametrize(
-    ("last_line", "is_refused"),
-    [
-        *((line, False) for line in ("", "# no line break", ' A = ""\n', "*/5 1-3/2,7 * jan Mon-Fri a\n")),
-        *((line, True) for line in ("@daily a", "A=\n", "export A=b\n", "0 0 L * * a\n", "5/10 * * * * a\n")),
-        *((line, True) for line in ("-0 0 * * * a\n", "@every 1h a\n", "H * * * * a\n")),
-    ],
-)
-def test_the_lines_for_which_debian_skips_a_file(last_line, is_refused):
-    assert crons.find_refused_line(DEBIAN, f"@daily a\n{last_line}") == (2 if is_refused else None)
-    assert crons.find_refused_line(CRONIE, f"@daily a\n{last_line}") is None
 
 
 def test_variables_are_read_as_pam_reads_them():

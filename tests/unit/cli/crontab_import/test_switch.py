@@ -1,0 +1,141 @@
+"""``cronstable switch`` moves all lines or none, and finds those that are back."""
+
+import os
+
+import pytest
+
+from cronstable.cli.crontab_import.duplicates import find_duplicates
+from cronstable.cli.crontab_import.marks import MARK
+from tests.unit.cli.crontab_import.machines import DEBIAN, SPOOL, as_root
+
+pytestmark = as_root
+USER, ROOT = f"{SPOOL}/daemon", f"{SPOOL}/root"
+FILES = {
+    USER: b"# b\xfcro\nA=1\n0 3 * * * /a \\\\ 5\\%\nA=2\n0 3 * * * /a \\\\ 5\\%\n#Ansible: b\n@daily /b\n",
+    ROOT: b"@daily /backup\n",
+    "etc/crontab": b"@daily root /c\n",
+}
+
+
+@pytest.fixture
+def imported(server):
+    server.import_into(DEBIAN | FILES)
+    os.chown(server.root / USER, 1, 1)
+    return server
+
+
+def read_crontabs(server):
+    """Return each crontab, and any file that is left beside them."""
+    paths = [*(server.root / SPOOL).iterdir(), server.root / "etc/crontab"]
+    return {path: (path.read_bytes(), path.stat().st_uid, path.stat().st_gid, path.stat().st_mode) for path in paths}
+
+
+def edit(server, name, old, new):
+    assert old in server.read(name)
+    (server.root / name).write_bytes(server.read(name).replace(old, new, 1).encode("latin-1"))
+
+
+def test_the_way_back_restores_every_byte_also_without_a_configuration(imported):
+    before = read_crontabs(imported)
+    assert imported.leave_cron().out.startswith("Took 4 lines out of cron.")
+    assert [line for line in imported.read(USER).splitlines() if line[0] != "#"] == ["A=1", "A=2", "@daily /b"]
+    assert imported.leave_cron().out == "The imported lines have already left cron.\n"
+    imported.write({"etc/cronstable.d/typo.yaml": "job:"})
+    assert imported.go_back().out == "Put 4 lines back into cron.\n"
+    assert read_crontabs(imported) == before
+
+
+@pytest.mark.parametrize(
+    ("name", "old", "new", "cause"),
+    [
+        (USER, "A=2", "A=3", "has changed since the import; delete"),
+        (ROOT, "@daily", "#@daily", "has changed since the import"),
+        ("etc/cronstable.d/web1.root.yaml", "command:", "comand:", "has errors"),
+        ("etc/cronstable.d/web1.root.yaml", "user: root", "user: who-left", "has errors"),
+        ("etc/cronstable.d/web1.root.yaml", "    command:", "    enabled: false\n    command:", "no job would run"),
+        ("etc/cronstable.d/web1.root.yaml", "    command:", "    onNodes: [db]\n    command:", "no job would run"),
+        ("etc/cronstable.d/web1.daemon.yaml", "    importedFrom:", "    #", "no job would run"),
+        ("etc/systemd/system/cronstable.service", "root", "cronstable", "User=root"),
+    ],
+)
+def test_a_refusal_changes_nothing(imported, name, old, new, cause):
+    imported.write({"etc/systemd/system/cronstable.service": "[Service]\nUser=root\n"})
+    edit(imported, name, old, new)
+    before = read_crontabs(imported)
+    done = imported.leave_cron()
+    assert (done.code, read_crontabs(imported)) == (1, before)
+    assert cause in done.err
+
+
+def test_a_folder_without_imported_jobs_is_refused(server):
+    server.write({"etc/cronstable.d/a.yaml": "jobs: []"})
+    assert server.leave_cron().code == 1
+
+
+def test_a_line_whose_job_was_deleted_stays(imported):
+    (imported.folder / "web1.root.yaml").unlink()
+    assert imported.leave_cron().out.startswith("Took 3 lines")
+    assert imported.read(ROOT) == "@daily /backup\n"
+
+
+@pytest.mark.parametrize("function", ["fsync", "replace"])
+@pytest.mark.parametrize("failing_call", [1, 2, 3])
+def test_a_file_that_cannot_be_written_undoes_the_others(imported, monkeypatch, function, failing_call):
+    real, calls = getattr(os, function), []
+
+    def fail(*args):
+        calls.append(args)
+        if len(calls) == failing_call:
+            raise OSError(28, "No space left on device")
+        return real(*args)
+
+    before = read_crontabs(imported)
+    monkeypatch.setattr(os, function, fail)
+    done = imported.leave_cron()
+    assert (done.code, read_crontabs(imported)) == (1, before)
+    assert "cannot be replaced: No space left" in done.err
+
+
+def test_the_way_back_adds_no_line_twice(imported):
+    imported.leave_cron()
+    imported.write({ROOT: imported.read(ROOT) + "@daily\t/backup\n"})
+    assert "keeps only once" in imported.go_back().err
+    assert imported.read(ROOT) == "@daily\t/backup\n"
+
+
+def test_a_deployment_is_taken_out_again(imported):
+    imported.leave_cron()
+    imported.write({ROOT: FILES[ROOT]})
+    assert imported.leave_cron().out.startswith("Took 1 line out")
+
+
+@pytest.mark.parametrize("is_printed", [False, True])
+@pytest.mark.parametrize(
+    ("text", "numbers"),
+    [
+        ("{mark}{line}\n", []),
+        ("{line}\n", [1]),
+        ("{mark}{line}\n# again\n{line}\n", [3]),
+        ("0  3\t* * *  /a \\\\ 5\\%\n", [1]),
+        ("5 4 * * * /a \\\\ 5\\%\n", [1]),
+        ("{mark}{line}\n5 4 * * * /a \\\\ 5\\%\n", []),
+        ("#{line}\n0 3 * * * /a 6\n", []),
+    ],
+)
+def test_a_line_that_is_back_is_found(server, is_printed, text, numbers):
+    line = "0 3 * * * /a \\\\ 5\\%"
+    files = {**DEBIAN, USER: f"{line}\n"}
+    if is_printed:
+        server.write({"etc/cronstable.d/from-cron.yaml": server.print_all(files).out})
+    else:
+        server.import_into(files)
+    server.write({USER: text.format(mark=MARK, line=line), ROOT: f"{line}\n"})
+    found = find_duplicates(server.load().values(), server.machine, "web1")
+    assert [(each.crontab, each.number) for each in found] == [(f"/{USER}", number) for number in numbers]
+
+
+def test_only_the_jobs_own_server_finds_its_line_also_after_an_edit_of_the_job(imported):
+    edit(imported, "etc/cronstable.d/web1.root.yaml", "command: /backup", "command: /better-backup")
+    jobs = [imported.load()["web1.root.backup"]]
+    assert [each.number for each in find_duplicates(jobs, imported.machine, "web1")] == [1]
+    assert find_duplicates(jobs, imported.machine, "web2") == []
