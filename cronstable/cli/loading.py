@@ -17,6 +17,7 @@ from cronstable.config.shares import load_in_time
 from cronstable.plugin.manager import Plugins, load_plugins
 from cronstable.plugin.share_reads import ShareReads
 from cronstable.system.clock import SystemClock
+from cronstable.system.import_record import ImportRecord
 
 
 def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
@@ -30,7 +31,18 @@ def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
 def load_now(path: str, plugins: Plugins, **options: Any) -> LoadResult:
     """Call ``load`` with this machine's variables, name and time."""
     hostname, now = socket.gethostname(), SystemClock().now().wall
-    return load(path, plugins=plugins, environ=os.environ, hostname=hostname, now=now, **options)
+    former = ImportRecord(os.environ).read
+    return load(
+        path, plugins=plugins, environ=os.environ, hostname=hostname, now=now, read_former_hosts=former, **options
+    )
+
+
+def load_and_record_host(read: Callable[[], LoadResult]) -> LoadResult:
+    """Load a daemon's configuration, and record this machine's name in the imported files."""
+    result = read()
+    if result.config is not None and result.config.own_host is not None:
+        ImportRecord(os.environ).write(result.config.own_host)
+    return result
 
 
 def create_loader(

@@ -16,7 +16,7 @@ from typing import cast
 import anyio
 from msgspec import Struct
 
-from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings
+from cronstable.cli.loading import create_loader, load_and_record_host, load_plugins_and_warn, print_findings
 from cronstable.cli.refusal import print_refusal
 from cronstable.cli.refusal_record import RefusalRecord
 from cronstable.config import ClusterConfig, Config, LoadResult
@@ -131,7 +131,7 @@ def _tell_of_refusal(path: str, errors: str, plugins: Plugins, log: logging.Logg
 def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
     supervisor = _connect_to_systemd(log)
     plugins = load_plugins_and_warn(log.warning)
-    load = create_loader(options.path, plugins, keep_going=options.keep_going)
+    load = partial(load_and_record_host, create_loader(options.path, plugins, keep_going=options.keep_going))
     first = load_at_start(load, log.warning)
     if first.config is None:
         _print_refused_config(first, options)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from types import MappingProxyType
 from typing import Final, overload
 
@@ -14,6 +15,7 @@ from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate, locate_variable
 from cronstable.config.model import Findings, MachineProblem, excuse_disabled
+from cronstable.config.own_host import follow_hostname
 from cronstable.config.pasted import name_character
 from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.conversion import UNWRITTEN
@@ -182,6 +184,13 @@ class JobCollector(Struct):
     def _note_calendars(self, name: str, options: JobOptions, layers: tuple[Layer, ...]) -> None:
         if options.calendars:
             self._calendar_uses.setdefault(options.calendars, []).append((name, options, layers))
+
+    def keep_former_name(self, node: str, hostname: str) -> None:
+        """Adapt the jobs to a renamed server that keeps its former name as ``node``."""
+        follow = partial(follow_hostname, node=node, hostname=hostname)
+        self._pinned = [(follow(options), layers, problem) for options, layers, problem in self._pinned]
+        for job in self._jobs.values():
+            self._jobs[job.name] = replace(job, options=follow(job.options))
 
     def check_pinned(self, node: str) -> None:
         """Report the missing accounts and files of the pinned jobs that run on ``node``."""

@@ -37,6 +37,5 @@ class LoadedConfig:
 
     @property
     def node(self) -> str:
-        """This node's name in the cluster, or else the host name."""
-        cluster = self.cluster or self.config.cluster
-        return self.hostname if cluster is None else cluster.node_name
+        """This node's name in the cluster, or else that of its machine."""
+        return self.config.name_node(self.hostname) if self.cluster is None else self.cluster.node_name

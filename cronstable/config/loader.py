@@ -30,6 +30,7 @@ from cronstable.config.model import (
     LoadResult,
     excuse_disabled,
 )
+from cronstable.config.own_host import find_own_host
 from cronstable.config.plugin_uses import list_uses
 from cronstable.config.schema import compose
 from cronstable.config.sections import SectionLoader, report_in_file
@@ -66,6 +67,7 @@ def load(
     withheld: Container[str] = frozenset(),
     keep_going: bool = False,
     env_names: dict[str, frozenset[str]] | None = None,
+    read_former_hosts: Callable[[], Sequence[str]] = tuple,
 ) -> LoadResult:
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
@@ -75,7 +77,8 @@ def load(
     caller has left out of ``environ``. They count as unset even where they have a default.
 
     ``keep_going`` is as in ``Findings``. ``env_names`` keeps the variable names of each ``env_file`` between loads, so
-    that the job-set ID stays the same while such a file is missing.
+    that the job-set ID stays the same while such a file is missing. ``read_former_hosts`` returns the names under which
+    this machine has imported crontabs.
     """
     findings = Findings(offline, keep_going)
     reader = make_reader(findings)
@@ -100,7 +103,7 @@ def load(
             if source is not None:
                 loader.check_file(source, ())
         loader.load_files()
-        return loader.finish(path)
+        return loader.finish(path, find_own_host(job_set.jobs, hostname, read_former_hosts))
     except LoadAborted:
         return LoadResult(None, findings.sorted(), tuple(reader.watched))
 
@@ -144,12 +147,13 @@ class _Loader(Struct):
     _empty_files: set[str] = field(default_factory=set)
     _job_count: int = 0
 
-    def finish(self, path: str) -> LoadResult:
+    def finish(self, path: str, own_host: str | None) -> LoadResult:
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
         self._apply_log_store()
-        node = self.hostname if self.top.cluster is None else self.top.cluster.node_name
+        node = self._name_node(own_host)
         self.job_set.check_pinned(node)
+        self._check_imported_jobs(node, own_host)
         # A job that takes the times of its parents has no schedule yet, and so gets no advisory about its zone.
         check_host_zone(self.job_set, self._list_enabled_yaml_jobs(), self.environ)
         self.variables.check(self._list_enabled_yaml_jobs())
@@ -192,10 +196,26 @@ class _Loader(Struct):
             gaps=tuple(list_gaps(self.job_set, self.top.unset, self.top.guessed)),
             shared_reporters=get_reporters(self.job_set.shared.merged.get("alert")),
             faults=tuple(self.findings.faults),
+            own_host=own_host,
         )
         uses = list_uses(config, self.job_set, self.top.documents, node, path)
         config = structs.replace(config, plugin_uses=uses)
         return LoadResult(config, findings, watched, stamps=self.reader.stamps, reporters=reporters)
+
+    def _name_node(self, own_host: str | None) -> str:
+        """Return the name that ``Config.name_node`` will give, and adapt the jobs if it is a former host name."""
+        if self.top.cluster is not None:
+            return self.top.cluster.node_name
+        if own_host is not None and own_host != self.hostname:
+            self.job_set.keep_former_name(own_host, self.hostname)
+        return own_host or self.hostname
+
+    def _check_imported_jobs(self, node: str, own_host: str | None) -> None:
+        if any(job.options.imported_from or not job.options.utc for job in self._list_enabled_yaml_jobs()):
+            # Imported late, because most configurations have no imported job.
+            from cronstable.config.validation.imported_jobs import check_imported_jobs
+
+            check_imported_jobs(self.job_set, self.top.cluster, node, own_host)
 
     def _list_sections(self) -> Mapping[str, Section]:
         """Return the sections as ``cronstable_check_jobs`` gets them."""

@@ -131,6 +131,11 @@ class Config(Struct, frozen=True, dict=True):
     faults: tuple[Finding, ...] = ()
     lacks_jobs: bool = False
     lacks_edits: bool = False
+    own_host: str | None = None  # this machine's name in ``importedFrom``, which may be a former host name
+
+    def name_node(self, hostname: str) -> str:
+        """Return the node's name. Outside a cluster, a renamed server keeps the one that its imported jobs have."""
+        return (self.own_host or hostname) if self.cluster is None else self.cluster.node_name
 
     @property
     def lacks_env_file(self) -> bool:

@@ -8,6 +8,8 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from cronstable.config.shell_text import is_builtin
+
 _WORD: Final = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\((?:[^()]|\([^()]*\))*\)|[^\s;&|()<>])++"""
 _TOKEN: Final = re.compile(rf"#.*|<<(?s:.*)|[\d&]?[<>]+&? *{_WORD}|(?P<end>&&|\|[|&]|[;&|()\n])|(?P<word>{_WORD})")
 """A comment, a here-document, a redirection, the end of a command, or a word. ``shlex`` would split ``$(a b)``."""
@@ -74,6 +76,14 @@ _DETACHES: Final = (
 _FLOCK_WITHOUT_WAIT: Final = r"flock( -\S+| \d+)* (-[a-z]*n[a-z]*|--nonblock|--nb|-w ?0)"
 _INLINE_CODE: Final = r"(python[\d.]* -c|php[\d.]* -r|(perl|ruby|node) -l?e)"
 
+_LEAVES_MACHINE: Final = r"ssh|chroot|docker|podman|kubectl|(docker|podman)-compose"
+_KEEPS_PATH: Final = r"exec|command|nohup|setsid|chronic|cronic|run-one|nice|ionice|stdbuf|flock|timeout|(ba|da|a)?sh"
+_CHANGES_LOOKUP: Final = re.compile(
+    r"""PATH=|\(\s*\)|\(\(|\[\[|(^|[\s;&|({'"])(\.|source|eval|case|function|alias|-\w*l\w*c|sh -l|--login)\s"""
+)
+"""Matches a command in which a name may be something else than a program on the job's PATH."""
+_LITERAL_NAME: Final = re.compile(r"/[\w.+@/ -]+|(?!(break|continue|return|shift|disown|popd|getopts)$)\w[\w.+-]*")
+
 
 def list_commands(text: str) -> list[list[str]]:
     """Return the words of each command in ``text``, without launchers such as ``nice``, ``php`` and ``sh -c``."""
@@ -83,6 +93,26 @@ def list_commands(text: str) -> list[list[str]]:
 def list_programs(text: str) -> list[str]:
     """Return each program in ``text`` once, with the launchers."""
     return list(dict.fromkeys(words[0] for words in _list_layers(text, 0)))
+
+
+def list_needs(text: str) -> list[str]:
+    """Return what a command certainly needs on its machine: absolute paths, and names that it looks up in PATH."""
+    needs = []
+    written = set[str]()  # An earlier command may have created any of its arguments.
+    for command in split_commands(text):
+        uses_path = not _CHANGES_LOOKUP.search(text)
+        for words in _unwrap(command, 0):
+            name = words[-1] if words[0] == "cd" else words[0]
+            is_program = uses_path and words[0] != "cd" and not is_builtin(name)
+            if _LITERAL_NAME.fullmatch(name) and name not in written and (name.startswith("/") or is_program):
+                needs.append(name)
+            if _match_start(_LEAVES_MACHINE, words):
+                break
+            if _find_launched(words) and not _match_start(_KEEPS_PATH, words):
+                uses_path = False
+        if not _is_test(command):
+            written.update(command[1:])
+    return list(dict.fromkeys(needs))
 
 
 def split_commands(text: str) -> list[list[str]]:

@@ -57,7 +57,7 @@ def list_daemon_names(config: Config, *, path: str, hostname: str, environ: Mapp
     The first name still matches after an edit that the running daemon has not loaded.
     Every user of the machine can list the names, so no secret goes into them.
     """
-    node = hostname if config.cluster is None else config.cluster.node_name
+    node = config.name_node(hostname)
     store = _locate_store(config.state)
     # Containers on the host's network share its names, but a path means something else in each of them.
     root = os.stat("/")

@@ -40,8 +40,7 @@ class StateDirectoryFiles:
     """``NodeFiles`` in the state directory of the service or the user. Each ``config_path`` has its own files."""
 
     def __init__(self, environ: Mapping[str, str], config_path: str) -> None:
-        of_user = Path(environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "cronstable")
-        self._directory = Path(environ.get("STATE_DIRECTORY", "").partition(":")[0] or of_user)
+        self._directory = find_state_directory(environ)
         self._config_path = os.path.abspath(config_path)
         self._locked: BinaryIO | None = None
 
@@ -72,6 +71,12 @@ class StateDirectoryFiles:
 
     def _locate(self, key: str) -> Path:
         return self._directory / f".node-{hashlib.sha256(ascii((self._config_path, key)).encode()).hexdigest()[:16]}"
+
+
+def find_state_directory(environ: Mapping[str, str]) -> Path:
+    """Return the directory that systemd has given to the service, or else the user's."""
+    of_user = Path(environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "cronstable")
+    return Path(environ.get("STATE_DIRECTORY", "").partition(":")[0] or of_user)
 
 
 def is_temporary(directory: Path, mountinfo: str) -> bool:

@@ -26,6 +26,7 @@ from cronstable.model.job_keys import JOB_KEYS
 from cronstable.model.runs import Params
 from cronstable.plugin.manager import Plugins
 from cronstable.plugin.share_reads import ShareReads
+from cronstable.system.import_record import ImportRecord
 from cronstable.process.user import UserSwitchError, read_own_variables, resolve_process_user
 from cronstable_builtin.remote.start_options import check_range, choose_occurrence
 from cronstable_builtin.remote.time_of_day import parse_moment
@@ -60,6 +61,7 @@ def load_job(
     Without ``trust_defaults``, the job may not fall back on the default in any ``${NAME:-default}``.
     """
     read = partial(load, path, plugins=plugins, environ=environ, hostname=socket.gethostname(), now=now, offline=True)
+    read = partial(read, read_former_hosts=ImportRecord(os.environ).read)
     result = load_in_time(partial(read, withheld=withheld if trust_defaults else _AllBut(environ)), ShareReads())
     config = require_valid(path, result)
     jobs = {job.name: job for job in config.jobs}

@@ -25,7 +25,7 @@ class IdleHost(OfflineHost):
         now = self.clock.now().wall
         self._snapshot = HostSnapshot(
             version=__version__,
-            node_name=socket.gethostname() if config.cluster is None else config.cluster.node_name,
+            node_name=config.name_node(socket.gethostname()),
             at=now,
             started_at=now,
             jobs={job.name: job for job in config.jobs},

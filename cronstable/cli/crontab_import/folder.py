@@ -33,6 +33,7 @@ _MAX_NAME = 80
 def import_into(folder: str, machine: Machine, reporter: Reporter) -> tuple[list[Conversion], int]:
     """Write the files. Return what they hold, and the number of active lines that the folder already had."""
     configured = _load_jobs(folder)
+    machine = machine.named_as_in(configured)
     known = defaultdict[str, dict[int, Job]](dict)
     for duplicate in find_duplicates(configured, machine, machine.host):
         known[duplicate.crontab][duplicate.number] = duplicate.job
@@ -53,6 +54,8 @@ def import_into(folder: str, machine: Machine, reporter: Reporter) -> tuple[list
     for path, draft in valid.items():
         _create(path, draft.text)
         say(f"cronstable: wrote {path}, with {format_count(len(draft.conversion.jobs), 'job')}")
+    if valid:
+        machine.record.write(machine.host)  # The server may be renamed before the daemon's first start.
     if valid and machine.zone is None:
         say("cronstable: warning: this machine's time zone has no name; for a cluster, add `timezone` to these files")
     return [draft.conversion for draft in valid.values()], sum(map(len, known.values()))

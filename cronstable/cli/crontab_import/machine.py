@@ -9,7 +9,7 @@ import re
 import shutil
 import socket
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
@@ -22,10 +22,13 @@ from cronstable.cli.crontab_import import crons
 from cronstable.cli.crontab_import.crons import Cron, Setup
 from cronstable.cli.crontab_import.marks import decode_lines
 from cronstable.cli.crontab_import.reasons import Doubt, Reason
+from cronstable.config.own_host import find_own_host
 from cronstable.config.validation.accounts import find_account
 from cronstable.config.zones import LOCALTIME, find_zone, list_zone_files
+from cronstable.model.job import Job
 from cronstable.plugin.text_files import read_leniently
 from cronstable.process.clean_environment import STANDARD_PATH
+from cronstable.system.import_record import ImportRecord
 
 MAX_CRONTAB_BYTES: Final = 1 << 20
 _PACKAGE_QUERIES: Final = (("dpkg-query", "--search"), ("rpm", "--query", "--file"), ("apk", "info", "--who-owns"))
@@ -94,6 +97,15 @@ class Machine(Struct, frozen=True, dict=True):
             if found := next((name for name in names if _has_rules(name, rules)), None):
                 return found
         return None
+
+    @cached_property
+    def record(self) -> ImportRecord:
+        """The name under which the machine has imported."""
+        return ImportRecord(os.environ, self.root)
+
+    def named_as_in(self, jobs: Iterable[Job]) -> Machine:
+        """Return the machine with the ``host`` that its own jobs among these have. It may have been renamed since."""
+        return Machine(self.root, find_own_host(jobs, self.host, self.record.read) or self.host)
 
     def read_setup(self, cron: Cron) -> Setup:
         """Return what a job has if its crontab sets nothing."""

@@ -47,6 +47,7 @@ def from_cron_command(context: click.Context, path: str) -> None:
     """
     machine = context.find_object(Machine) or Machine()  # A test passes its own.
     config = _load(path)
+    machine = machine.named_as_in(config.jobs)
     jobs = [job for job in config.jobs if _is_imported(job, machine.host)]
     if not jobs:
         _refuse([f"{path} has no job that was imported on {machine.host}; run `import crontab --all --into {path}`"])
