@@ -28,6 +28,7 @@ _BEFORE_INPUT: Final = re.compile(r"(?:\\.?|[^\\%])*+", re.DOTALL)
 _ITEM: Final = re.compile(r"(?:\*|(?P<first>\w{1,9})-(?P<last>\w{1,9}))(?:/0*[1-9][0-9]{0,3})?|(?P<only>\w{1,9})")
 _RANDOM_ITEM: Final = re.compile(r"[0-9]*~[0-9]*")
 _NICKNAMES: Final = ("@reboot", "@yearly", "@annually", "@monthly", "@weekly", "@daily", "@midnight", "@hourly")
+_MAX_LINE: Final = 30_000  # Linux passes at most 128 KiB in one argument or variable.
 _DEBIAN_LINE_BYTES: Final = 990
 _DEBIAN_LINES: Final = 10_000
 _BUSYBOX_LINES: Final = 255
@@ -109,6 +110,8 @@ def check_file(cron: Cron, lines: Sequence[str], *, is_system: bool) -> tuple[in
     for number, line in enumerate(lines, start=1):
         if "\0" in line:
             return number, Doubt(Reason.BROKEN_LINES, "a NUL character")
+        if len(line) > _MAX_LINE and classify(line) is not Kind.COMMENT:
+            return number, Doubt(Reason.OVER_LIMIT, f"{_MAX_LINE:,} characters in this line", "shorten it")
         if cron is Cron.BUSYBOX and line.endswith("\\"):
             return number, Doubt(Reason.BROKEN_LINES, "the final backslash")
         if cron is Cron.DEBIAN and not _is_accepted_by_debian(line, is_system):

@@ -73,6 +73,7 @@ def test_a_line_in_doubt_stays_alone(server, cron, text, cause):
         *(("debian", line, "may refuse") for line in ("A=\n", "export A=b\n", "\r\n", 'A="b" c\n', "0 0 L * * /a\n")),
         *(("debian", line, "may refuse") for line in ("5/10 * * * * /a\n", "@every 1h /a\n", f"@daily {'a' * 999}\n")),
         ("cronie", "@daily /a\0b\n", "NUL"),
+        ("cronie", f"A={'a' * 30_000}\n", "30,000 characters"),
         ("busybox", "# a \\\n", "final backslash"),
         ("busybox", "@daily /a\n" * 255, "255 lines"),
         ("debian", "@daily /a\n" * 1000, "1,000 jobs"),
