@@ -37,6 +37,13 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "default": False,
                 "description": "Elect a leader. If false, nodes only compare job sets. A lease backend always elects.",
             },
+            # A default would be filled into the section, which a released backend may parse strictly.
+            "cluster.neverLead": {
+                "type": "boolean",
+                "description": "This node never leads, and runs only its `EveryNode` jobs. It needs a lease backend. "
+                "The default is false.",
+                "examples": [True],
+            },
             "cluster.distribution": {
                 "type": "string",
                 "enum": ["single-leader", "spread"],

@@ -82,8 +82,20 @@ def select_store(state: Section, chosen: str, plugins: Plugins) -> Selection:
     return _select(plugins.state_stores[chosen].descriptor, _omit(state, foreign), problems)
 
 
+def read_never_lead(cluster: Json, overridden: Collection[str]) -> bool:
+    """Return the value of ``neverLead`` in a ``cluster`` section, or False if a plugin has taken the key."""
+    if hints.NEVER_LEAD in overridden or not isinstance(cluster, dict):
+        return False
+    return cluster.get("neverLead") is True
+
+
 def parse_cluster(
-    cluster: dict[str, Json], backend: ElectionBackend, schema: JsonSchema, hostname: str, services: Collection[str]
+    cluster: dict[str, Json],
+    backend: ElectionBackend,
+    schema: JsonSchema,
+    hostname: str,
+    services: Collection[str],
+    overridden: Collection[str] = (),
 ) -> ClusterConfig:
     """Parse a valid ``cluster`` section. ``services`` names its keys that configure services.
 
@@ -106,6 +118,7 @@ def parse_cluster(
         settings=settings,
         section=section,
         service_sections=service_sections,
+        never_leads=read_never_lead(section, overridden),
     )
 
 
@@ -199,6 +212,13 @@ def _report_gossip_keys(gossip_keys: list[str], chosen: str) -> Problem:
         severity=Severity.ADVISORY,
         hint="these keys are for `backend: gossip`; remove them",
     )
+
+
+def check_never_lead(cluster: Json, backend: ElectionBackend, overridden: Collection[str]) -> Iterator[Problem]:
+    """Refuse ``neverLead`` on a backend without a lease. Its nodes agree on the leader by a rule of their own."""
+    if read_never_lead(cluster, overridden) and Capability.LEASE not in backend.capabilities:
+        message = f"`neverLead` does not work with `backend: {backend.name}`, which can elect any member"
+        yield Problem(("cluster", "neverLead"), message, hint="remove it, or use a backend with a lease")
 
 
 def check_election_mode(cluster: Mapping[str, Json], backend: ElectionBackend) -> Iterator[Problem]:

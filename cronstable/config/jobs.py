@@ -13,6 +13,7 @@ from msgspec import Struct, field
 from cronstable.config.calendars import Calendars, FreeDays
 from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
+from cronstable.config.leader_jobs import excuse_on_follower, follows_leader, is_unrunnable
 from cronstable.config.merge import Layer, deep_merge, locate, locate_variable
 from cronstable.config.model import Findings, MachineProblem, excuse_disabled
 from cronstable.config.own_host import follow_hostname
@@ -45,7 +46,8 @@ class _Action(Struct, frozen=True):
 class JobCollector(Struct):
     """Collects the jobs of all files. ``unscheduled`` names those that wait for a plugin to supply their schedule.
 
-    ``shared`` is the section ``sharedDefaults``. Set it before the first job is added.
+    ``shared`` is the section ``sharedDefaults``. Set it and ``never_leads`` before the first job is added.
+    ``unrunnable`` is as in ``Config.unrunnable_jobs``.
     """
 
     options: OptionsBuilder
@@ -55,6 +57,8 @@ class JobCollector(Struct):
     calendars: Calendars
     unscheduled: dict[str, None] = field(default_factory=dict)
     shared: FileDefaults = field(default_factory=FileDefaults)
+    never_leads: bool = False
+    unrunnable: list[str] = field(default_factory=list)
     _files: list[tuple[YamlDocument, FileDefaults]] = field(default_factory=list)
     _origins: dict[str, tuple[int, int]] = field(default_factory=dict)  # indexes into `_files`, and into its jobs
     _jobs: dict[str, Job] = field(default_factory=dict)
@@ -172,9 +176,18 @@ class JobCollector(Struct):
             layers = (Layer(document, ("jobs", i)), *defaults.layers)
             self.report_options(prepared.options, layers, problems)
             self._note_calendars(str(job.get("name")), prepared.options, layers)
+            if added := self._jobs.get(str(job.get("name"))):
+                self.note_unrunnable(added, problems)
+
+    def note_unrunnable(self, job: Job, problems: Iterable[Problem]) -> None:
+        """Add the job to ``unrunnable`` if these problems of its keys call for that."""
+        if not self.never_leads and is_unrunnable(job, problems, self.findings):
+            self.unrunnable.append(job.name)
 
     def report_options(self, options: JobOptions, layers: tuple[Layer, ...], problems: Iterable[Problem]) -> None:
         """Report the problems of a job's keys, each in the layer that has the key."""
+        if self.never_leads and follows_leader(options):
+            problems = excuse_on_follower(problems)
         for problem in problems if options.enabled else map(excuse_disabled, problems):
             if options.on_nodes and (problem.path[:1] in _MACHINE_KEYS or _is_variable_file(problem)):
                 self._pinned.append((options, layers, problem))

@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import Struct, field, structs
 
 from cronstable.config import log_stores
-from cronstable.config.backends import Selection
+from cronstable.config.backends import Selection, read_never_lead
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.calendars import Calendars
 from cronstable.config.document import Map, YamlDocument
@@ -21,6 +21,7 @@ from cronstable.config.gaps import list_gaps
 from cronstable.config.interpolate import Interpolator
 from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
 from cronstable.config.jobs import JobCollector, MergedJobs
+from cronstable.config.leader_jobs import check_fixed_leader
 from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.model import (
@@ -168,6 +169,7 @@ class _Loader(Struct):
             set_up.check_jobs_without_state(self.job_set, self.top.cluster)
         if self.top.cluster is not None and peers.has_peers(self.top.cluster) and not self.findings.has_errors:
             set_up.check_peer_cluster(self.job_set, self.top.cluster, self.top.state, self.top.documents)
+        self._advise_of_unrunnable_jobs()
         self._watch_zones()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
@@ -197,10 +199,16 @@ class _Loader(Struct):
             shared_reporters=get_reporters(self.job_set.shared.merged.get("alert")),
             faults=tuple(self.findings.faults),
             own_host=own_host,
+            unrunnable_jobs=tuple(self.job_set.unrunnable),
         )
         uses = list_uses(config, self.job_set, self.top.documents, node, path)
         config = structs.replace(config, plugin_uses=uses)
         return LoadResult(config, findings, watched, stamps=self.reader.stamps, reporters=reporters)
+
+    def _advise_of_unrunnable_jobs(self) -> None:
+        for name in self.job_set.unrunnable[:1]:
+            for problem in check_fixed_leader(self.top.cluster):
+                self.job_set.report_at(name, problem, "cronstable")
 
     def _name_node(self, own_host: str | None) -> str:
         """Return the name that ``Config.name_node`` will give, and adapt the jobs if it is a former host name."""
@@ -323,6 +331,8 @@ class _Loader(Struct):
     def load_files(self) -> None:
         """Build the jobs and sections of all checked files."""
         self.job_set.shared = self._find_shared_defaults()
+        clusters = (file.root.get("cluster") for file in self._files if isinstance(file, _CheckedFile))
+        self.job_set.never_leads = any(read_never_lead(each, self.plugins.overridden) for each in clusters)
         for file in self._files:
             if isinstance(file, _CheckedFile):
                 self._load_yaml(file)

@@ -49,6 +49,7 @@ class ClusterConfig(Struct, frozen=True):
     settings: object
     section: Mapping[str, Json]
     service_sections: Mapping[str, Json] = field(default_factory=dict)
+    never_leads: bool = False
 
 
 class StateConfig(Struct, frozen=True):
@@ -107,6 +108,7 @@ class Config(Struct, frozen=True, dict=True):
 
     ``faults`` are the errors that ``--keep-going`` has passed over. ``lacks_jobs``: they have left out some jobs, whose
     names may be unknown. ``lacks_edits``: a file with errors is in force with its last valid text.
+    ``unrunnable_jobs`` names the enabled jobs that follow the leader, and whose runs fail because of such an error.
     """
 
     jobs: tuple[Job, ...]
@@ -132,6 +134,7 @@ class Config(Struct, frozen=True, dict=True):
     lacks_jobs: bool = False
     lacks_edits: bool = False
     own_host: str | None = None  # this machine's name in ``importedFrom``, which may be a former host name
+    unrunnable_jobs: tuple[str, ...] = ()
 
     def name_node(self, hostname: str) -> str:
         """Return the node's name. Outside a cluster, a renamed server keeps the one that its imported jobs have."""
@@ -264,13 +267,14 @@ class Findings(Struct):
         elif not self.is_unknown(file, problem.path):
             details = (problem.path, problem.message, _choose_severity(problem), problem.allowed, problem.hint)
             finding = Finding(file, line, column, *details, owner)
-            if self._is_tolerated(problem):
+            if self.is_tolerated(problem):
                 finding = structs.replace(finding, message=finding.message + _TOLERATED)
                 self.faults[finding] = None
                 finding = structs.replace(finding, severity=Severity.ADVISORY)
             self.add(finding)
 
-    def _is_tolerated(self, problem: Problem) -> bool:
+    def is_tolerated(self, problem: Problem) -> bool:
+        """Return True if the problem is an error that ``keep_going`` passes over."""
         if not self.keep_going or _choose_severity(problem) is not Severity.ERROR:
             return False
         # A malformed ``env_file`` is wrong on every machine, but each run reads it again too.
@@ -301,7 +305,7 @@ class Findings(Struct):
     def is_error(self, problem: Problem) -> bool:
         """Return True if the problem rejects the configuration."""
         is_skipped = self.offline and isinstance(problem, MachineProblem)
-        return _choose_severity(problem) is Severity.ERROR and not is_skipped and not self._is_tolerated(problem)
+        return _choose_severity(problem) is Severity.ERROR and not is_skipped and not self.is_tolerated(problem)
 
     def is_unknown(self, file: str, path: KeyPath) -> bool:
         """Return True if the value at ``path`` is unknown, or is a part or a container of an unknown value."""

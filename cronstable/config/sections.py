@@ -106,6 +106,7 @@ class SectionLoader(Struct):
             selection = selections.get(key)
             if isinstance(value, dict) and selection is not None and isinstance(selection.backend, ElectionBackend):
                 self._report(source, backends.check_election_mode(value, selection.backend))
+                self._report(source, backends.check_never_lead(value, selection.backend, self.plugins.overridden))
             if not isinstance(value, dict) or any(path[:1] == (key,) for path in checked.invalid_paths):
                 continue
             problems = self._check_section(key, value)
@@ -135,13 +136,14 @@ class SectionLoader(Struct):
         schema = self.validator.schema["properties"]["cluster"]
         paths = (service.descriptor.section for service in self.plugins.services.values())
         services = {path.removeprefix("cluster.") for path in paths if path.startswith("cluster.")}
+        taken = self.plugins.overridden
         try:
-            self.cluster = backends.parse_cluster(section, backend, schema, self.hostname, services)
+            self.cluster = backends.parse_cluster(section, backend, schema, self.hostname, services, taken)
         except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
             owner = self.plugins.election_backends[backend.name].plugin
             self._report_invalid(source, ("cluster", backend.name), error, owner)
             unparsed = replace(backend, parse=None)
-            self.unparsed_cluster = backends.parse_cluster(section, unparsed, schema, self.hostname, services)
+            self.unparsed_cluster = backends.parse_cluster(section, unparsed, schema, self.hostname, services, taken)
             return
         for key, value in self.cluster.service_sections.items():
             if isinstance(value, Mapping):

@@ -118,6 +118,8 @@ class ClusterManager:
         self._memories: dict[str, dict[str, str]] = {}
         self.is_drained = False
         """Whether this node stays out of the election. A reload keeps this setting, and a restart clears it."""
+        self.gives_way = False
+        """Whether this node stays out of the election for now, because it cannot run a job."""
         self.edited_at = -math.inf
         """The boot time at which this node last saw a job set appear or change, among peers that elect."""
         self._edited = EventWakeup()
@@ -231,16 +233,34 @@ class ClusterManager:
     @property
     def is_candidate(self) -> bool:
         """True if this node is in contact with its election and would accept leadership."""
-        return self.elects and not self.is_drained and self.is_quorate
+        return self.elects and self.is_quorate and not (self.is_drained or self.never_leads)
+
+    @property
+    def never_leads(self) -> bool:
+        """True if the cluster section in force has ``neverLead``."""
+        return self._loaded.cluster is not None and self._loaded.cluster.never_leads
 
     def set_drained(self, is_drained: bool) -> None:
         """Take this node out of the election, or let it compete again."""
         if is_drained != self.is_drained:
             self._log.info("cluster: this node %s", "is drained" if is_drained else "is a candidate again")
         self.is_drained = is_drained
+        self._tell_elections()
+
+    def set_gives_way(self, gives_way: bool) -> None:
+        """Act like ``set_drained``, but keep this node a candidate in the eyes of operators and other nodes."""
+        if gives_way != self.gives_way:
+            self.gives_way = gives_way
+            self._tell_elections()
+
+    @property
+    def _stays_out(self) -> bool:
+        return self.is_drained or self.gives_way or self.never_leads
+
+    def _tell_elections(self) -> None:
         for running in (self._starting, self._running):
             if running is not None and isinstance(running.election, SupportsDrain):
-                running.election.set_drained(is_drained)
+                running.election.set_drained(self._stays_out)
 
     def bind(self, tasks: TaskGroup) -> None:
         """Set the task group that runs elections. Call this once, before the first ``reconcile``."""
@@ -334,10 +354,12 @@ class ClusterManager:
         assert self._tasks is not None, "call bind() first"
         if isinstance(election, StartFailed):
             raise election
+        if config.never_leads and not isinstance(election, SupportsDrain):
+            raise StartFailed("it cannot keep a node from leading; remove `cluster.neverLead`")
         with_claims = election if isinstance(election, HasClaimLog) else None
         running = self._starting = _RunningElection(config, election, anyio.CancelScope(), anyio.Event(), with_claims)
-        if self.is_drained:
-            self.set_drained(isinstance(election, SupportsDrain))
+        if self._stays_out:
+            self.set_drained(self.is_drained and isinstance(election, SupportsDrain))
         with anyio.move_on_after(START_DEADLINE):
             try:
                 await self._tasks.start(self._run, running)

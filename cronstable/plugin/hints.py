@@ -70,6 +70,7 @@ YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker",
 
 REQUIRED_PLUGINS: Final = "requiredPlugins"
 SHARED_DEFAULTS: Final = "sharedDefaults"
+NEVER_LEAD: Final = "cluster.neverLead"
 
 OVERRIDABLE_KEYS: Final = frozenset(
     {
@@ -77,6 +78,7 @@ OVERRIDABLE_KEYS: Final = frozenset(
         "calendars",
         REQUIRED_PLUGINS,
         SHARED_DEFAULTS,
+        NEVER_LEAD,
         "notify.minDuration",
         "notify.minNodes",
         "state.catchUpWindow",
@@ -94,6 +96,7 @@ OVERRIDABLE_FROM_BELOW: Final = (
     "calendars",
     REQUIRED_PLUGINS,
     SHARED_DEFAULTS,
+    NEVER_LEAD,
     "notify.minDuration",
     "notify.minNodes",
     "state.catchUpWindow",

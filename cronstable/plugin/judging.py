@@ -68,7 +68,8 @@ def _list_stopped_policies(snapshot: HostSnapshot) -> tuple[ClusterPolicy, ...]:
     if view is not None and view.distribution == "spread":
         return () if view.quorate else (ClusterPolicy.LEADER,)
     leader = None if view is None else view.leader
-    if leader is None and snapshot.drained:
+    is_unavailable = view is not None and view.lease is not None and not view.available
+    if leader is None and (snapshot.drained or is_unavailable):
         return ClusterPolicy.LEADER, ClusterPolicy.PREFER_LEADER
     is_blocked = snapshot.blocked is not None and leader == snapshot.node_name
     return (ClusterPolicy.LEADER,) if leader is None or is_blocked else ()

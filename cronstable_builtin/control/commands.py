@@ -11,6 +11,7 @@ import anyio
 from attrs import define
 from msgspec.structs import replace as replace_fields
 
+from cronstable.config.leader_jobs import follows_leader
 from cronstable.config.loaded import LoadedConfig
 from cronstable.config.validation.params import InvalidParams, accept_values
 from cronstable.engine.advisers import CommandAdviser
@@ -119,6 +120,11 @@ class CommandExecutor(RunObserver, CommandAdviser):
         return outcome
 
     def _explain_wrong_node(self, command: Command) -> str | None:
+        cluster = self._loaded.cluster
+        if isinstance(command, StartRun) and cluster is not None and cluster.never_leads:
+            job = self._gate.jobs.get(command.job)
+            if job is not None and follows_leader(job.options):
+                return "it follows the leader, and this node has `cluster.neverLead`; start it on another node"
         if isinstance(command, StartRun) or (isinstance(command, RerunOccurrence) and command.node is None):
             return self._pinned.explain_refusal(command.job)
         return None

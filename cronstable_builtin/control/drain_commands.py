@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 import anyio
@@ -15,6 +16,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.plugin.contract.commands import CommandOutcome, Done, Drain, Refused, Undrain
 from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.cluster_view.rules.node_status import NodeStatus
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 
 ASK_TIMEOUT: Final[Seconds] = 8.0
@@ -46,6 +48,24 @@ class DrainCommands:
             self._cluster.set_drained(False)
             return Done()
 
+    async def give_way(self, is_successor: Callable[[NodeStatus], bool]) -> bool:
+        """Hand the lease over if such a node answers, and no run would have to end. Return True if so."""
+        key = self._ids.token(6)
+
+        def is_answered() -> bool:
+            return any(is_successor(other) and key in other.heard for other in self._status_exchange.list_statuses())
+
+        with self._status_exchange.ask(key):
+            if not await self._status_exchange.wait_until(is_answered, ASK_TIMEOUT, CHECK_INTERVAL):
+                return False
+        await self._status_exchange.wait_until(lambda: not self._guard.has_runs, ASK_TIMEOUT, CHECK_INTERVAL)
+        async with self._lock:
+            if self._refuse() or self._guard.has_runs or not self.holds_lease():
+                return False
+            with anyio.CancelScope(shield=True):
+                await self._withdraw(self._cluster.set_gives_way)
+            return True
+
     def _refuse(self) -> Refused | None:
         if not self._cluster.elects:
             return Refused("this node takes part in no election, so there is no leadership to hand over")
@@ -61,19 +81,22 @@ class DrainCommands:
         """Withdraw from the election. Without ``force``, undo that unless another node leads afterwards."""
         if self._cluster.is_drained:
             return Done(message=self._describe())
+        if self._cluster.never_leads:
+            self._cluster.set_drained(True)
+            return Done(message=self._describe())
         if not force:
             refusal = await self._find_candidate() or self._refuse()
             if refusal:
                 return refusal
-        has_led = self._holds_lease()
+        has_led = self.holds_lease()
         stays_drained = force
         try:
             with anyio.CancelScope(shield=True):  # Each step has its own timeout.
-                await self._withdraw()
+                await self._withdraw(self._cluster.set_drained)
             if has_led or not force:
                 timeout = ASK_TIMEOUT if force else SUCCESSOR_TIMEOUT
-                await self._status_exchange.wait_until(self._has_other_leader, timeout, CHECK_INTERVAL)
-            stays_drained = force or self._has_other_leader()
+                await self._status_exchange.wait_until(self.has_other_leader, timeout, CHECK_INTERVAL)
+            stays_drained = force or self.has_other_leader()
         finally:
             if not stays_drained:
                 self._cluster.set_drained(False)
@@ -81,13 +104,13 @@ class DrainCommands:
             return Refused(f"no other node took over as the leader, so this node stays a candidate; {_FORCE}")
         return Done(message=self._describe())
 
-    async def _withdraw(self) -> None:
-        if not self._holds_lease():
-            self._cluster.set_drained(True)
+    async def _withdraw(self, stay_out: Callable[[bool], None]) -> None:
+        if not self.holds_lease():
+            stay_out(True)
             return
         async with self._driver.hand_over():
             await self._guard.end_runs_before_release()
-            self._cluster.set_drained(True)
+            stay_out(True)
 
     async def _find_candidate(self) -> Refused | None:
         """Return a refusal unless another node may lead. Without a transport, return None to try the handover."""
@@ -101,7 +124,7 @@ class DrainCommands:
         def is_answered() -> bool:
             expiries.add(_get_expiry(self._cluster.view()))
             # A leader whose expiry moves on is alive. The first renewal that this node sees may be an old one.
-            if self._has_other_leader() and len(expiries) > 2:
+            if self.has_other_leader() and len(expiries) > 2:
                 return True
             return any(other.is_candidate and key in other.heard for other in self._status_exchange.list_statuses())
 
@@ -110,19 +133,21 @@ class DrainCommands:
                 return None
         return Refused(f"this node is the last candidate: no other node that can lead has answered; {_FORCE}")
 
-    def _has_other_leader(self) -> bool:
+    def has_other_leader(self) -> bool:
+        """Return True if another process is known to lead."""
         # The names are not compared, because another node may have the same one.
         view = self._cluster.view()
         return view is not None and view.leader is not None and not view.is_leader
 
-    def _holds_lease(self) -> bool:
+    def holds_lease(self) -> bool:
+        """Return True if this node leads, or has a term that it may still renew."""
         view, claims = self._cluster.view(), self._cluster.claims
         is_leader = view is not None and view.is_leader
         return is_leader or (claims is not None and claims.term is not None)
 
     def _describe(self) -> str:
         view = self._cluster.view()
-        if view is not None and self._has_other_leader():
+        if view is not None and self.has_other_leader():
             return f"{view.leader} leads"
         return "no node is known to lead, so Leader jobs do not run"
 

@@ -14,6 +14,7 @@ from cronstable_builtin.control.cancel_commands import CancelCommands
 from cronstable_builtin.control.cancellable_work import CancellableWork
 from cronstable_builtin.control.commands import CommandExecutor
 from cronstable_builtin.control.drain_commands import DrainCommands
+from cronstable_builtin.control.giving_way import GivingWay
 from cronstable_builtin.control.idempotency_stores import KeyStores
 from cronstable_builtin.control.idempotent_starts import IdempotentStarts
 from cronstable_builtin.control.pause_commands import PauseCommands
@@ -54,6 +55,15 @@ class ControlFeature:
             messenger=view.messenger,
         )
         view.request_handlers.serve(AskActions, self._reader.answer)
+        drain_commands = _build_drain_commands(core, view)
+        self._giving_way = GivingWay(
+            loaded=core.loaded_config,
+            cluster=core.cluster_manager,
+            drains=drain_commands,
+            statuses=view.status_exchange,
+            clock=core.clock,
+            log=core.log,
+        )
         self._commands = CommandExecutor(
             loaded=core.loaded_config,
             gate=core.gate,
@@ -63,7 +73,7 @@ class ControlFeature:
             reruns=repairs.rerun_commands,
             dismissals=repairs.dismiss_commands,
             pause_commands=_build_pause_commands(core, view),
-            drain_commands=_build_drain_commands(core, view),
+            drain_commands=drain_commands,
             cancel_commands=_build_cancel_commands(core, view),
             pinned=monitors.pinned_jobs,
             active=core.active_runs,
@@ -79,7 +89,10 @@ class ControlFeature:
 
     @feature_hook
     def list_phases(self) -> Phases:
-        return Phases(on_load=[self._actions.record_reload], scheduling_loops=[self._commands.note_ready])
+        return Phases(
+            on_load=[self._actions.record_reload, self._giving_way.load],
+            scheduling_loops=[self._commands.note_ready, self._giving_way.run],
+        )
 
     @feature_hook
     def list_advisers(self) -> list[Adviser]:
@@ -88,6 +101,8 @@ class ControlFeature:
     @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.actions = self._reader
+        if warning := self._giving_way.describe():
+            fields.warnings = {**fields.warnings, "lead-warning": warning}
 
 
 def _build_pause_commands(core: Components, view: ClusterViewFeature) -> PauseCommands:

@@ -63,6 +63,7 @@ class CrontabJobs:
                 continue
             job = Job(name, line.command, schedule, settings.options, f"{self._file}:{line.number}")
             self._check_job(line, job, like_cron)
+            self._job_set.note_unrunnable(job, settings.problems)
             yield job
 
     def _parse_switch(self, reader: CrontabReader, name: str) -> bool | None:
@@ -106,7 +107,7 @@ class CrontabJobs:
                 self._job_set.report_options(settings.options, self._shared.layers, [problem])
             else:
                 self._report(line.number, problem.message, problem.hint, problem.severity)
-        return JobSettings(replace(settings.options, from_crontab=True), settings.zone)
+        return JobSettings(replace(settings.options, from_crontab=True), settings.zone, settings.problems)
 
     def _check_job(self, line: CronLine, job: Job, like_cron: bool) -> None:
         for remark in job.schedule.review(self._now, thorough=False):

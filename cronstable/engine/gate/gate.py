@@ -24,6 +24,7 @@ from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.job_state import judge_job
+from cronstable.model.policies import ClusterPolicy
 from cronstable.model.runs import RunRecord, merge_rows
 
 
@@ -207,6 +208,8 @@ class Gate:
             now = self._clock.now()
             due = None if due_at is None else now.boot - (now.wall - due_at)
             policy = job.options.cluster_policy
+            if policy is ClusterPolicy.PREFER_LEADER and self._cluster.never_leads:
+                policy = ClusterPolicy.LEADER  # Otherwise the job would run here while the election is not running.
             return decide(policy, job.name, election_configured=True, view=view, boot=now.boot, due=due)
         except Exception as error:  # noqa: BLE001 - a view comes from a plugin; no answer means no
             self._log.exception("job %s: the leadership check failed, so it does not run", job.name)

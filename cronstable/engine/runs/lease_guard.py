@@ -82,6 +82,11 @@ class LeaseGuard(RunObserver):
         )
         self.wake()
 
+    @property
+    def has_runs(self) -> bool:
+        """True if a release of the lease would end a run."""
+        return bool(self._runs)
+
     def must_end_before_release(self, run_id: str) -> bool:
         """Return True if the run must end before this daemon releases its lease."""
         return self._cluster.elects and run_id in self._runs

@@ -1,0 +1,53 @@
+"""What a node needs for the jobs that follow the leader: their users, groups, files and secrets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from cronstable.config.model import ClusterConfig, Findings, MachineProblem
+from cronstable.model.finding import Problem, Severity
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.policies import ClusterPolicy
+from cronstable.plugin.descriptors import Capability
+
+_COMMAND_KEYS: Final = ("user", "group", "env_file", "environment")
+_ENV_FILE_HINT: Final = (
+    "this node never leads, but its jobs differ from the others' without the file; its values may be empty"
+)
+
+
+def follows_leader(options: JobOptions) -> bool:
+    """Return True if a job with these options runs on the leader of a cluster."""
+    return options.cluster_policy is not ClusterPolicy.EVERY_NODE
+
+
+def excuse_on_follower(problems: Iterable[Problem]) -> Iterator[Problem]:
+    """Yield the problems of a job that follows the leader, as a node with ``neverLead`` has them."""
+    for problem in problems:
+        if not isinstance(problem, MachineProblem):
+            yield problem
+        elif problem.path == ("env_file",):
+            # The names of its variables are part of the job-set ID.
+            yield replace(problem, severity=Severity.ADVISORY, hint=_ENV_FILE_HINT)
+
+
+def is_unrunnable(job: Job, problems: Iterable[Problem], findings: Findings) -> bool:
+    """Return True if the job follows the leader, and ``--keep-going`` passes over a problem that fails its runs."""
+    if not job.options.enabled or not follows_leader(job.options):
+        return False
+    # A run does not need the secrets of its reporters, and a runner ignores an inherited user.
+    needed = _COMMAND_KEYS if job.runner is None else ("environment", job.runner)
+    for problem in problems:
+        is_needed = bool(problem.path) and problem.path[0] in needed
+        if is_needed and findings.is_tolerated(replace(problem, path=("jobs", *problem.path))):
+            return True
+    return False
+
+
+def check_fixed_leader(cluster: ClusterConfig | None) -> Iterator[Problem]:
+    """Advise a node with an unrunnable job, if its election has no lease that the node could give up."""
+    if cluster is not None and cluster.elect_leader and Capability.LEASE not in cluster.backend.capabilities:
+        message = f"this node cannot run the job, but `backend: {cluster.backend.name}` can still elect it for that"
+        yield Problem((), message, Severity.ADVISORY, hint="give the node what it lacks, or stop the node")
