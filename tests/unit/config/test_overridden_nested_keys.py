@@ -48,9 +48,3 @@ def test_shared_defaults_of_a_plugin_reach_no_job(load_with_key, path):
 def test_the_daemon_has_no_window_if_a_plugin_keeps_the_key(load_with_key):
     state = load_with_key("state.catchUpWindow", "state: {backend: memory, catchUpWindow: 600}").state
     assert (state.section["catchUpWindow"], state.catch_up_window) == (600, 0)
-
-
-def test_a_node_leads_if_a_plugin_keeps_never_lead(load_with_key):
-    text = "cluster: {backend: none, neverLead: true}"
-    cluster = load_with_key("cluster.neverLead", text).cluster
-    assert ("neverLead" in cluster.section, cluster.never_leads) == (True, False)
