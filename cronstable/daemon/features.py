@@ -47,6 +47,7 @@ class SnapshotFields(Struct, kw_only=True):
     alerts: Mapping[str, Mapping[str | None, Sequence[Series]]] = {}
     unread_jobs: frozenset[str] = frozenset()
     different_jobs: tuple[JobDifference, ...] = ()
+    stopped_jobs: Mapping[str, str] = {}
     output_faults: Mapping[str, str] = {}
     peer_faults: Mapping[str, str] = {}
     warnings: Mapping[str, str] = {}

@@ -323,6 +323,8 @@ class HealthJudge:
         return bool(self._list_series(self._facts.blocked_jobs, job)) or self._lacks_parent(job, runs)
 
     def _explain_no_node(self, job: Job) -> str | None:
+        if cause := self._facts.stopped_jobs.get(job.name):
+            return cause
         if not (job.options.on_nodes and job.options.enabled and self._facts.source in ("store", "peers")):
             return None
         if any(job.options.runs_on(each.name) for each in self._facts.members if each.status == "up"):

@@ -39,6 +39,7 @@ def make_judge(snapshot: HostSnapshot, node: str | None = None) -> HealthJudge:
         source=source,
         only_elsewhere=only_elsewhere,
         left_out=snapshot.left_out_jobs or (),
+        stopped_jobs=snapshot.stopped_jobs,
         stopped_policies=_list_stopped_policies(snapshot),
         has_history=has_history,
         rows_kept=None if state is None else state.max_runs_per_job,

@@ -59,6 +59,17 @@ _HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
     "store_rollback": ("the store went back in time", "{detail}"),
 }
 """The subject and the message of each event."""
+_STOPPED_JOB_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
+    "job_set_difference": (
+        "a job of node {node} does not run, because the nodes differ",
+        "{detail}. Give all nodes the same files.",
+    ),
+    "job_set_recovery": (
+        "the jobs of node {node} can run again",
+        "No difference between the nodes that are up keeps a job from running any more.",
+    ),
+}
+"""The texts of an event with ``stops_jobs``."""
 _CONFIG_TEXTS: Final = {
     NOT_STARTED: ("node {node} does not start", "Node {node} does not start, and runs no job:\n{detail}"),
     PARTLY_USABLE: (
@@ -121,6 +132,8 @@ def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, 
 def _build_health_variables(change: HealthChange, environ: Mapping[str, str]) -> dict[str, Json]:
     why = f" ({change.detail})" if change.detail else ""
     texts, detail = _HEALTH_TEXTS[change.event], change.detail
+    if change.stops_jobs:
+        texts = _STOPPED_JOB_TEXTS.get(change.event, texts)
     for beginning, own_texts in _CONFIG_TEXTS.items():
         if detail.startswith(beginning):
             texts, detail = own_texts, detail.removeprefix(beginning)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 from attrs import define
 from msgspec import to_builtins
@@ -20,6 +20,9 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.cluster_view.rules.node_status import NodeStatus, Notice
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_builtin.monitors.rules.problems import Verdict
+
+_NO_MESSAGE: Final = ""
+"""The node of a notice whose problem was told by another watch."""
 
 
 class Watch(Protocol):
@@ -47,6 +50,7 @@ class ProblemAnnouncer:
     """
 
     _make_watch: Callable[[], Watch]
+    _stops_jobs: bool  # see ``HealthChange``
     _loaded: LoadedConfig
     _cluster: ClusterManager
     _state: StateClient
@@ -63,13 +67,17 @@ class ProblemAnnouncer:
         """Begin to check, if the new configuration asks for these events."""
         self._config_loaded.set()
 
+    def get_notice(self) -> Notice | None:
+        """Return the last notice, or None if this node sends no messages about the topic."""
+        return self._notice if self._is_selected(self._make_watch()) else None
+
     async def run(self) -> None:
         """Check until cancelled."""
         while True:
             self._config_loaded.clear()
             watch = self._make_watch()
             try:
-                while any(map(self._reports.is_selected, watch.events)):
+                while self._is_selected(watch):
                     self._check(watch)
                     if self._state.is_open and self._stored != self._notice:
                         await self._merge_stored(watch.topic)
@@ -77,6 +85,11 @@ class ProblemAnnouncer:
             finally:
                 self._statuses.share_notice(watch.topic, None, "")
             await self._config_loaded.wait()
+
+    def _is_selected(self, watch: Watch) -> bool:
+        if self._stops_jobs and self._loaded.config.cluster is None:
+            return False
+        return any(self._reports.is_selected(event, stops_jobs=self._stops_jobs) for event in watch.events)
 
     def _check(self, watch: Watch) -> None:
         others = [each.status for each in self._statuses.list_received() if each.is_alive]
@@ -92,7 +105,8 @@ class ProblemAnnouncer:
             if self._notice.is_open and verdict.is_over:
                 self._send(end_event, self._notice.node, "", is_open=False)
             elif verdict.problem is not None and (verdict.has_new_cause or not self._notice.is_open):
-                self._send(problem_event, verdict.problem.node, verdict.problem.detail, is_open=True)
+                node = _NO_MESSAGE if verdict.is_told else verdict.problem.node
+                self._send(problem_event, node, verdict.problem.detail, is_open=True)
         self._statuses.share_notice(watch.topic, self._notice, verdict.symptom)
 
     def _is_in_contact(self) -> bool:
@@ -104,7 +118,8 @@ class ProblemAnnouncer:
     def _send(self, event: HealthEvent, node: str, detail: str, *, is_open: bool) -> None:
         wall = self._clock.now().wall
         self._notice = Notice(max(int(wall), self._notice.order + 1), is_open, node)
-        self._reports.announce(HealthChange(event, node, wall, detail, self._loaded.hostname))
+        if node != _NO_MESSAGE:
+            self._reports.announce(HealthChange(event, node, wall, detail, self._loaded.hostname, self._stops_jobs))
 
     async def _merge_stored(self, topic: str) -> None:
         """Keep the later of this node's notice and the stored one, in both places. The next check confirms a write."""

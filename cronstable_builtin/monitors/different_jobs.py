@@ -10,6 +10,8 @@ from cronstable_builtin.cluster_view.rules.node_status import DIFFERENT_JOBS, No
 from cronstable_builtin.cluster_view.statuses.differences import DifferenceFinder
 from cronstable_builtin.monitors.rules.different_jobs import describe
 from cronstable_builtin.monitors.rules.problems import DeploymentFault, Problem, Verdict
+from cronstable_builtin.monitors.rules.stopped_jobs import describe as describe_stopped
+from cronstable_builtin.monitors.stopped_jobs import StoppedJobFinder
 
 
 class DifferentJobs:
@@ -18,9 +20,10 @@ class DifferentJobs:
     topic: Final = DIFFERENT_JOBS
     events: Final = ("job_set_difference", "job_set_recovery")
 
-    def __init__(self, loaded: LoadedConfig, differences: DifferenceFinder) -> None:
+    def __init__(self, loaded: LoadedConfig, differences: DifferenceFinder, finder: StoppedJobFinder) -> None:
         self._loaded = loaded
         self._differences = differences
+        self._finder = finder
         self._fault = DeploymentFault()
 
     def check(self, now: float, others: Sequence[NodeStatus], *, is_in_contact: bool) -> Verdict:
@@ -30,4 +33,7 @@ class DifferentJobs:
         if not self._fault.is_lasting(now, self._loaded.config.min_problem_duration):
             return Verdict(is_over=self._fault.is_over(now))
         is_in_minority = len(same | {me}) < len(differences)
-        return Verdict(problem=Problem(me if is_in_minority else differences[0].node, describe(me, differences)))
+        detail = describe(me, differences)
+        if stopped := {node: each.stopped for node, each in self._finder.collect(others).items() if each.stopped}:
+            detail = f"{detail}. {describe_stopped(stopped)}"
+        return Verdict(problem=Problem(me if is_in_minority else differences[0].node, detail))

@@ -21,6 +21,7 @@ from cronstable_builtin.monitors.peer_faults import PeerFaults
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
 from cronstable_builtin.monitors.silent_nodes import SilentNodes
 from cronstable_builtin.monitors.sla_facts import SlaFactReader
+from cronstable_builtin.monitors.stopped_jobs import StoppedJobFinder, StoppedJobs
 from cronstable_builtin.monitors.store_events import StoreEvents
 from cronstable_builtin.monitors.stream_watch import StreamWatch
 from cronstable_builtin.monitors.stuck_runs import StuckRuns
@@ -88,22 +89,28 @@ class MonitorsFeature:
             reports=core.report_sender,
             clock=core.clock,
         )
-        watches: list[Callable[[], Watch]] = [
-            lambda: DifferentJobs(core.loaded_config, view.differences),
-            lambda: FailingReloads(core.loaded_config, core.reloader),
-            lambda: NodeCount(core.loaded_config, core.state_client, view.shared_runs),
-        ]
-        self._announcers = [
-            ProblemAnnouncer(
+        loaded = core.loaded_config
+        finder = StoppedJobFinder(loaded, core.cluster_manager, view.differences, view.status_exchange)
+        self._stopped_job_finder = finder
+
+        def make_announcer(make_watch: Callable[[], Watch], *, stops_jobs: bool = False) -> ProblemAnnouncer:
+            return ProblemAnnouncer(
                 make_watch=make_watch,
-                loaded=core.loaded_config,
+                stops_jobs=stops_jobs,
+                loaded=loaded,
                 cluster=core.cluster_manager,
                 state=core.state_client,
                 statuses=view.status_exchange,
                 reports=core.report_sender,
                 clock=core.clock,
             )
-            for make_watch in watches
+
+        differences = make_announcer(lambda: DifferentJobs(loaded, view.differences, finder))
+        self._announcers = [
+            differences,
+            make_announcer(lambda: StoppedJobs(loaded, finder, differences.get_notice, core.clock), stops_jobs=True),
+            make_announcer(lambda: FailingReloads(loaded, core.reloader)),
+            make_announcer(lambda: NodeCount(loaded, core.state_client, view.shared_runs)),
         ]
         self._peer_faults = PeerFaults(deps.plugin_importer, core.report_sender, view.status_exchange)
 
@@ -152,6 +159,7 @@ class MonitorsFeature:
     @feature_hook
     def fill_snapshot(self, fields: SnapshotFields) -> None:
         fields.late = self._lateness_watch.late
+        fields.stopped_jobs = self._stopped_job_finder.get_lasting()
         fields.peer_faults = self._peer_faults.describe()
         fields.next_fires = self.pinned_jobs.add_next_times(fields.next_fires)
         fields.output_faults = {**fields.output_faults, **self._stream_watch.describe()}

@@ -41,6 +41,7 @@ from cronstable.plugin.contract.notifier import (
     ClosesIncidents,
     HasReceivers,
     HasSendTimeout,
+    HealthChange,
     Message,
     Notifier,
     Report,
@@ -121,6 +122,8 @@ class QueuedMessage(Struct, eq=False):
             return True  # The delivery of its group would count for it too.
         if name_event(self.message) in RELOAD_EVENTS:
             return True  # It may be sent at boot, before the mail server is up.
+        if isinstance(self.message, HealthChange) and self.message.stops_jobs:
+            return True  # No reminder follows.
         # ``AlertSender`` resends an alert only until its first receiver has it.
         is_owed = self.is_closing or self.rest is not None or (self.chain.receiver is not None and self.is_alert)
         return is_owed or self.met_local_fault or _as_failure_report(self.message) is not None

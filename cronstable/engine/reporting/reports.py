@@ -159,16 +159,20 @@ class ReportSender(RunObserver):
     def announce(self, message: LeaderChange | QuorumLoss | HealthChange) -> None:
         """Queue a node's event for the reporters that have selected it."""
         event, config = name_event(message), self._loaded.config
+        stops_jobs = isinstance(message, HealthChange) and message.stops_jobs
         if self._is_listed(event):
             self._submit(message, config.sections.get("notify", {}).get("report"), "")
-        elif self.is_selected(event):
+        elif self.is_selected(event, stops_jobs=stops_jobs):
             self._submit(message, config.shared_reporters, "")
 
-    def is_selected(self, event: str) -> bool:
-        """Return True if the event is sent. Failed reloads go to ``notify``, or else to the shared alert."""
+    def is_selected(self, event: str, *, stops_jobs: bool = False) -> bool:
+        """Return True if the event is sent. Failed reloads and stopped jobs go to ``notify``, or else to the alert."""
         if self._is_listed(event):
             return True
-        is_left_to_alert = event in RELOAD_EVENTS and not self._is_listed("reload_failure")
+        if stops_jobs:
+            is_left_to_alert = not self._is_listed("job_set_difference")
+        else:
+            is_left_to_alert = event in RELOAD_EVENTS and not self._is_listed("reload_failure")
         return is_left_to_alert and bool(self._loaded.config.shared_reporters)
 
     def _is_listed(self, event: str) -> bool:

@@ -196,6 +196,8 @@ class HostSnapshot:
     """None, unless errors in the files have left out some jobs. It then has those whose names are known."""
     warnings: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """Further messages about this node that leave it healthy, by the reason of their condition."""
+    stopped_jobs: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    """The jobs that do not run because other nodes have different jobs, each with the cause."""
 
 
 class Host(Protocol):

@@ -101,6 +101,7 @@ class HealthChange:
 
     ``event`` is its name in ``notify.events``, such as ``node_silence``. A notifier gets only the events listed there,
     except that ``reload_failure`` and ``reload_recovery`` can also go to the reporters of jobs.
+    So can a ``job_set_difference`` and its end if they have ``stops_jobs``: they are about jobs that do not run.
     The name of an end has the suffix ``_recovery``.
     """
 
@@ -109,6 +110,7 @@ class HealthChange:
     at: float
     detail: str = ""
     host: str = ""
+    stops_jobs: bool = False
 
 
 Message: TypeAlias = Report | LeaderChange | QuorumLoss | HealthChange

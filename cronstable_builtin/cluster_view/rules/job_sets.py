@@ -40,7 +40,18 @@ def make_sketch(hashes: Mapping[int, str]) -> Sketch:
     return Sketch(_join(heapq.nsmallest(CELLS, hashes)), _join(_fold(hashes)) if len(hashes) > CELLS else b"")
 
 
+def list_shared(hashes: Mapping[int, str], other: Sketch) -> list[str]:
+    """Return jobs that the other set certainly has too."""
+    return [hashes[value] for value in _split(other.lowest) if value in hashes]
+
+
 def find_missing(hashes: Mapping[int, str], other: Sketch) -> Names:
+    """Return as much of ``list_missing`` as fits into a node status."""
+    names = sorted(name[:MAX_NAME_LENGTH] for name in list_missing(hashes, other))
+    return Names(tuple(names[:MAX_NAMES]), not other.cells and len(names) <= MAX_NAMES)
+
+
+def list_missing(hashes: Mapping[int, str], other: Sketch) -> list[str]:
     """Return jobs that the other set certainly lacks in this form.
 
     A cell in which one job differs gives that job's hash. The lowest hashes find examples where many jobs differ.
@@ -50,8 +61,7 @@ def find_missing(hashes: Mapping[int, str], other: Sketch) -> Names:
     found = {value for value in hashes if value <= limit and value not in lowest}
     if other.cells:
         found.update(mine ^ theirs for mine, theirs in zip(_fold(hashes), _split(other.cells), strict=False))
-    names = sorted(hashes[value][:MAX_NAME_LENGTH] for value in found if value in hashes)
-    return Names(tuple(names[:MAX_NAMES]), not other.cells and len(names) <= MAX_NAMES)
+    return [hashes[value] for value in found if value in hashes]
 
 
 def describe(node: str, mine: Names, theirs: Names, jobs: Container[str]) -> JobDifference:

@@ -55,6 +55,16 @@ class SharedAlert(Struct, frozen=True):
     run: dict[str, Any]
 
 
+class Duties(Struct, frozen=True):
+    """The names of the jobs that a node starts in each role, and what it misses in the other nodes' duties."""
+
+    as_leader: Sketch
+    as_follower: Sketch
+    is_leader: bool = False  # a lease can name its holder otherwise than the node
+    stopped: dict[str, str] = {}  # by job: why it does not run; only the first jobs
+    unfit: tuple[str, ...] = ()  # the nodes that stop one of this node's jobs, now or after a takeover
+
+
 class NodeStatus(Struct, frozen=True, omit_defaults=True):
     """The state of one process. A reader ignores keys that it does not know."""
 
@@ -71,6 +81,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     pause_set: PauseSet | None = field(default=None, name="book")
     sketch: Sketch | None = None
     missing: dict[str, Names] = {}  # by another job set: this node's jobs that it lacks
+    duties: Duties | None = None  # only while some node has another job set
     calls: dict[str, Any] = {}  # requests to the leader; those among ``asks`` wait for an answer
     answers: dict[str, Any] = {}  # to the calls of other nodes
     retries: dict[str, PendingRetry] = {}  # the earliest pending ones by job, if the nodes share no runs

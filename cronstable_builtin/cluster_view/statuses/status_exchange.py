@@ -37,6 +37,7 @@ from cronstable_builtin.cluster_view.rules.node_status import (
     QUICK_FOR,
     QUICK_INTERVAL,
     VALID_FOR,
+    Duties,
     NodeStatus,
     Notice,
     ReceivedStatus,
@@ -83,6 +84,7 @@ class StatusExchange:
         self._alerts: tuple[SharedAlert, ...] = ()
         self._breaches: dict[str, dict[str, float]] = {}
         self._faults: dict[str, str] = {}
+        self._duties: Duties | None = None
         self._notices: dict[str, Notice | None] = {}
         self._symptoms: dict[str, str] = {}
         self._silences: Silences | None = None
@@ -184,6 +186,12 @@ class StatusExchange:
         """Put these faults into this node's status."""
         if faults != self._faults:
             self._faults = faults
+            self.wake()
+
+    def share_duties(self, duties: Duties | None) -> None:
+        """Put these duties into this node's status."""
+        if duties != self._duties:
+            self._duties = duties
             self.wake()
 
     def share_notice(self, topic: str, notice: Notice | None, symptom: str) -> None:
@@ -352,6 +360,7 @@ class StatusExchange:
             pause_set=pause_set if sends_pauses else None,
             sketch=sketch,
             missing=missing,
+            duties=self._duties,
             calls=dict(self.calls),
             answers=dict(self.answers),
             retries=self._retries,

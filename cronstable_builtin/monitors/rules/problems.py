@@ -32,6 +32,7 @@ class Verdict(Struct, frozen=True):
     problem: Problem | None = None  # set if it has lasted long enough for a message
     is_over: bool = False
     has_new_cause: bool = False  # if so, the problem gets another message although it has had one
+    is_told: bool = False  # another watch's message covers the problem, so neither it nor its end gets one
 
 
 class DeploymentFault(Struct):

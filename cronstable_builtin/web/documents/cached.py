@@ -32,7 +32,7 @@ _get_status_inputs = attrgetter("next_fires", "live", "waiting")
 _get_run_inputs = attrgetter(
     "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes"
 )
-_get_repair_inputs = attrgetter("undone", "blocked_jobs", "alerts")
+_get_repair_inputs = attrgetter("undone", "blocked_jobs", "alerts", "stopped_jobs")
 _get_cluster_inputs = attrgetter("election_configured", "cluster", "slots", "blocked", "drained", "stopping")
 
 
