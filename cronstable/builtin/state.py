@@ -58,8 +58,8 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "type": "number",
                 "format": "seconds",
                 "minimum": 0,
-                "description": "Without an election, how late an occurrence may start after an orderly restart. "
-                "By default, it is missed.",
+                "description": "How late an occurrence may start after an orderly restart. By default, it is missed. "
+                "With an election, this applies only to jobs with `onNodes`.",
                 "examples": [600],
             },
         },

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -16,6 +16,7 @@ from cronstable.engine.gate.pauses import PauseTracker
 from cronstable.engine.reporting.alerts import AlertSender
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
+from cronstable.model.cluster_runs import Member
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.policies import OnMissed
@@ -98,11 +99,22 @@ class PinnedJobs:
         if contact >= at or any(each.status == "up" for each in members):
             self._checked[job.name] = max(self._checked[job.name], min(contact, now))
             return
+        if self._may_catch_up(members, at, now):
+            return
         self._checked[job.name] = until
         if self._is_reporter() and self._state.is_open and not self._pauses.covers(job, at):
             detail = f"no node that matches {', '.join(job.options.on_nodes)} is up"
             row = make_skipped_row(RunKey("", job.name, at), at=now, reason=Reason.DOWNTIME.value, detail=detail)
             self._alerts.count_missed(job, row, 1)
+
+    def _may_catch_up(self, members: Sequence[Member], at: EpochSeconds, now: EpochSeconds) -> bool:
+        """Return True if a node of the job can still come within ``state.catchUpWindow``, and start the time ``at``."""
+        state = self._loaded.config.state
+        window = 0.0 if state is None else state.catch_up_window
+        if not members:
+            return now < at + window  # The node may be about to join.
+        stops = (each.last_contact or 0 for each in members if each.status == "stopped")
+        return any(now < stopped_at + window for stopped_at in stops)
 
     def _is_reporter(self) -> bool:
         """Return False if another node leads. Without a leader all report, and the shared incident joins that."""

@@ -139,10 +139,16 @@ class JobSetSnapshots:
         return all(write is not None and write.is_stored for write in writes)
 
     @property
+    def has_election(self) -> bool:
+        """True if the configuration has an election, so that another node may start the jobs without ``onNodes``."""
+        cluster = self._loaded.config.cluster
+        return cluster is not None and cluster.elect_leader
+
+    @property
     def last_stop(self) -> EpochSeconds | None:
-        """``stopped_at`` of the snapshot that this node's last daemon has left."""
+        """The stop of this node's last daemon, as far as this daemon may pass it on."""
         stored = self._select(self._scopes.of_node.snapshot)
-        return None if stored is None else stored.stopped_at
+        return None if stored is None else stored.get_stop(is_pinned=self.has_election)
 
     @property
     def is_read(self) -> bool:
@@ -372,7 +378,11 @@ class JobSetSnapshots:
         """
         if not self._read.is_set() or not self._state.configured:
             return True
-        snapshot = replace(await self._build(through), stopped_at=stopped_at)
+        snapshot = await self._build(through)
+        if self.has_election:
+            snapshot = replace(snapshot, pinned_stopped_at=stopped_at)
+        else:
+            snapshot = replace(snapshot, stopped_at=stopped_at)
         # Another node may have replaced the common snapshot, so a stopping daemon always writes.
         content = (self._state.policy, self._loaded.stopping, replace(snapshot, at=0.0))
         if content == self._written:

@@ -18,6 +18,7 @@ from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import MAX_WINDOW_RUNS, Window
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable.engine.recorder import RunRecorder
+from cronstable.engine.scope import is_every_node
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -30,7 +31,9 @@ STORE_TIMEOUT: Final[Seconds] = 15.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RestartWindow:
-    """The catch-up window of a daemon without an election, and the backlog of its jobs without ``onMissed``.
+    """The catch-up window of a restart, and the backlog of the jobs without ``onMissed``.
+
+    In an election, only the jobs with ``onNodes`` have this window. No other node starts them in this node's place.
 
     No claim or checkpoint shows which of these occurrences have started. So the window needs a snapshot that records a
     recent stop, and that snapshot is replaced before the first late start. The backlog is only kept in memory.
@@ -54,26 +57,25 @@ class RestartWindow:
         self._woken = EventWakeup()
 
     @property
-    def has_election(self) -> bool:
-        """True if the configuration has an election, so that another node may start the jobs."""
-        cluster = self._loaded.config.cluster
-        return cluster is not None and cluster.elect_leader
-
-    @property
     def length(self) -> Seconds:
         """The length of the window, or 0 if this daemon has none."""
         state = self._loaded.config.state
-        return 0.0 if state is None or self.has_election else state.catch_up_window
+        return 0.0 if state is None else state.catch_up_window
 
     async def find(self, job: Job) -> Window | None:
         """Return the window for a job's downtime, or None if nothing may start late."""
         stored = self._snapshots.get_stored(job)
-        if not self.length or has_checkpoint(job) or stored is None or stored.stopped_at is None:
+        if not self.length or has_checkpoint(job) or stored is None:
+            return None
+        is_pinned = is_every_node(job) and bool(job.options.on_nodes)
+        if self._snapshots.has_election and not is_pinned:
+            return None
+        if (stopped_at := stored.get_stop(is_pinned=is_pinned)) is None:
             return None
         oldest = int(self._clock.now().wall - self.length)
         if stored.at < oldest or not await self._replace_stop():
             return None
-        return Window(max(oldest, stored.stopped_at), limit=1 if is_exclusive(job) else MAX_WINDOW_RUNS)
+        return Window(max(oldest, stopped_at), limit=1 if is_exclusive(job) else MAX_WINDOW_RUNS)
 
     async def _replace_stop(self) -> bool:
         """Return True once the store no longer shows the last stop. Otherwise a crash could repeat a late start."""

@@ -55,8 +55,6 @@ class StopRecorder:
 
     def _find_stop_time(self, through: EpochSeconds | None) -> EpochSeconds | None:
         """Return the time after which the next daemon's window may start the occurrences that have no row."""
-        if self._restart_window.has_election:
-            return None  # Another node may start them.
         if through is None:
             return self._snapshots.last_stop  # This daemon stops before it has decided its own downtime.
         return through

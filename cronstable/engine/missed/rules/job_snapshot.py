@@ -70,6 +70,7 @@ class _Stored(Struct, rename="camel"):
     schedules: ScheduleRecord = ScheduleRecord()
     stopped_at: int | None = None
     left_out: list[tuple[Absence, bytes]] = []
+    pinned_stopped_at: int | None = None
 
 
 class JobSetSnapshot(Struct, frozen=True):
@@ -89,6 +90,7 @@ class JobSetSnapshot(Struct, frozen=True):
     has not started. Unlike ``through``, it says nothing about earlier ones.
     ``left_out``: the jobs of ``since`` that the daemon lacked, because their file had errors. ``through`` and
     ``running_since`` do not apply to them.
+    ``pinned_stopped_at``: like ``stopped_at``, but set in an election. It holds only for the jobs with ``onNodes``.
     """
 
     at: float
@@ -102,6 +104,13 @@ class JobSetSnapshot(Struct, frozen=True):
     schedules: ScheduleRecord = ScheduleRecord()
     stopped_at: EpochSeconds | None = None
     left_out: Mapping[bytes, Absence] = {}
+    pinned_stopped_at: EpochSeconds | None = None
+
+    def get_stop(self, *, is_pinned: bool) -> EpochSeconds | None:
+        """Return the time after which a job's occurrences without a row have not started, if that is known."""
+        if is_pinned and self.pinned_stopped_at is not None:
+            return self.pinned_stopped_at
+        return self.stopped_at
 
     def add_left_out(self, stored: JobSetSnapshot, known_names: Collection[str]) -> JobSetSnapshot:
         """Return this snapshot with the jobs of the last daemon that have none of the ``known_names``."""
@@ -122,6 +131,7 @@ class JobSetSnapshot(Struct, frozen=True):
         times = self.at, self.began, self.running_since
         stored = _Stored(*times, jobs, self.through, early, self.set_back, self.waits, self.schedules, self.stopped_at)
         stored.left_out = _join_ids(self.left_out)
+        stored.pinned_stopped_at = self.pinned_stopped_at
         record: Mapping[str, Json] = to_builtins(stored)
         return record
 
@@ -147,6 +157,7 @@ class JobSetSnapshot(Struct, frozen=True):
             found.schedules,
             found.stopped_at,
             left_out,
+            found.pinned_stopped_at,
         )
 
 
