@@ -20,6 +20,8 @@ from cronstable.cli.state import archive, copy_mark
 from cronstable.cli.state import copy as copying
 from cronstable.cli.state.check import find_damage
 from cronstable.cli.state.items import Item, list_items
+from cronstable.cli.state.join import StoreJoiner
+from cronstable.cli.state.joining_server import JoiningServer, find_joining_server
 from cronstable.cli.state.repeats import advise_on_repeats, find_newest_times, list_repeated_jobs
 from cronstable.configured_store import ConfiguredStore
 from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
@@ -270,12 +272,19 @@ def migrate_command(config: str, target: str, as_json: bool) -> None:
 
     Run the command again to resume an interrupted migration. Items that exist in the target with different content are
     reported and left unchanged.
+
+    The stores of several single servers can be migrated into one shared store, one after another, even while a cluster
+    uses it. Stop each server's daemon first. A server's pauses then cover only its own jobs. If other nodes have a job
+    of the same name, that job keeps the cluster's records, and the command names it.
     """
 
     async def work(source: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
         async with _load_store(target).open(_log) as (store, where):
             if (where.backend, where.location) == (info.backend, info.location):
                 raise click.ClickException(f"both configurations name the store at {info.location}")
+            if (server := await find_joining_server(source, info, store, where)) is not None:
+                await join_store(server, source, store, configured.clock.now().wall, as_json=as_json)
+                return
             items = await copy_mark.add_mark(await list_items(source))
             copied = copying.CopyResult()
             with _show_progress("copying", 2 * len(items)) as advance:
@@ -284,6 +293,47 @@ def migrate_command(config: str, target: str, as_json: bool) -> None:
             _report_copy(copied, mismatches, as_json)
 
     _run_on_store(config, work)
+
+
+async def join_store(
+    server: JoiningServer, source: StateStore, target: StateStore, now: float, *, as_json: bool
+) -> None:
+    """Add a single server's store to a shared one, and say what was left out."""
+    joiner = StoreJoiner(server=server, source=source, target=target, now=now)
+    copied = copying.CopyResult()
+    if await joiner.is_name_taken():
+        raise click.ClickException(
+            f"another server has already joined as node {server.node}; give this one another host name, "
+            "start and stop its daemon once, and repeat the command"
+        )
+    if await joiner.is_done():
+        click.echo(f"cronstable: node {server.node} has already joined this store", err=True)
+        _report_copy(copied, [], as_json)
+        return
+    items = await joiner.list_items()
+    with _show_progress("copying", 2 * len(items)) as advance:
+        await joiner.join(items, copied, advance)
+        mismatches = await copying.verify(copied, target, advance)
+    if not mismatches:
+        await joiner.mark_done()
+    for note in _list_notes(server, kept=copied.conflicts):
+        click.echo(f"cronstable: {note}", err=True)
+    copied.conflicts = []
+    _report_copy(copied, mismatches, as_json)
+
+
+def _list_notes(server: JoiningServer, *, kept: list[str]) -> Iterator[str]:
+    node = server.node
+    yield f"the records of {format_count(len(server.jobs), 'job')} are for the node {node}; start it under that name"
+    if server.clashing:
+        yield (
+            f"warning: other nodes also have {_format_names(sorted(server.clashing))}. The cluster keeps its own "
+            f"records of those jobs. Their history, pauses, alerts and retries on {node} stay in the old store"
+        )
+    if kept:
+        yield f"warning: the cluster keeps its own {_format_names(kept)}"
+    if server.snapshot.through is None:
+        yield f"warning: the daemon of {node} has not stopped in order; if it still runs, stop it and migrate again"
 
 
 _SCOPES: Final = {

@@ -48,6 +48,12 @@ class _Mark(Struct, frozen=True, rename="camel"):
     stopped_at: EpochSeconds | None = None
 
 
+def describe_orderly_stop(since: EpochSeconds, stopped_at: EpochSeconds) -> Mapping[str, Json]:
+    """Return the document for a daemon that has run alone between these times, and whose jobs a cluster continues."""
+    document: Mapping[str, Json] = to_builtins(_Mark("", since, stopped_at))
+    return document
+
+
 def shows_orderly_stop(document: Mapping[str, Json] | None) -> bool:
     """Return True if the content of the document says that the last leader has stopped in order."""
     mark = decode_as(_Mark, document)
