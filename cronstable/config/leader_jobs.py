@@ -46,6 +46,15 @@ def is_unrunnable(job: Job, problems: Iterable[Problem], findings: Findings) -> 
     return False
 
 
+def list_account_files(jobs: Iterable[Job]) -> list[str]:
+    """Return the files whose change can take a user or group from a job that follows the leader."""
+    for job in jobs:
+        has_name = isinstance(job.options.user, str) or isinstance(job.options.group, str)
+        if has_name and job.options.enabled and follows_leader(job.options):
+            return ["/etc/passwd", "/etc/group"]
+    return []
+
+
 def check_fixed_leader(cluster: ClusterConfig | None) -> Iterator[Problem]:
     """Advise a node with an unrunnable job, if its election has no lease that the node could give up."""
     if cluster is not None and cluster.elect_leader and Capability.LEASE not in cluster.backend.capabilities:

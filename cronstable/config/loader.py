@@ -21,7 +21,7 @@ from cronstable.config.gaps import list_gaps
 from cronstable.config.interpolate import Interpolator
 from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
 from cronstable.config.jobs import JobCollector, MergedJobs
-from cronstable.config.leader_jobs import check_fixed_leader
+from cronstable.config.leader_jobs import check_fixed_leader, list_account_files
 from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.model import (
@@ -170,6 +170,7 @@ class _Loader(Struct):
         if self.top.cluster is not None and peers.has_peers(self.top.cluster) and not self.findings.has_errors:
             set_up.check_peer_cluster(self.job_set, self.top.cluster, self.top.state, self.top.documents)
         self._advise_of_unrunnable_jobs()
+        self._watch_accounts()
         self._watch_zones()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
@@ -262,6 +263,11 @@ class _Loader(Struct):
                 self.job_set.report_once(root, problem)
             for problem in check_min_nodes(root.keys["notify"], self.top.cluster, documents, self.plugins):
                 self.job_set.report_once(root, problem)
+
+    def _watch_accounts(self) -> None:
+        """Watch the local accounts, so that a leader that loses a job's user gives way before the job is due."""
+        if self.findings.keep_going and self.top.cluster is not None and self.top.cluster.elect_leader:
+            self.reader.watched.update(dict.fromkeys(list_account_files(self.job_set.jobs)))
 
     def _watch_zones(self) -> None:
         """Watch the files of the jobs' time zones, so that new rules cause a reload."""

@@ -58,13 +58,19 @@ class DrainCommands:
         with self._status_exchange.ask(key):
             if not await self._status_exchange.wait_until(is_answered, ASK_TIMEOUT, CHECK_INTERVAL):
                 return False
-        await self._status_exchange.wait_until(lambda: not self._guard.has_runs, ASK_TIMEOUT, CHECK_INTERVAL)
+        await self._wait_for_guarded_runs()
         async with self._lock:
             if self._refuse() or self._guard.has_runs or not self.holds_lease():
                 return False
             with anyio.CancelScope(shield=True):
-                await self._withdraw(self._cluster.set_gives_way)
+                async with self._driver.hand_over():
+                    await self._wait_for_guarded_runs()  # One may have started before the claims stopped.
+                    await self._guard.end_runs_before_release()
+                    self._cluster.set_gives_way(True)
             return True
+
+    async def _wait_for_guarded_runs(self) -> None:
+        await self._status_exchange.wait_until(lambda: not self._guard.has_runs, ASK_TIMEOUT, CHECK_INTERVAL)
 
     def _refuse(self) -> Refused | None:
         if not self._cluster.elects:
@@ -92,7 +98,7 @@ class DrainCommands:
         stays_drained = force
         try:
             with anyio.CancelScope(shield=True):  # Each step has its own timeout.
-                await self._withdraw(self._cluster.set_drained)
+                await self._withdraw()
             if has_led or not force:
                 timeout = ASK_TIMEOUT if force else SUCCESSOR_TIMEOUT
                 await self._status_exchange.wait_until(self.has_other_leader, timeout, CHECK_INTERVAL)
@@ -104,13 +110,13 @@ class DrainCommands:
             return Refused(f"no other node took over as the leader, so this node stays a candidate; {_FORCE}")
         return Done(message=self._describe())
 
-    async def _withdraw(self, stay_out: Callable[[bool], None]) -> None:
+    async def _withdraw(self) -> None:
         if not self.holds_lease():
-            stay_out(True)
+            self._cluster.set_drained(True)
             return
         async with self._driver.hand_over():
             await self._guard.end_runs_before_release()
-            stay_out(True)
+            self._cluster.set_drained(True)
 
     async def _find_candidate(self) -> Refused | None:
         """Return a refusal unless another node may lead. Without a transport, return None to try the handover."""

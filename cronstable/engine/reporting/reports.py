@@ -160,7 +160,9 @@ class ReportSender(RunObserver):
         """Queue a node's event for the reporters that have selected it."""
         event, config = name_event(message), self._loaded.config
         stops_jobs = isinstance(message, HealthChange) and message.stops_jobs
-        if self._is_listed(event):
+        if self._is_lone_follower_event(event):
+            self._submit(message, config.shared_reporters, "")
+        elif self._is_listed(event):
             self._submit(message, config.sections.get("notify", {}).get("report"), "")
         elif self.is_selected(event, stops_jobs=stops_jobs):
             self._submit(message, config.shared_reporters, "")
@@ -174,6 +176,13 @@ class ReportSender(RunObserver):
         else:
             is_left_to_alert = event in RELOAD_EVENTS and not self._is_listed("reload_failure")
         return is_left_to_alert and bool(self._loaded.config.shared_reporters)
+
+    def _is_lone_follower_event(self, event: str) -> bool:
+        """Return True if a node with ``neverLead`` has only the shared alert to tell that no node leads."""
+        cluster = self._loaded.cluster
+        if cluster is None or not cluster.never_leads or "notify" in self._loaded.config.sections:
+            return False
+        return event in ("quorum_loss", "quorum_recovery")
 
     def _is_listed(self, event: str) -> bool:
         """Return True if ``notify.events`` has the event."""

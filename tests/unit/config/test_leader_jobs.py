@@ -46,6 +46,11 @@ def test_a_job_is_unrunnable_without_its_account_or_file(read, keys):
     assert read({**keys, "clusterPolicy": "EveryNode"}, keep_going=True).config.unrunnable_jobs == ()
 
 
+def test_the_accounts_are_watched_only_for_a_job_that_follows_the_leader(read):
+    assert "/etc/passwd" in read({"user": "root"}, keep_going=True).watched
+    assert "/etc/passwd" not in read({"user": "root", "clusterPolicy": "EveryNode"}, keep_going=True).watched
+
+
 def test_the_line_of_a_crontab_inherits_a_missing_user(read, tmp_path):
     (tmp_path / "old.crontab").write_text("0 5 * * * /bin/true\n")
     config = read({}, keep_going=True, sharedDefaults={"user": "no-such-user"}).config
