@@ -36,6 +36,11 @@ class LoadedConfig:
         return self.config.secret_sources
 
     @property
+    def never_leads(self) -> bool:
+        """True if the cluster section in force has ``neverLead``."""
+        return self.cluster is not None and self.cluster.never_leads
+
+    @property
     def node(self) -> str:
         """This node's name in the cluster, or else that of its machine."""
         return self.config.name_node(self.hostname) if self.cluster is None else self.cluster.node_name

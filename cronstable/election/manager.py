@@ -118,8 +118,7 @@ class ClusterManager:
         self._memories: dict[str, dict[str, str]] = {}
         self.is_drained = False
         """Whether this node stays out of the election. A reload keeps this setting, and a restart clears it."""
-        self.gives_way = False
-        """Whether this node stays out of the election for now, because it cannot run a job."""
+        self._gives_way = False  # this node stays out of the election for now, because it cannot run a job
         self.edited_at = -math.inf
         """The boot time at which this node last saw a job set appear or change, among peers that elect."""
         self._edited = EventWakeup()
@@ -233,10 +232,10 @@ class ClusterManager:
     @property
     def is_candidate(self) -> bool:
         """True if this node is in contact with its election and would accept leadership."""
-        return self.elects and self.is_quorate and not (self.is_drained or self.never_leads)
+        return self.elects and self.is_quorate and not (self.is_drained or self._never_leads)
 
     @property
-    def never_leads(self) -> bool:
+    def _never_leads(self) -> bool:
         """True if the cluster section in force has ``neverLead``."""
         return self._loaded.cluster is not None and self._loaded.cluster.never_leads
 
@@ -247,15 +246,9 @@ class ClusterManager:
         self.is_drained = is_drained
         self._tell_elections()
 
-    def set_gives_way(self, gives_way: bool) -> None:
-        """Act like ``set_drained``, but keep this node a candidate in the eyes of operators and other nodes."""
-        if gives_way != self.gives_way:
-            self.gives_way = gives_way
-            self._tell_elections()
-
     @property
     def _stays_out(self) -> bool:
-        return self.is_drained or self.gives_way or self.never_leads
+        return self.is_drained or self._gives_way or self._never_leads
 
     def _tell_elections(self) -> None:
         for running in (self._starting, self._running):
@@ -496,6 +489,13 @@ class ClusterManager:
         elif running.is_leader and not leader:
             cause = "no quorum" if not quorate else f"{name} is elected" if name else reason
             self._log.warning("cluster: leadership lost: %s", cause)
+
+
+def set_gives_way(manager: ClusterManager, gives_way: bool) -> None:
+    """Act like ``set_drained``, but keep the node a candidate. This is no method, because the class is public."""
+    if gives_way != manager._gives_way:
+        manager._gives_way = gives_way
+        manager._tell_elections()
 
 
 class _ReadyStatus:

@@ -120,8 +120,7 @@ class CommandExecutor(RunObserver, CommandAdviser):
         return outcome
 
     def _explain_wrong_node(self, command: Command) -> str | None:
-        cluster = self._loaded.cluster
-        if isinstance(command, StartRun) and cluster is not None and cluster.never_leads:
+        if isinstance(command, StartRun) and self._loaded.never_leads:
             job = self._gate.jobs.get(command.job)
             if job is not None and follows_leader(job.options):
                 return "it follows the leader, and this node has `cluster.neverLead`; start it on another node"

@@ -9,7 +9,7 @@ import anyio
 from attrs import define
 
 from cronstable.config.loaded import LoadedConfig
-from cronstable.election.manager import ClusterManager
+from cronstable.election.manager import ClusterManager, set_gives_way
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.model.clock import Seconds
@@ -66,7 +66,7 @@ class DrainCommands:
                 async with self._driver.hand_over():
                     await self._wait_for_guarded_runs()  # One may have started before the claims stopped.
                     await self._guard.end_runs_before_release()
-                    self._cluster.set_gives_way(True)
+                    set_gives_way(self._cluster, True)
             return True
 
     async def _wait_for_guarded_runs(self) -> None:
@@ -87,7 +87,7 @@ class DrainCommands:
         """Withdraw from the election. Without ``force``, undo that unless another node leads afterwards."""
         if self._cluster.is_drained:
             return Done(message=self._describe())
-        if self._cluster.never_leads:
+        if self._loaded.never_leads:
             self._cluster.set_drained(True)
             return Done(message=self._describe())
         if not force:

@@ -208,7 +208,7 @@ class Gate:
             now = self._clock.now()
             due = None if due_at is None else now.boot - (now.wall - due_at)
             policy = job.options.cluster_policy
-            if policy is ClusterPolicy.PREFER_LEADER and self._cluster.never_leads:
+            if policy is ClusterPolicy.PREFER_LEADER and self._loaded.never_leads:
                 policy = ClusterPolicy.LEADER  # Otherwise the job would run here while the election is not running.
             return decide(policy, job.name, election_configured=True, view=view, boot=now.boot, due=due)
         except Exception as error:  # noqa: BLE001 - a view comes from a plugin; no answer means no

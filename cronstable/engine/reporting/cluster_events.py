@@ -123,7 +123,7 @@ class ClusterEvents:
         wall = self._host.clock.now().wall
         if view is not None and view.quorate:
             cause = "it is drained" if self._cluster.is_drained else ""
-            if self._cluster.never_leads:
+            if self._loaded.never_leads:
                 cause = "it has `cluster.neverLead`"
             return QuorumLoss(loaded.node, wall, cause, loaded.hostname, quorate=True)
         detail = None if view is None else explain_quorum_loss(view)

@@ -179,8 +179,7 @@ class ReportSender(RunObserver):
 
     def _is_lone_follower_event(self, event: str) -> bool:
         """Return True if a node with ``neverLead`` has only the shared alert to tell that no node leads."""
-        cluster = self._loaded.cluster
-        if cluster is None or not cluster.never_leads or "notify" in self._loaded.config.sections:
+        if not self._loaded.never_leads or "notify" in self._loaded.config.sections:
             return False
         return event in ("quorum_loss", "quorum_recovery")
 
