@@ -91,6 +91,8 @@ class HealthJudge:
         runs = self._facts.get_runs(job, self._node)
         undone = self._list_series(self._facts.undone, job)
         health = self._find_condition(job, runs, undone)
+        if health is None and (note := self._explain_other_server(job)):
+            return JobHealth("ok", note=note)
         if health is None:
             return JobHealth("running") if runs.running else _OK
         if note := self._explain_no_node(job):
@@ -321,6 +323,13 @@ class HealthJudge:
         if is_due and job.options.cluster_policy in self._facts.stopped_policies:
             return True
         return bool(self._list_series(self._facts.blocked_jobs, job)) or self._lacks_parent(job, runs)
+
+    def _explain_other_server(self, job: Job) -> str | None:
+        """Say that an imported job is not this server's, if no other node's runs show that."""
+        options = job.options
+        if not options.imported_from or options.runs_on(self._facts.node) or self._facts.source in ("store", "peers"):
+            return None
+        return f"it runs only on {', '.join(options.on_nodes)}"
 
     def _explain_no_node(self, job: Job) -> str | None:
         if cause := self._facts.stopped_jobs.get(job.name):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Iterator, Mapping, Sequence
 
 from cronstable.cli.crontab_import.duplicates import find_duplicates
@@ -21,11 +20,10 @@ from cronstable_builtin.cron_lines.duplicates import (
 
 def list_advisories(jobs: Sequence[Job], cluster: Mapping[str, Json]) -> Iterator[Problem]:
     """Yield an advisory for each crontab. ``--offline`` turns them into one note."""
-    hostname = socket.gethostname()
-    node = str(cluster.get("nodeName", hostname))
-    host = hostname if cluster.get("electLeader") else None
+    machine = Machine().named_as_in(jobs)
+    node = str(cluster.get("nodeName", machine.host))
     try:
-        duplicates = find_duplicates(select_jobs(jobs, node), Machine(), host)
+        duplicates = find_duplicates(select_jobs(jobs, node), machine, machine.host)
     except Exception as error:  # noqa: BLE001 - users write the crontabs, and a validator that raises refuses the start
         yield Problem((), describe_failure(error), Severity.ADVISORY)
         return

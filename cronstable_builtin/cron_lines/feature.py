@@ -17,7 +17,6 @@ class CronLinesFeature:
         self._watch = CrontabWatch(
             machine=Machine(),
             loaded=core.loaded_config,
-            cluster=core.cluster_manager,
             state=core.state_client,
             reports=core.report_sender,
             threads=deps.seams.threads,

@@ -13,7 +13,6 @@ from msgspec import to_builtins
 from cronstable.cli.crontab_import.duplicates import Duplicate, find_duplicates
 from cronstable.cli.crontab_import.machine import Machine
 from cronstable.config.loaded import LoadedConfig
-from cronstable.election.manager import ClusterManager
 from cronstable.engine.reporting.reports import ReportSender
 from cronstable.engine.state.client import StateClient, Stored, Unavailable
 from cronstable.model.clock import Clock, Seconds
@@ -38,7 +37,6 @@ class CrontabWatch:
 
     _machine: Machine
     _loaded: LoadedConfig
-    _cluster: ClusterManager
     _state: StateClient
     _reports: ReportSender
     _threads: Threads
@@ -70,8 +68,7 @@ class CrontabWatch:
             await self._config_loaded.wait(CHECK_INTERVAL if jobs else None)
 
     async def _check(self, jobs: Sequence[Job]) -> None:
-        # A single daemon runs all its jobs, also after its host has been renamed.
-        host = self._loaded.hostname if self._cluster.elects else None
+        host = self._loaded.config.own_host or self._loaded.hostname
         find = partial(find_duplicates, jobs, self._machine, host)
         try:
             duplicates = await self._threads.run(find, timeout=READ_TIMEOUT, lane="crontabs")

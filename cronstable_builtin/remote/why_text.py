@@ -209,7 +209,8 @@ def format_notes(facts: JobFacts, verdicts: Sequence[Verdict], conditions: Itera
     if facts.entry.get("runs_source") == "none":
         yield "The nodes share no history, so this answer lacks the results of other nodes."
     for row in conditions:
-        if row.get("reason") not in ("restore-warning", "history-warning", "cron-warning"):  # They explain no decision.
+        # These explain no decision.
+        if row.get("reason") not in ("restore-warning", "history-warning", "cron-warning", "zone-warning"):
             yield f"Now on this node: {row.get('message')}"
     shown = [verdict.decision.get("waiting") for verdict in verdicts]
     if others := [row for row in facts.waiting if row not in shown]:

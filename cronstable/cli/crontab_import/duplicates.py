@@ -45,15 +45,15 @@ def may_be_imported(job: Job) -> bool:
     return options.working_directory is not None
 
 
-def find_duplicates(jobs: Iterable[Job], machine: Machine, host: str | None) -> list[Duplicate]:
-    """Return the active lines of this machine that have a job. With ``host``, pass over other servers' jobs.
+def find_duplicates(jobs: Iterable[Job], machine: Machine, host: str) -> list[Duplicate]:
+    """Return the active lines of this machine that have a job. Pass over the jobs of other servers than ``host``.
 
     This blocks. A file that cannot be read has no such line.
     """
     by_crontab = defaultdict[str, list[Job]](list)
     read_headings = cache(_read_headings)
     for job in filter(may_be_imported, jobs):
-        if host is None or job.options.imported_from.get("host", host) == host:
+        if job.options.imported_from.get("host", host) == host:
             for path in _list_crontabs(job, read_headings):
                 by_crontab[path].append(job)
     found: list[Duplicate] = []

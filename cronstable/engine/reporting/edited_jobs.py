@@ -14,11 +14,11 @@ from attrs import define
 from cronstable.config.loaded import LoadedConfig
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.reporting.destinations import Destinations, replace_sections
-from cronstable.engine.reporting.incident_queue import IncidentQueue, if_present
+from cronstable.engine.reporting.incident_queue import IncidentQueue, find_only_node, if_present
 from cronstable.engine.reporting.incidents import IncidentStore, is_for_hooks, is_of_a_node, is_of_node
 from cronstable.engine.reporting.moved_pages import PageMover
 from cronstable.engine.reporting.rules.alerts import ALERT, Incident
-from cronstable.engine.scope import JobScopes
+from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.job_versions import JobVersions
 from cronstable.engine.state.rules.rollouts import ROLLOUT_TIME
@@ -105,6 +105,8 @@ class EditFollower:
             job = self._gate.configured.get(owner or "")
             if job is not None and job.name != incident.job:
                 self._move(name, incident, job)
+            elif job is not None and self._has_new_place(name, incident, job):
+                self._queue.move_to_job(name)
             elif job is not None and job.options.enabled and not _is_muted(incident, job):
                 self._note_destinations(name, incident, job)
             elif incident.is_open and incident.destinations:
@@ -117,6 +119,18 @@ class EditFollower:
     def _move(self, name: str, incident: Incident, job: Job) -> None:
         if self.is_responsible(name, incident, job):
             self._queue.submit(name, if_present(lambda own: own))
+
+    def _has_new_place(self, name: str, incident: Incident, job: Job) -> bool:
+        """Return True if an imported job has left its server or got another, and this node takes over its incident."""
+        if not job.options.imported_from or not job.options.enabled:
+            return False
+        present = self._queue.name_incident(job, for_hooks=is_for_hooks(name))
+        if name == present or (is_every_node(job) and find_only_node(job) is None):
+            return False
+        # During a deployment, a node that lacks the edit must not take the incident back.
+        version = self._versions.find_stored(job.name)
+        nodes = job.options.on_nodes if is_every_node(job) else None
+        return version is not None and version.nodes == nodes and self.is_responsible(present, incident, job)
 
     def _note_destinations(self, name: str, incident: Incident, job: Job) -> None:
         """Keep the hashes in step with the job. A node of an older release drops them when it changes the incident."""

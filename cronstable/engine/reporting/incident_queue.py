@@ -94,6 +94,15 @@ class IncidentQueue:
 
         self._queue.submit(name, update)
 
+    def move_to_job(self, name: str) -> None:
+        """Queue the move of an incident to the name that its job's incident has now."""
+
+        async def arrive(before: Incident | None, _: Incident | None) -> None:
+            if before is not None:
+                self._move(name, before)
+
+        self.submit_for_any_job(name, if_present(lambda _: None), arrive)
+
     def _move(self, name: str, incident: Incident) -> None:
         """Store an incident that was taken from ``name`` under its job's present name. Drop it if that job is gone."""
         row = self._find_owned_row(incident)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from cronstable.engine.reporting.incident_queue import find_only_node
 from cronstable.engine.scope import is_every_node
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.job import Job
@@ -13,6 +14,8 @@ def select_runs(cluster_runs: ClusterRuns | None, job: Job, node: str) -> JobRun
     if cluster_runs is None:
         return JobRuns()
     runs = cluster_runs.get_job(job)
-    if is_every_node(job) and runs.nodes:
+    # An imported job has one server at a time, and keeps its past if it gets another.
+    has_one_server = bool(job.options.imported_from) and find_only_node(job) is not None
+    if is_every_node(job) and runs.nodes and not has_one_server:
         return runs.nodes.get(node, JobRuns())
     return runs

@@ -65,6 +65,13 @@ class Duties(Struct, frozen=True):
     unfit: tuple[str, ...] = ()  # the nodes that stop one of this node's jobs, now or after a takeover
 
 
+class HostZone(Struct, frozen=True):
+    """A host's time zone, with its ``offsets`` from UTC in winter and in summer."""
+
+    name: str
+    offsets: tuple[int, ...]
+
+
 class NodeStatus(Struct, frozen=True, omit_defaults=True):
     """The state of one process. A reader ignores keys that it does not know."""
 
@@ -92,6 +99,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     faults: dict[str, str] = {}  # by reason: the conditions of this node that the others show
     silences: Silences | None = None
     breaches: dict[str, dict[str, float]] = {}  # without a shared store, by job and `sla` check: when it was told
+    zone: HostZone | None = None  # only if a job that follows the leader uses it
 
     def get_notice(self, topic: str) -> Notice | None:
         """Return the last notice that this node knows, or None if it sends no messages about the topic."""

@@ -38,6 +38,7 @@ from cronstable_builtin.cluster_view.rules.node_status import (
     QUICK_INTERVAL,
     VALID_FOR,
     Duties,
+    HostZone,
     NodeStatus,
     Notice,
     ReceivedStatus,
@@ -53,6 +54,7 @@ from cronstable_builtin.cluster_view.statuses.transports import (
     StoreTransport,
     Transport,
 )
+from cronstable_builtin.cluster_view.statuses.zones import ZoneComparison
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -76,6 +78,8 @@ class StatusExchange:
     def __attrs_post_init__(self) -> None:
         self.peers = PeerTransport(self._exchange, self._receive, self._clock)
         self._store = StoreTransport(self._state, self._receive, self._clock)
+        self.zones = ZoneComparison(self._loaded)
+        self._zone: HostZone | None = None
         self._woken = EventWakeup()
         self._outlasts_stop = anyio.Event()
         self._received: dict[str, ReceivedStatus] = {}
@@ -333,9 +337,10 @@ class StatusExchange:
             self._announce_pauses_until = boot + ANNOUNCE_FOR
         peers = frozenset(self.peers.list_peers())
         job_set = self._loaded.config.job_set_id
-        if job_set != self._job_set or not peers <= self._known_peers:
+        zone = self.zones.own
+        if job_set != self._job_set or zone != self._zone or not peers <= self._known_peers:
             self._announce_until = boot + ANNOUNCE_FOR
-        self._job_set, self._known_peers = job_set, peers
+        self._job_set, self._zone, self._known_peers = job_set, zone, peers
         asked = dict.fromkeys(key for other in others for key in other.asks)
         log = self._claims.open_log
         confirmed = []
@@ -371,6 +376,7 @@ class StatusExchange:
             notice=jobs_notice,
             notices=notices,
             symptoms=symptoms,
+            zone=zone,
         )
 
     def _should_publish(self, status: NodeStatus) -> bool:
@@ -381,7 +387,8 @@ class StatusExchange:
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
         has_problem = any(each.has_problem for each in (status, *self.list_statuses()))
         has_items = any((status.heard, status.retries, status.alerts, status.breaches, status.faults))
-        return has_details or announces or has_problem or has_items
+        has_other_zone = bool(self.zones.find_different(self.list_statuses()))
+        return has_details or announces or has_problem or has_items or has_other_zone
 
     def _encode(self, status: NodeStatus) -> Json:
         self._count += 1

@@ -3,11 +3,14 @@
 ``Cron`` stands in for the comparison with the crontabs. ``unit/builtin/test_cron_lines.py`` uses real files.
 """
 
+from functools import partial
+
 import anyio
 import pytest
 
 from cronstable.api import template_variables
 from cronstable.cli.crontab_import.duplicates import Duplicate
+from cronstable.config import load
 from cronstable_builtin.cron_lines import watch
 from tests.daemons import _CURRENT_NODE, REPORT, pass_hours, virtual
 from tests.setups import Etcd, GossipCluster, Guide, OneMachine
@@ -34,7 +37,7 @@ class Cron:
         if self.error is not None:
             raise self.error
         here = _CURRENT_NODE.get().name
-        own = [job for job in jobs if host in (None, job.options.imported_from["host"])]
+        own = [job for job in jobs if host == job.options.imported_from["host"]]
         active = [job for job in own if (here, job.name) in self.active]
         return [Duplicate(job, job.options.imported_from["crontab"], self.active[here, job.name]) for job in active]
 
@@ -176,12 +179,15 @@ async def test_only_the_server_of_the_job_tells_although_it_follows(cron, setup)
 
 
 @virtual
-async def test_a_single_daemon_tells_under_a_new_host_name_and_without_its_store(cron):
-    cron.active["a", "pay"] = 1
-    async with OneMachine(make_imported("pay", host="former"), **ALERT).running() as site:
+async def test_a_single_daemon_tells_under_a_new_host_name_and_without_its_store(cron, monkeypatch):
+    monkeypatch.setattr("tests.daemons.load", partial(load, read_former_hosts=lambda: ["former"]))
+    cron.active["a", "pay"], cron.active["a", "bill"] = 1, 2
+    jobs = make_imported("pay", host="former"), make_imported("bill", BOB, host="other")
+    async with OneMachine(*jobs, **ALERT).running() as site:
         node = await site.start(wait=0)
         node.state_down = True
-        assert len(await take(site, 300)) == 1
+        (text,) = await take(site, 300)
+        assert ("job pay" in text, "job bill" in text) == (True, False)
         node.state_down = False
         assert await take(site, 300) == []
         await site.restart(node)

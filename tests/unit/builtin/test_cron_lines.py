@@ -80,14 +80,14 @@ def test_a_job_is_checked_only_on_its_nodes(server, node, count):
     assert len(server.validate()) == count
 
 
-def test_the_host_name_counts_only_with_an_election(server, monkeypatch):
+def test_the_host_name_counts_and_not_the_nodes(server, monkeypatch):
     hosts = []
     monkeypatch.setattr(advisories, "find_duplicates", lambda jobs, machine, host: hosts.append(host) or [])
     server.validate()
     cluster = f"{{backend: filesystem, nodeName: other, filesystem: {{path: {server.config}}}}}"
     (server.config / "site.yaml").write_text(f"cluster: {cluster}\n")
     server.validate()
-    assert hosts == [None, socket.gethostname()]
+    assert hosts == [socket.gethostname()] * 2
 
 
 def test_a_failing_comparison_is_no_error(server, monkeypatch):
