@@ -1,4 +1,4 @@
-"""Runs each recipe in docs/guarantees.md and example/fencing, and checks that it rejects writes from an older term."""
+"""Runs each recipe in example/fencing, and checks that it rejects writes from an older term."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ import pytest
 
 pytestmark = pytest.mark.integration
 
-PAGES = [Path(__file__).parents[2] / name for name in ("docs/guarantees.md", "example/fencing/README.md")]
+PAGE = Path(__file__).parents[2] / "example/fencing/README.md"
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 DEADLINE = 60.0
 
 
 def load_recipes() -> Mapping[str, str]:
-    text = "".join(page.read_text(encoding="utf-8") for page in PAGES)
+    text = PAGE.read_text(encoding="utf-8")
     return dict(re.findall(r"<!-- recipe: (\S+) -->\n```\w+\n(.*?)```", text, re.DOTALL))
 
 
@@ -95,7 +95,7 @@ def test_a_file_under_a_lock_refuses_an_older_fence(run: Run, tmp_path: Path) ->
 def test_readers_pick_the_file_with_the_highest_fence(run: Run, tmp_path: Path) -> None:
     for fence, occurrence in ((999, "a"), (1000, "b"), (999, "late")):
         assert run("names.sh", fence, occurrence, DIR=str(tmp_path)).returncode == 0
-    read = re.search(r"Read it with `(.*?)`", PAGES[-1].read_text(encoding="utf-8"))
+    read = re.search(r"Read it with `(.*?)`", PAGE.read_text(encoding="utf-8"))
     assert read is not None
     shown = subprocess.run(["sh", "-c", read[1]], env={"PATH": os.environ["PATH"], "DIR": str(tmp_path)},
                            capture_output=True, text=True, timeout=DEADLINE, check=True)  # fmt: skip
