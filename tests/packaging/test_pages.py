@@ -31,6 +31,8 @@ TESTED = {
     "packages.md": {*SOURCES, "Building packages", "Checking the installation"},
     "one-machine.md": {"Install", "Configure"},  # the second in test_image.py
     "from-cron.md": {"Import", "Switch", "Go back"},  # test_from_cron.py
+    # test_from_cron_to_a_cluster.py; the playbook in tests/hosts/test_from_cron.py
+    "from-cron-to-a-cluster.md": {"Prepare", "Collect the files", "Move the history", "Deploy", "Let a job fail over"},
     "once.md": set(),
     "proxy.md": {"Using it"},  # test_nginx.py
     "kubernetes.md": {"Install", "See a run", "Changing jobs", "Token"},  # test_chart.py, test_on_kubernetes.py

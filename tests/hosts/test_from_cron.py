@@ -1,0 +1,60 @@
+"""Follows "From cron" on two machines with real systemd, and then "From cron to a cluster" with the role."""
+
+import re
+
+import pytest
+
+from tests.hosts.clusters import set_up_postgres
+from tests.hosts.lab import PATIENCE, RECORDS, make_job
+from tests.hosts.sites import FOLDER, Site, expect_each_second_once
+from tests.integration.daemon import wait_until
+from tests.packaging.pages import read_blocks
+
+pytestmark = [pytest.mark.machines, pytest.mark.usefixtures("libraries")]
+
+FROM_CRON = read_blocks("docs/install/from-cron.md")
+PAGE = read_blocks("docs/install/from-cron-to-a-cluster.md")
+
+
+def relocate(block):
+    """Use the lab's names. Its machines have no ``make``, whose target only calls this script."""
+    block = re.sub(r"make install(.*)", r"env \1 python3 packaging/install.py", block)
+    return block.replace("web1", "node-a").replace("web2", "node-b")
+
+
+def test_the_role_takes_over_servers_that_have_left_cron(lab):
+    set_up_postgres(lab)
+    site = Site(lab)
+    site.nodes.pop().shut_down()
+    site.type_in("sudo apt-get install -qy ansible-core python3-venv")
+    for node in site.nodes:
+        node.sh("apt-get update; apt-get install -qy python3-venv; useradd -m ann; mkdir -p /etc/cron.d")
+        node.write("/etc/cron.d/shop", "MAILTO=''\nSECRET=sesame\n0 3 * * * ann invoices\n")
+        site.type_in(f"mkdir checkout; tar -xf {RECORDS}/new.tar -C checkout", on=node, folder="~")
+        site.type_in(relocate("".join([*FROM_CRON["Import"], *FROM_CRON["Switch"], *PAGE["Prepare"]])), on=node)
+
+    site.type_in(relocate(PAGE["Collect the files"][0]))
+    site.write("second.yaml", {"jobs": [make_job("second", "* * * * * * *")]})
+    plan = site.type_in(relocate(PAGE["Collect the files"][1]))
+    confirmation = re.search(r"-e cronstable_confirm=[^\s\"]+", plan)[0]
+    assert ("imported:" in confirmation, "sesame" in plan) == (False, False)
+    copy, migrate = map(relocate, PAGE["Move the history"])
+    site.type_in(copy)
+    for node in site.nodes:
+        site.type_in(migrate, on=node)
+    assert site.deploy(confirmation).count("is healthy") == 2
+    for node in site.nodes:
+        assert node.sh("cronstable status").startswith("2 of 2 nodes up")
+        assert node.sh("systemctl show -p User -p KillMode cronstable").split() == ["User=root", "KillMode=process"]
+        assert node.sh("stat -c '%U %a' /etc/cronstable.d/node-*").splitlines() == ["root 600"] * 2
+    wait_until(lambda: lab.list_starts("second"), PATIENCE, "a run")
+    expect_each_second_once(lab)
+    site.expect_no_change()
+
+    before = site.describe_nodes()
+    site.type_in(f"rm {FOLDER}/node-b.cron.d-shop.yaml")
+    word = "imported:node-b.cron.d-shop.yaml"
+    assert word in site.deploy("-e cronstable_guard=false", fails=True)
+    assert site.describe_nodes() == before
+    site.deploy(f"-e cronstable_confirm={word}")
+    assert "node-b" not in site.nodes[1].sh("ls /etc/cronstable.d")
