@@ -10,7 +10,7 @@ from cronstable.api import CliCommand, hookimpl
 
 @hookimpl
 def cronstable_cli_commands():
-    probes = dict.fromkeys(("health", "test-alert", "audit", "explain"), "probe")
+    probes = dict.fromkeys(("health", "test-alert", "audit", "switch", "explain"), "probe")
     for name, target in (probes | {"wrap": "wrap"}).items():
         yield CliCommand(name=name, help="Print a word.", target=f"acme_probe:{target}")
     yield CliCommand(name="import acme", help="Convert Acme jobs.", target="acme_probe:probe")
@@ -56,6 +56,7 @@ def test_plugin_commands_keep_their_names_and_options(plugin, capsys):
     assert capsys.readouterr().out == "db\n-h\n"
     assert (run(["test-alert", "-h", "db"]), capsys.readouterr().out) == (0, "db\n")
     assert (run(["audit", "-h", "db"]), capsys.readouterr().out) == (0, "db\n")
+    assert (run(["switch", "-h", "db"]), capsys.readouterr().out) == (0, "db\n")
     assert run(["explain", "@daily"]) == 0
 
 

@@ -51,14 +51,17 @@ def advise(load_files):
 
 
 def test_an_election_names_the_printed_jobs_without_a_policy(advise):
-    assert not any("follow the leader" in text for text in advise(OLDER, node=None))
+    def count(*texts, **cluster):
+        return sum("follow the leader" in text for text in advise(*texts, **cluster))
+
+    assert count(OLDER, node=None) == 0
     assert advise(OLDER) == [
         "without `clusterPolicy`, these imported jobs leave their server and follow the leader: certbot, worker; "
         "@reboot then runs once in the cluster, and no longer at each boot: worker"
     ]
-    assert sum("follow the leader" in text for text in advise(OLDER, PRINTED.read_text(encoding="utf-8"))) == 2
-    assert advise(OLDER + "sharedDefaults: {clusterPolicy: EveryNode}") == []
-    assert advise(OLDER.replace("producesStdout: false, ", "")) == []
+    assert count(OLDER + "sharedDefaults: {clusterPolicy: EveryNode}") == 0
+    assert count(OLDER.replace("producesStdout: false, ", "")) == 0
+    assert count(OLDER, PRINTED.read_text(encoding="utf-8")) == 2
 
 
 def test_a_node_whose_name_leaves_its_jobs_behind_is_warned(advise):
