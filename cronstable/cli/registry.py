@@ -52,7 +52,7 @@ _LOCAL_COMMANDS: Final = {
     ),
     "switch": Subcommand(
         Task.WRITE,
-        2,
+        9,
         "move imported lines out of cron, or back",
         "cronstable.cli.crontab_import.switch:switch_command",
         replaceable=True,

@@ -53,6 +53,7 @@ def configure(notify: Json) -> SimpleNamespace:
     return SimpleNamespace(
         jobs=(),
         cluster=None,
+        name_node=lambda hostname: hostname,
         rules=NO_RULES,
         min_problem_duration=0,
         sections={} if notify is None else {"notify": notify},
