@@ -28,6 +28,13 @@ def hash_crontab(lines: Sequence[str]) -> str:
     return hashlib.sha256(encode_lines([line.removeprefix(MARK) for line in lines])).hexdigest()
 
 
+def hash_content(lines: Sequence[str]) -> str:
+    """Identify what a crontab says, without marks and comments. ``crontab FILE`` puts the time into a comment."""
+    unmarked = (line.removeprefix(MARK) for line in lines)
+    content = [line for line in unmarked if line.strip() and not line.lstrip().startswith("#")]
+    return hashlib.sha256(encode_lines(content)).hexdigest()[:SHORT_CHECKSUM]
+
+
 def hash_line(line: str) -> str:
     """Identify a line, with or without its mark. Blanks do not count, because tools write them in their own way."""
     words = line.removeprefix(MARK).split()

@@ -11,7 +11,7 @@ import click
 from cronstable.cli.crontab_import import marks
 from cronstable.cli.crontab_import.duplicates import find_duplicates
 from cronstable.cli.crontab_import.machine import Machine
-from cronstable.cli.crontab_import.marks import MARK, SHORT_CHECKSUM
+from cronstable.cli.crontab_import.marks import MARK
 from cronstable.cli.crontab_import.report import say
 from cronstable.cli.crontab_import.rewrite import Edit, apply_edits
 from cronstable.cli.loading import load_once, print_findings
@@ -128,7 +128,7 @@ def _check_service(machine: Machine) -> Iterator[str]:
 
 def _check_files(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> Iterator[str]:
     """Name each file whose jobs may no longer be what their crontab says."""
-    checksums = {path: marks.hash_crontab(lines)[:SHORT_CHECKSUM] for path, lines in crontabs.items()}
+    checksums = {path: marks.hash_content(lines) for path, lines in crontabs.items()}
     groups = defaultdict[tuple[str, str], list[Job]](list)
     for job in jobs:
         groups[job.source.rpartition(":")[0], _get_line(job)[0]].append(job)
@@ -166,10 +166,10 @@ def _check_jobs(config: Config, machine: Machine, leaving: dict[str, dict[int, J
 @switch_command.command("to-cron")
 @click.pass_context
 def to_cron_command(context: click.Context) -> int:
-    """Put all imported lines back into cron. Stop the service first.
+    """Put all imported lines back into cron. Stop and disable the service first.
 
     \b
-    systemctl disable --now cronstable && cronstable switch to-cron
+    cronstable switch to-cron
 
     This reads no configuration, so it also works if that is broken. A line that a tool has written back is not added
     a second time.

@@ -14,7 +14,7 @@ from cronstable.cli.crontab_import.entries import EVERY
 from cronstable.cli.crontab_import.jobs import Conversion, ImportedJob
 from cronstable.cli.crontab_import.machine import Machine
 from cronstable.cli.crontab_import.mail import Mail
-from cronstable.cli.crontab_import.marks import SHORT_CHECKSUM, hash_crontab, hash_line
+from cronstable.cli.crontab_import.marks import hash_content, hash_line
 from cronstable.config.crontabs.reader import CronLine
 
 _COMMON_HEAD: Final = """\
@@ -140,7 +140,7 @@ def format_own_file(conversion: Conversion, machine: Machine) -> str:
     head = _OWN_HEAD.format(
         host=_quote_literal(machine.host),
         path=_quote_literal(crontab.path),
-        checksum=hash_crontab(crontab.lines)[:SHORT_CHECKSUM],
+        checksum=hash_content(crontab.lines),
         zone="utc: false" if zone is None else f"timezone: {_quote(zone)}",
     )
     parts = [head, _OUTPUT, _OWN_VARIABLES, *_format_defaults(defaults, machine.has_sendmail), "jobs:\n"]

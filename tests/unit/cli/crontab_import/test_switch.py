@@ -105,7 +105,7 @@ def test_the_way_back_adds_no_line_twice(imported):
 
 def test_a_deployment_is_taken_out_again(imported):
     imported.leave_cron()
-    imported.write({ROOT: FILES[ROOT]})
+    imported.write({ROOT: b"# (deploy.cron installed on Tue Jan  5 03:00:00 2027)\n" + FILES[ROOT]})
     assert imported.leave_cron().out.startswith("Took 1 line out")
 
 
