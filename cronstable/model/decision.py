@@ -76,7 +76,7 @@ class Reason(StrEnum):
         "no node led when it was due, and the claim log does not remember whether the job existed then",
     )
     REBOOT_DEFERRED = "reboot-deferred", "it is an @reboot job, and the node that is to run it is not known yet"
-    REBOOT_ALREADY_RAN = "reboot-already-ran", "it is an @reboot job, and it ran in this cluster already"
+    REBOOT_ALREADY_RAN = "reboot-already-ran", "it is an @reboot job, and it has run already"
     START_FAILED = "start-failed", "its process could not be started"
     CATCH_UP = "catch-up", "it was caught up or rerun after its scheduled time"
     TAKEN_OVER = "taken-over", "another daemon started it in an engine, and this one took it over"

@@ -153,8 +153,11 @@ auth required pam_permit.so
 account required pam_unix.so
 session required pam_permit.so
 """
-HERE_DOCUMENT = re.compile(rb"\{ (?P<command>.*)\n\} <<'(?P<end>\w+)'\n(?P<input>(?s:.*))(?P=end)\n")
-"""The form in which the import gives a command the text after its ``%``."""
+HERE_DOCUMENT = re.compile(
+    rb"\{ (unset INPUT_FROM_CRONTAB; )?(?P<command>.*)\n\} <<('INPUT'\n|INPUT\n\$INPUT_FROM_CRONTAB\n)INPUT\n"
+)
+"""The form in which the import gives a command the text after its ``%``. An empty text needs no variable."""
+INPUT = b"INPUT_FROM_CRONTAB="
 
 
 @dataclass(frozen=True, order=True)
@@ -302,11 +305,13 @@ class Server:
     def _read_run(self, seen):
         _, shell, _, command = seen["cmdline"].split(b"\0")[:-1]
         text = seen["input"]
+        variables = seen["environ"].split(b"\0")[:-1]
         if found := HERE_DOCUMENT.fullmatch(command):
-            command, text = found["command"], found["input"]
+            command = found["command"]
+            text = b"".join(each.removeprefix(INPUT) + b"\n" for each in variables if each.startswith(INPUT))
+            variables = [each for each in variables if not each.startswith(INPUT)]
         status = seen["status"].decode(errors="replace")
         uid = int(re.search(r"Uid:\s*(\d+)", status)[1])
-        variables = seen["environ"].split(b"\0")[:-1]
         return Run(
             user=next(name for name in self._uids if self._uids[name] == uid),
             command=command.strip(b" \t"),  # The import drops these. If one was escaped, the output differs.

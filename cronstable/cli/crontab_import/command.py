@@ -169,7 +169,7 @@ def _list_warnings(machine: Machine, jobs: Sequence[ImportedJob]) -> Iterator[st
         names = [job.name for job in at_boot]
         yield (
             f"the first start of the service runs {format_names(names, _NAMES_SHOWN)}, although cron has done so in "
-            "this boot; first stop any program that such a job has left running"
+            "this boot; first stop any program that cron has started for such a job"
         )
     names = [job.name for job in at_boot if not job.at_each_start and not job.leaves_program]
     if names:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
 from msgspec import Struct
 
@@ -10,7 +11,10 @@ from cronstable.cli.crontab_import.crons import Cron, Setup
 from cronstable.cli.crontab_import.entries import Entry
 from cronstable.cli.crontab_import.machine import Crontab
 from cronstable.cli.crontab_import.mail import Mail
+from cronstable.config.crontabs.reader import CronLine
 from cronstable.config.shell_work import ends_in_grep, has_guard, leaves_program, skips_if_locked
+
+_INPUT: Final = "INPUT_FROM_CRONTAB"
 
 
 class ImportedJob(Struct, frozen=True):
@@ -69,6 +73,17 @@ def build_job(entry: Entry, setup: Setup, mail: Mail, missing_home: str | None) 
         skips_if_locked=skips_if_locked(line.command),
         leaves_program=leaves_program(line.command),
     )
+
+
+def hide_input(line: CronLine) -> tuple[str, dict[str, str]]:
+    """Return a command that takes the line's input from a variable, and that variable.
+
+    Every user of a machine can list its commands, and under cron none could read another's input.
+    """
+    if not line.stdin:
+        return line.command, {}
+    command = f"{{ unset {_INPUT}; {line.program.rstrip()}\n}} <<INPUT\n${_INPUT}\nINPUT\n"
+    return command, {_INPUT: line.stdin.removesuffix("\n")}
 
 
 def list_changes(job: ImportedJob) -> Iterator[tuple[str, str]]:

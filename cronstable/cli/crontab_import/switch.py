@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import NoReturn
+from typing import Final, NoReturn
 
 import click
+from msgspec import structs
 
 from cronstable.cli.crontab_import import marks
 from cronstable.cli.crontab_import.duplicates import find_duplicates
@@ -18,9 +20,15 @@ from cronstable.cli.loading import load_once, print_findings
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.service_user import explain_refused_users, find_service_user
 from cronstable.config import Config
+from cronstable.model.finding import Severity
 from cronstable.model.job import Job
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, format_names
 from cronstable.plugin.text_files import MAX_CONFIG_BYTES
+
+_NAMED_JOBS: Final = 20
+_CONFIG_OPTION: Final = click.option(
+    "-c", "--config", "path", default=DEFAULT_CONFIG, metavar="PATH", help="The service's configuration."
+)
 
 
 @click.group("switch")
@@ -34,16 +42,16 @@ def switch_command() -> None:
 
 
 @switch_command.command("from-cron")
-@click.option("-c", "--config", "path", default=DEFAULT_CONFIG, metavar="PATH", help="The service's configuration.")
+@_CONFIG_OPTION
 @click.pass_context
 def from_cron_command(context: click.Context, path: str) -> None:
-    """Turn the lines that `import crontab --all --into` has imported into comments. Then start the service.
+    """Turn the imported lines into comments. Then start the service.
 
     \b
     cronstable switch from-cron && systemctl enable --now cronstable
 
-    A line leaves cron only if its job is in the configuration. Nothing changes if the configuration has an error, if a
-    crontab has been edited since the import, or if one cannot be written.
+    A line leaves cron only if the configuration has its job from `import crontab --all --into`. Nothing changes if the
+    configuration has an error, if a crontab has been edited since the import, or if one cannot be written.
     """
     machine = context.find_object(Machine) or Machine()  # A test passes its own.
     config = _load(path)
@@ -67,7 +75,9 @@ def from_cron_command(context: click.Context, path: str) -> None:
         _refuse([f"{error.filename} cannot be replaced: {error.strerror}"])
     count = sum(map(len, leaving.values()))
     if count:
-        click.echo(f"Took {format_count(count, 'line')} out of cron. Their jobs run only while the service does.")
+        click.echo(
+            f"Took {format_count(count, 'line')} out of cron. The imported jobs run only while the service does."
+        )
     else:
         click.echo("The imported lines have already left cron.")
 
@@ -81,8 +91,11 @@ def _refuse(problems: Sequence[str]) -> NoReturn:
 def _load(path: str) -> Config:
     result = load_once(path)
     if result.config is None:
-        print_findings(result, "text")
-        _refuse([f"{path} has errors; correct them, or delete an imported file to leave its crontab with cron"])
+        # The advisories would bury the errors. Before the switch, each crontab has one.
+        errors = tuple(each for each in result.findings if each.severity is Severity.ERROR)
+        print_findings(structs.replace(result, findings=errors), "text")
+        remedy = "correct them" if os.geteuid() == 0 else "repeat the command with sudo"
+        _refuse([f"{path} has errors; {remedy}"])
     return result.config
 
 
@@ -138,8 +151,14 @@ def _check_files(crontabs: dict[str, list[str]], jobs: Sequence[Job]) -> Iterato
             continue
         wanted = {_get_line(job)[1] for job in own}
         lines = [line for line in crontabs[path] if marks.hash_line(line) in wanted]
-        has_left = bool(lines) and all(line.startswith(MARK) for line in lines)
-        if not has_left:
+        if any(line.startswith(MARK) for line in lines):
+            continue  # These jobs have left cron before, and a new import would pass over their lines.
+        if not lines:
+            yield (
+                f"{path} no longer has the lines of {file}; delete that file's `crontabChecksum` to keep its jobs, "
+                "or delete the file to drop them"
+            )
+        else:
             yield (
                 f"{path} has changed since the import; delete {file} and import again, "
                 "or delete its `crontabChecksum` to keep its jobs as they are"
@@ -164,32 +183,55 @@ def _check_jobs(config: Config, machine: Machine, leaving: dict[str, dict[int, J
 
 
 @switch_command.command("to-cron")
+@_CONFIG_OPTION
 @click.pass_context
-def to_cron_command(context: click.Context) -> int:
+def to_cron_command(context: click.Context, path: str) -> int:
     """Put all imported lines back into cron. Stop and disable the service first.
 
     \b
     cronstable switch to-cron
 
-    This reads no configuration, so it also works if that is broken. A line that a tool has written back is not added
-    a second time.
+    This also works if the configuration is broken. A line that a tool has written back is not added a second time.
+    The command names each imported job that has no line in cron afterwards, and then exits with 1.
     """
     machine = context.find_object(Machine) or Machine()
     try:
-        paths = [path for path, _ in machine.list_paths()]
+        crontabs = [crontab for crontab, _ in machine.list_paths()]
     except OSError as error:
         _refuse([f"{error.filename} cannot be read: {error.strerror}; repeat the command with sudo"])
     count = 0
     has_error = False
     # The service has stopped, so one file that cannot be written must not keep the others from cron.
-    for path in paths:
+    for crontab in crontabs:
         try:
-            count += _put_back(machine, path)
+            count += _put_back(machine, crontab)
         except OSError as error:
-            say(f"{path} was not changed: {error.strerror}; correct that, and repeat the command")
+            say(f"{crontab} was not changed: {error.strerror}; correct that, and repeat the command")
             has_error = True
     click.echo(f"Put {format_count(count, 'line')} back into cron.")
+    for message in _describe_jobs_without_lines(machine, path):
+        say(message)
+        has_error = True
     return 1 if has_error else 0
+
+
+def _describe_jobs_without_lines(machine: Machine, path: str) -> Iterator[str]:
+    """Name the imported jobs that cron does not run. A deployment or a user may have removed their marked lines."""
+    config = load_once(path, offline=True).config
+    if config is None:
+        say(f"warning: {path} cannot be loaded, so check yourself that cron has a line for each of its jobs")
+        return
+    machine = machine.named_as_in(config.jobs)
+    jobs = [job for job in config.jobs if job.options.enabled and job.options.imported_from.get("host") == machine.host]
+    # Equal lines have the same checksum, and are all found as one of their jobs.
+    in_cron = [each.job.options.imported_from for each in find_duplicates(jobs, machine, machine.host)]
+    found = {(origin["crontab"], origin["lineChecksum"]) for origin in in_cron}
+    by_file = defaultdict[str, list[str]](list)
+    for job in jobs:
+        if not _is_imported(job, machine.host) or _get_line(job) not in found:
+            by_file[job.source.rpartition(":")[0]].append(job.name)
+    for file, names in by_file.items():
+        yield f"cron has no line for {format_names(names, _NAMED_JOBS)}; add each to its crontab, as {file} describes it"
 
 
 def _put_back(machine: Machine, path: str) -> int:

@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.cli.crontab_import.entries import EVERY
-from cronstable.cli.crontab_import.jobs import Conversion, ImportedJob
+from cronstable.cli.crontab_import.jobs import Conversion, ImportedJob, hide_input
 from cronstable.cli.crontab_import.machine import Machine
 from cronstable.cli.crontab_import.mail import Mail
 from cronstable.cli.crontab_import.marks import hash_content, hash_line
@@ -39,7 +39,7 @@ _OUTPUT: Final = """\
     producesStdout: false
     producesStderr: false
 """
-_OWN_VARIABLES: Final = "  inheritEnvironment: false     # a job gets none of the service's variables\n"
+_OWN_VARIABLES: Final = "  inheritEnvironment: false     # of the service's variables, a job gets only the locale\n"
 _MAIL: Final = """\
   # Cron's mail. An empty `to` sends none. An alert in `sharedDefaults` is sent as well.
   onSuccess:                    # the output of a run that exits with 0
@@ -180,8 +180,9 @@ def _format_defaults(defaults: Defaults, has_sendmail: bool) -> Iterator[str]:
 
 def _format_job(job: ImportedJob, defaults: Defaults) -> Iterator[str]:
     line = job.entry.line
+    command, input_variables = hide_input(line) if job.entry.crontab.is_live else (line.command, {})
     yield f"  - name: {_quote(job.name)}\n"
-    yield from _format_command(line.command)
+    yield from _format_command(command)
     yield _format_schedule(line)
     if line.zone is not None:
         yield f"    timezone: {_quote(line.zone)}\n"
@@ -194,7 +195,7 @@ def _format_job(job: ImportedJob, defaults: Defaults) -> Iterator[str]:
     if job.directory != defaults.directory:
         note = f"  # the home {_quote(job.missing_home)} does not exist" if job.missing_home else ""
         yield f"    workingDirectory: {_quote_literal(job.directory)}{note}\n"
-    yield from _format_variables(_find_own_variables(job, defaults), indent="    ")
+    yield from _format_variables({**_find_own_variables(job, defaults), **input_variables}, indent="    ")
     yield from _format_own_mail(job.mail, defaults.mail or _NO_MAIL)
     if job.has_guard:
         yield _GUARD

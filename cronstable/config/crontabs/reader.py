@@ -77,7 +77,8 @@ class CronLine(Struct, frozen=True):
     """One crontab entry with the variables set above it. Only system crontabs have a ``user``.
 
     ``delay``: the minutes drawn for ``RANDOM_DELAY``, if it is set. ``name``: the name that a comment gives it.
-    ``mails_only_failures``: the line has cronie's option ``-n``.
+    ``mails_only_failures``: the line has cronie's option ``-n``. ``command`` has the text after a ``%`` as a
+    here-document. ``program`` and ``stdin`` are its two parts.
     """
 
     number: int
@@ -91,6 +92,8 @@ class CronLine(Struct, frozen=True):
     delay: int | None = None
     name: str | None = None
     mails_only_failures: bool = False
+    program: str = ""
+    stdin: str | None = None
 
     @property
     def delayed(self) -> str:
@@ -237,7 +240,8 @@ class CrontabReader(Struct):
             return None
         if not (self._check_user(number, user, command) and self._check_command(number, command)):
             return None
-        script = self._attach_input(number, command)
+        program, stdin = _split_input(command)
+        script = self._attach_input(number, program, stdin)
         if script is None:
             return None
         self._check_tz()
@@ -256,6 +260,8 @@ class CrontabReader(Struct):
             delay=delay,
             name=name,
             mails_only_failures=options is not None and "n" in options[0],
+            program=program,
+            stdin=stdin,
         )
 
     def _draw_delay(self, command: str) -> int | None:
@@ -348,11 +354,9 @@ class CrontabReader(Struct):
             self._advise(number, "a `%` ends the command, and the rest of the line is its standard input", hint)
         return True
 
-    def _attach_input(self, number: int, command: str) -> str | None:
-        """Return the command with its ``%`` input as a here-document, or None if the shell cannot do that."""
-        program, *rest = _PERCENT.split(command)
-        program = program.replace("\\%", "%")
-        if not rest:
+    def _attach_input(self, number: int, program: str, stdin: str | None) -> str | None:
+        """Return the program with its input as a here-document, or None if the shell cannot do that."""
+        if stdin is None:
             return program
         if basename(self._shell or "") not in _SHELLS:
             hint = "write \\% for the character, or let the command itself read its input"
@@ -360,13 +364,11 @@ class CrontabReader(Struct):
                 number, f"the text after a `%` is standard input, which {self._shell} cannot be given", hint
             )
             return None
-        text = "\n".join(rest).replace("\\%", "%").removesuffix("\n")
         end = "INPUT"
-        while end in text.split("\n"):
+        while end in stdin.split("\n"):
             end += "_"
         # The closing brace gets its own line, so that a trailing comment in the command cannot hide it.
-        body = "" if rest == [""] else f"{text}\n"
-        return f"{{ {program.rstrip()}\n}} <<'{end}'\n{body}{end}\n"
+        return f"{{ {program.rstrip()}\n}} <<'{end}'\n{stdin}{end}\n"
 
     def _report_broken(self, number: int, message: str, hint: str) -> bool:
         """Report a line that cron accepts but that cannot work. Return True if it is kept."""
@@ -382,3 +384,14 @@ class CrontabReader(Struct):
 
 def _is_quoted(value: str) -> bool:
     return len(value) >= 2 and value[0] == value[-1] and value[0] in "'\""
+
+
+def _split_input(command: str) -> tuple[str, str | None]:
+    """Return the program, and the lines after a ``%``. As in cron, the last of them gets a line break too."""
+    program, *rest = (part.replace("\\%", "%") for part in _PERCENT.split(command))
+    if not rest:
+        return program, None
+    text = "\n".join(rest)
+    if text and not text.endswith("\n"):
+        text += "\n"
+    return program, text

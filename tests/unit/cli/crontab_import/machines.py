@@ -73,4 +73,4 @@ class Server:
         return self.run(switch_command, "from-cron", "-c", str(self.folder))
 
     def go_back(self):
-        return self.run(switch_command, "to-cron")
+        return self.run(switch_command, "to-cron", "-c", str(self.folder))

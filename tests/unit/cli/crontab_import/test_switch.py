@@ -1,6 +1,7 @@
 """``cronstable switch`` moves all lines or none, and finds those that are back."""
 
 import os
+import subprocess
 
 import pytest
 
@@ -49,7 +50,7 @@ def test_the_way_back_restores_every_byte_also_without_a_configuration(imported)
     ("name", "old", "new", "cause"),
     [
         (USER, "A=2", "A=3", "has changed since the import; delete"),
-        (ROOT, "@daily", "#@daily", "has changed since the import"),
+        (ROOT, "@daily", "#@daily", "no longer has the lines of"),
         ("etc/cronstable.d/web1.root.yaml", "command:", "comand:", "has errors"),
         ("etc/cronstable.d/web1.root.yaml", "user: root", "user: who-left", "has errors"),
         ("etc/cronstable.d/web1.root.yaml", "    command:", "    enabled: false\n    command:", "no job would run"),
@@ -103,10 +104,41 @@ def test_the_way_back_adds_no_line_twice(imported):
     assert imported.read(ROOT) == "@daily\t/backup\n"
 
 
+def test_the_way_back_names_the_jobs_whose_lines_are_gone(imported):
+    imported.leave_cron()
+    imported.write({ROOT: "@daily /other\n"})
+    done = imported.go_back()
+    assert (done.code, done.out) == (1, "Put 3 lines back into cron.\n")
+    assert (done.err.count("\n"), "cron has no line for web1.root.backup;" in done.err) == (1, True)
+
+
+def test_a_line_with_the_folder_of_a_newer_release_is_found(server):
+    jobs = server.import_into(DEBIAN | {ROOT: "@daily cd /srv/releases/41 && bin/bill\n"}).jobs.values()
+    server.write({ROOT: "@daily cd /srv/releases/42 && bin/bill\n"})
+    assert [each.number for each in find_duplicates(jobs, server.machine, "web1")] == [1]
+
+
 def test_a_deployment_is_taken_out_again(imported):
     imported.leave_cron()
     imported.write({ROOT: b"# (deploy.cron installed on Tue Jan  5 03:00:00 2027)\n" + FILES[ROOT]})
     assert imported.leave_cron().out.startswith("Took 1 line out")
+
+
+def test_a_line_that_comes_back_beside_moved_ones_is_taken_out_again(imported):
+    imported.leave_cron()
+    edit(imported, USER, MARK, "@hourly /new\n")
+    assert imported.leave_cron().out.startswith("Took 1 line out")
+    assert [line for line in imported.read(USER).splitlines() if line[0] == "@"] == ["@hourly /new", "@daily /b"]
+
+
+def test_a_lines_input_is_in_no_command_and_the_line_is_still_found(server):
+    (job,) = server.import_into(DEBIAN | {ROOT: "@daily cat; env%sesame $HOME `x` \\n%INPUT\n"}).jobs.values()
+    assert "sesame" not in job.command
+    variables = dict(job.options.environment)
+    printed = subprocess.check_output(["sh", "-c", job.command], env=variables, text=True)
+    assert (printed.startswith("sesame $HOME `x` \\n\nINPUT\n"), printed.count("sesame")) == (True, 1)
+    server.write({ROOT: "@hourly cat; env%other\n"})
+    assert [each.number for each in find_duplicates([job], server.machine, "web1")] == [1]
 
 
 @pytest.mark.parametrize("is_printed", [False, True])
@@ -120,6 +152,10 @@ def test_a_deployment_is_taken_out_again(imported):
         ("5 4 * * * /a \\\\ 5\\%\n", [1]),
         ("{mark}{line}\n5 4 * * * /a \\\\ 5\\%\n", []),
         ("#{line}\n0 3 * * * /a 6\n", []),
+        ("{line} >>/var/log/a 2>&1\n", [1]),
+        ("0 3 * * * flock -n /run/a nice /a \\\\ 5\\% | logger\n", [1]),
+        ("{mark}{line}\n{line} >/var/log/a\n", []),
+        ("0 3 * * * cd /srv/other && /a \\\\ 5\\%\n", []),
     ],
 )
 def test_a_line_that_is_back_is_found(server, is_printed, text, numbers):
