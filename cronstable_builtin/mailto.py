@@ -12,11 +12,11 @@ from cronstable_builtin import mail
 
 _SUBJECT: Final = (
     "{% if success and not alert and schedule %}Cron job '{{ name }}' has printed output on {{ host }}"
-    "{% elif schedule and host and not success %}{{ subject }} on {{ host }}"
+    "{% elif schedule and run_id and not success %}{{ subject }} on {{ node or host }}"
     "{% else %}{{ subject }}{% endif %}"
 )
 """A run that exits with 0 may have printed an error, so its subject must not say that it has succeeded.
-A failure's subject names the host, as cron's did.
+A failure's subject names the host of its run, as cron's did. A missed time has no run, and another node may tell it.
 """
 
 

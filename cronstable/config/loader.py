@@ -43,7 +43,7 @@ from cronstable.config.validation.host_zone import check_host_zone
 from cronstable.config.validation.notify import check_min_nodes, read_min_duration, read_min_nodes
 from cronstable.config.validation.validate import Validation, Validator
 from cronstable.config.validation.variables import VariableChecks
-from cronstable.config.zones import LOCALTIME, list_zone_files
+from cronstable.config.zones import LOCALTIME, find_local_zone, list_zone_files
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import Job, Json
@@ -224,7 +224,7 @@ class _Loader(Struct):
             # Imported late, because most configurations have no imported job.
             from cronstable.config.validation.imported_jobs import check_imported_jobs
 
-            check_imported_jobs(self.job_set, self.top.cluster, node, own_host)
+            check_imported_jobs(self.job_set, self.top.cluster, node, own_host, find_local_zone(self.environ))
 
     def _list_sections(self) -> Mapping[str, Section]:
         """Return the sections as ``cronstable_check_jobs`` gets them."""

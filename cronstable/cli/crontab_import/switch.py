@@ -231,7 +231,7 @@ def _describe_jobs_without_lines(machine: Machine, path: str) -> Iterator[str]:
         if not _is_imported(job, machine.host) or _get_line(job) not in found:
             by_file[job.source.rpartition(":")[0]].append(job.name)
     for file, names in by_file.items():
-        yield f"cron has no line for {format_names(names, _NAMED_JOBS)}; add each to its crontab, as {file} describes it"
+        yield f"cron has no line for {format_names(names, _NAMED_JOBS)}; copy each from {file} into its crontab"
 
 
 def _put_back(machine: Machine, path: str) -> int:

@@ -6,12 +6,14 @@ import os
 import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from datetime import tzinfo
 from typing import Final
 
 from cronstable.config.jobs import JobCollector
 from cronstable.config.merge import Layer
 from cronstable.config.model import ClusterConfig, MachineProblem
 from cronstable.config.shell_work import list_needs
+from cronstable.config.zones import list_offsets
 from cronstable.model.finding import Finding, Problem, Severity
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.policies import ClusterPolicy
@@ -21,8 +23,10 @@ from cronstable.plugin.share_reads import check_in_time
 _NAMED: Final = 10
 
 
-def check_imported_jobs(job_set: JobCollector, cluster: ClusterConfig | None, node: str, own_host: str | None) -> None:
-    """Report the advisories. ``own_host`` is the name of this machine in the imported files."""
+def check_imported_jobs(
+    job_set: JobCollector, cluster: ClusterConfig | None, node: str, own_host: str | None, zone: tzinfo
+) -> None:
+    """Report the advisories. ``own_host`` is this machine's name in the imported files, and ``zone`` its time zone."""
     elects = cluster is not None and cluster.elect_leader
     tied, unplaced = [], []
     for job in job_set.jobs:
@@ -33,7 +37,7 @@ def check_imported_jobs(job_set: JobCollector, cluster: ClusterConfig | None, no
         if elects and not any(layer.has(("clusterPolicy",)) for layer in job_set.list_layers(job.name)):
             unplaced.append(job)
         elif _may_have_moved_here(job.options, node, own_host, elects=elects):
-            for problem in _check_needs(job, node):
+            for problem in (*_check_needs(job, node), *_check_zone(job, node, zone)):
                 job_set.report_at(job.name, problem, "cronstable")
     _report_unplaced(job_set, unplaced)
     if not job_set.findings.offline:
@@ -108,6 +112,17 @@ def _check_needs(job: Job, node: str) -> Iterator[Problem]:
         message = f"node {node} lacks {subject}, which {job.name} needs"
         hint = "provide it here, or keep the job on its server with `clusterPolicy: EveryNode`"
         yield MachineProblem((key,), message, Severity.ADVISORY, hint=hint, subject=subject)
+
+
+def _check_zone(job: Job, node: str, zone: tzinfo) -> Iterator[Problem]:
+    """Say that the command would see another local time here. ``timezone`` holds only for the schedule."""
+    options = job.options
+    if options.timezone is None or job.runner is not None or "TZ" in dict(options.environment):
+        return
+    if list_offsets(zone) != list_offsets(job.schedule.zone):
+        message = f"on node {node}, the command of {job.name} sees the time of {zone}, not of {options.timezone}"
+        hint = f"if it uses the date, add `TZ` with the value {options.timezone} to its `environment`"
+        yield MachineProblem(("timezone",), message, Severity.ADVISORY, hint=hint, subject="the time zone")
 
 
 def _list_missing(job: Job) -> Iterator[tuple[str, str]]:

@@ -4,6 +4,7 @@ import logging
 import os
 import pwd
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -71,6 +72,16 @@ async def test_sendmail_runs_as_the_job_does(host, program, options, seen):
         await mailto.make(settings, host).send(make_failure(**options))
         assert read_seen(program)[0] == seen
     assert "Subject: Cron job 'job' failed on web1" in read_seen(program)
+
+
+@pytest.mark.parametrize(("run_id", "outcome"), [("run", Outcome.UNKNOWN), ("", Outcome.SKIPPED)])
+async def test_the_subject_does_not_name_a_node_that_only_sends(host, program, run_id, outcome):
+    report = make_failure()
+    record = replace(report.record, key=RunKey(run_id, "job", 60), outcome=outcome, node="web2")
+    settings = mail.parse_mailto({"to": "ann", "smtpHost": str(program)})
+    await mailto.make(settings, host).send(replace(report, record=record))
+    (subject,) = (line for line in read_seen(program) if line.startswith("Subject:"))
+    assert ("web1" in subject, "web2" in subject) == (False, bool(run_id))
 
 
 async def test_a_daemon_that_cannot_switch_sends_as_itself(host, program, monkeypatch):

@@ -92,6 +92,17 @@ def test_a_node_says_what_it_lacks_for_a_job_that_may_move_there(advise, host, e
     assert set(advise(write(host, **needs, **edit))) == (wanted if is_checked else set())
 
 
+@pytest.mark.parametrize(
+    ("keys", "count"),
+    [({}, 1), ({"environment": [{"key": "TZ", "value": "Asia/Tokyo"}]}, 0), ({"timezone": "America/Lima"}, 0)],
+)
+def test_a_node_in_another_zone_says_that_the_command_sees_its_time(load_files, keys, count):
+    job = write("web1", **{"clusterPolicy": "Leader", "timezone": "Asia/Tokyo", **keys})
+    result = load_files({"0.yaml": job, "cluster.yaml": CLUSTER % "host-1"}, path="", environ={"TZ": "America/Lima"})
+    wanted = "on node host-1, the command of a sees the time of America/Lima, not of Asia/Tokyo"
+    assert [each.message for each in result.findings] == [wanted] * count
+
+
 def test_a_missing_user_does_not_hide_a_missing_program(advise):
     assert len(advise(write("web1", clusterPolicy="Leader", user="no-such-user", command="/nowhere/renew"))) == 2
 
