@@ -139,7 +139,7 @@ def _match_commands(path: str, texts: dict[int, str], by_command: dict[object, l
     lines = list(_read_lines(path, texts))
     matches: dict[int, Job] = {}
     for number, line in lines:
-        candidates = by_command.get(line.command) or by_command.get(hide_input(line)[0], ())
+        candidates = by_command.get(line.command) or by_command.get(hide_input(line)[0], [])
         if job := _choose_job(line, candidates):
             matches[number] = job
     matched = {job.name for job in matches.values()}
